@@ -1,4 +1,4 @@
-//! Files, programs and named pipes by which a test talks to the scripts that a daemon runs.
+//! Files, programs and named pipes that tests use to communicate with a daemon's scripts.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use leasehold_lab::Scratch;
 use leasehold_lab::cluster::SOON;
 
-/// A temporary directory that is open to other users: scripts do not run as root.
+/// A temporary directory that other users can access, because scripts do not run as root.
 pub struct Folder(Scratch);
 
 impl Folder {
@@ -37,12 +37,13 @@ impl Folder {
         path
     }
 
-    /// A named pipe that any user may write to, and the lines that arrive in it.
+    /// Creates a named pipe that any user may write to. Returns its path and a receiver of its
+    /// lines.
     pub fn pipe(&self, name: &str) -> (PathBuf, Receiver<String>) {
         make_pipe(self.join(name), "666")
     }
 
-    /// As [`pipe`](Self::pipe), but only its owner may write to it.
+    /// Like [`pipe`](Self::pipe), but only the owner may write to the pipe.
     pub fn private_pipe(&self, name: &str) -> (PathBuf, Receiver<String>) {
         make_pipe(self.join(name), "600")
     }

@@ -1,4 +1,5 @@
-//! Asks a member's HTTP listener, as a scraper on its machine does.
+//! A client for a member's HTTP listener. It connects from the member's machine, like a local
+//! scraper.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -6,10 +7,10 @@ use std::net::TcpStream;
 use leasehold_lab::Host;
 use leasehold_lab::cluster::SOON;
 
-/// Where a daemon listens by default.
+/// The default address of the daemon's HTTP listener.
 pub const HTTP: &str = "127.0.0.1:9740";
 
-/// The status code and the body of the answer to this request; absent if there is none.
+/// Sends a raw request. Returns the status code and body, or `None` if there is no response.
 pub fn exchange(host: &Host, request: &str) -> Option<(u16, String)> {
     let mut stream = host.enter(|| TcpStream::connect(HTTP)).ok()?.ok()?;
     stream.set_read_timeout(Some(SOON)).ok()?;
@@ -24,7 +25,8 @@ pub fn get(host: &Host, path: &str) -> Option<(u16, String)> {
     exchange(host, &format!("GET {path} HTTP/1.1\r\nHost: {HTTP}\r\n\r\n"))
 }
 
-/// The sum of the samples whose name and labels begin with `series`; absent if there is none.
+/// The sum of the samples whose name and labels begin with `series`, or `None` if no sample
+/// matches.
 pub fn metric(host: &Host, series: &str) -> Option<f64> {
     let (_, text) = get(host, "/metrics")?;
     let samples = text.lines().filter(|line| line.starts_with(series));

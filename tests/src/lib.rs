@@ -15,7 +15,7 @@ pub use folder::{Folder, next};
 /// The instance that [`serving`] configures.
 pub const INSTANCE: &str = "VI_1";
 
-/// Three directors, and the VIP that one of them holds.
+/// Starts three directors and waits until one holds the VIP. Returns the cluster and the VIP.
 pub fn serving() -> Result<(Cluster, IpAddr)> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;

@@ -1,5 +1,6 @@
-//! House rules that no compiler knows: layers, purity, length, leftovers. Every fault is named, with
-//! what to do, in one run; and each rule is shown to catch its own violation.
+//! Project rules that the compiler does not check: layering, pure crates, file length and forbidden
+//! constructs. One run lists every violation with its remedy. Each rule has a test that shows it
+//! works.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +9,7 @@ use std::process::Command;
 
 use toml::Table;
 
-/// A crate may use crates of a lower rank only; `only` narrows that further.
+/// A crate may only use crates of a lower rank. If `only` is set, it may only use those listed.
 struct Layer {
     name: &'static str,
     rank: i8,
@@ -37,7 +38,7 @@ const LAYERS: &[Layer] = &[
     layer(3, "leasehold-node-lease"),
     layer(4, "leasehold"),
     layer(4, "leasehold-sim"),
-    // The cores serve the models and the simulation; the cluster itself is driven as a binary.
+    // The core crates are for the models and the simulation. The real cluster runs as a binary.
     Layer {
         name: "leasehold-jepsen",
         rank: 5,
@@ -57,7 +58,7 @@ const LAYERS: &[Layer] = &[
     Layer { name: "leasehold-tests", rank: 5, only: Some(&["leasehold-lab"]) },
 ];
 
-/// Crates that decide and never look: what they are told is all they know.
+/// Crates that do no I/O: they get all their input as arguments.
 const PURE: [&str; 5] = [
     "leasehold-model",
     "leasehold-node-config",
@@ -66,7 +67,7 @@ const PURE: [&str; 5] = [
     "leasehold-node-core",
 ];
 
-/// What a pure crate may not use, not even through another crate.
+/// Crates that a pure crate may not depend on, even indirectly.
 const IMPURE: [&str; 16] = [
     "tokio",
     "mio",
@@ -86,14 +87,14 @@ const IMPURE: [&str; 16] = [
     "reqwest",
 ];
 
-/// The commands of the lease protocol's inner machines. A second loop around those would drift
-/// away from the one that ships.
+/// The command types of the lease protocol's inner state machines. Only the code in `DRIVE_INNER`
+/// may use them, because a second driver loop would diverge from the one in the product.
 const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
 const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
 const LINES_MAX: usize = 500;
 
-/// What may stand nowhere, and what to do instead.
+/// Text that no source file may contain, and what to do instead.
 const LEFTOVERS: [(&str, &str); 9] = [
     ("todo!(", "build it, or leave out what needs it"),
     ("unimplemented!(", "build it, or leave out what needs it"),
@@ -126,7 +127,7 @@ fn the_daemons_modules_use_lower_ranks_only() {
         collect(&absolute, &mut files);
         for file in files {
             let path = file.strip_prefix(&absolute).expect("found below it").display().to_string();
-            // Within a folder, its own paths count as if it were the crate.
+            // Treat the folder as if it were the crate's root.
             let text = read(&folder, &path).replace(&format!("crate::{module}::"), "crate::");
             faults.extend(module_faults(&list, &path, &text));
         }
@@ -176,7 +177,7 @@ fn sources_keep_the_house_rules() {
     let mut faults = Vec::new();
     for file in files {
         let path = file.strip_prefix(root()).expect("found below the root").display().to_string();
-        // This file must name what it forbids.
+        // This file has to contain the text that it forbids.
         if path != "tests/tests/tidy.rs" {
             let text = fs::read_to_string(&file).expect("a source is readable text");
             faults.extend(source_faults(&path, &text));
@@ -185,7 +186,7 @@ fn sources_keep_the_house_rules() {
     report(&faults);
 }
 
-/// Any other mode kills the guard when the daemon is gone: just when its work begins.
+/// Any other `KillMode` kills the guard when the daemon exits, which is when the guard is needed.
 #[test]
 fn the_unit_leaves_the_guard_alone_and_waits_for_it() {
     let unit = read("node/systemd", "leasehold.service");
@@ -215,12 +216,13 @@ fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
         .collect()
 }
 
-/// `main` declares the modules in paragraphs, the highest rank first. `path` is below its folder.
+/// Finds uses of modules of the same or a higher rank. `main` declares the modules in paragraphs,
+/// one per rank, highest first. `path` is relative to the folder of `main`.
 fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     let depth =
         |name: &str| main.split("\n\n").position(|rank| rank.contains(&format!("mod {name};")));
     let own = first_word(path);
-    // So many of these lead from this file to the crate's root.
+    // The number of `super::` prefixes that lead from this file to the crate's root.
     let levels = path.trim_end_matches("/mod.rs").split('/').count();
     let text = text.replace(&format!("\nuse {}", "super::".repeat(levels)), "\nuse crate::");
     let used = text.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
@@ -255,7 +257,7 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
     let mut in_tests = path.contains("/tests/") || path.ends_with("/tests.rs");
     let (mut gated, mut explained) = (false, false);
     for (number, line) in (1..).zip(text.lines()) {
-        // A test module that has its own file leaves the rest of this one as it was.
+        // Only an inline test module starts test code. `mod tests;` does not.
         in_tests |= gated && line.starts_with("mod ") && line.ends_with('{');
         gated = line == "#[cfg(test)]";
         for (leftover, instead) in LEFTOVERS {
@@ -316,7 +318,7 @@ fn name_of(manifest: &Table) -> String {
     manifest["package"]["name"].as_str().expect("a package has a name").to_owned()
 }
 
-/// All that a crate is built from, through however many others.
+/// All direct and indirect dependencies of a crate.
 fn dependencies_of(name: &str) -> Vec<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--edges", "normal", "--prefix", "none", "--format", "{p}", "-p", name])
@@ -341,7 +343,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 mod judged {
-    //! Each rule catches its own violation.
+    //! Tests that each rule detects a violation.
 
     use super::*;
 

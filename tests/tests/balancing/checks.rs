@@ -1,5 +1,5 @@
-//! Checks that ask no port: what a program's end, a number in a file and an echo make of a real
-//! server and of its weight, as `status` shows it.
+//! Health checks that use no port: a program's exit status, a number in a file, and ping. The test
+//! reads each real server's state and weight from `status`.
 
 use std::fs;
 
@@ -8,13 +8,13 @@ use leasehold_lab::{Result, find_binary};
 use leasehold_tests::Folder;
 
 fn say(folder: &Folder, name: &str, number: i32) {
-    // A reader sees the old number or the new one.
+    // The rename is atomic, so a reader sees either the old number or the new one.
     let (fresh, path) = (folder.join("fresh"), folder.join(name));
     fs::write(&fresh, format!("{number}\n")).expect("a file can be written");
     fs::rename(&fresh, &path).expect("and moved");
 }
 
-/// Waits until the real server stands so, and has this weight.
+/// Waits until the real server has this state and weight.
 fn wait_for(cluster: &Cluster, address: &str, state: &str, weight: u64) -> Result<()> {
     let what = format!("{address} to be {state} with weight {weight}");
     cluster.wait_for(&what, |cluster| {
@@ -62,7 +62,8 @@ fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()
     cluster.client.ip("link set eth0 down")?;
     wait_for(&cluster, &pinged, "down", 0)?;
 
-    // An operator outranks what checks say of weights, and not that it is down.
+    // An operator's weight overrides the weight from a check, but does not bring up a server that
+    // is down.
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.8:80", "7"])?;
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.9:80", "7"])?;
     wait_for(&cluster, "192.168.1.9:80", "up", 7)?;

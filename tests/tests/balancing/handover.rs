@@ -1,4 +1,5 @@
-//! With connection sync, a planned change keeps connections that the kernel has not synced.
+//! With connection sync, a planned handover also keeps the connections that the kernel has not
+//! synced yet.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +14,7 @@ const DIRECT: &str = "192.168.1.101";
 const TUNNEL: &str = "192.168.1.102";
 const VIPS: [&str; 3] = [NatSite::VIP, DIRECT, TUNNEL];
 
-/// One instance, with a VIP for each way of forwarding.
+/// One instance, with a VIP for each forwarding method.
 fn config() -> String {
     let server = |vip, kind, nth| {
         format!(
@@ -35,15 +36,15 @@ fn sync_daemons(cluster: &Cluster, index: usize) -> Result<String> {
     cluster.nodes()[index].host.run("ipvsadm", &["--list", "--daemon"])
 }
 
-/// Waits until a director listens for connections, or runs no sync daemon at all.
+/// Waits until the director runs a backup sync daemon or, if `listens` is false, no sync daemon.
 fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
     let what = if listens { "a backup daemon" } else { "no sync daemon" };
     let is_so = |all: &String| if listens { all.contains("backup") } else { all.is_empty() };
     until(what, LATER, || sync_daemons(cluster, index).ok().filter(is_so)).map(drop)
 }
 
-/// Connects to each VIP, has the holder give way, and only then sends the requests. The kernel syncs
-/// a connection from its third packet, and these have had two.
+/// Connects to each VIP, runs `change` to move the VIPs, and only then sends the requests. The
+/// kernel syncs a connection at its third packet, and these connections have had only two.
 fn survive(
     cluster: &mut Cluster,
     what: &str,

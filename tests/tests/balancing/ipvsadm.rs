@@ -1,11 +1,12 @@
-//! Every scheduler, flag, protocol, family and method: set through Leasehold, read by `ipvsadm`.
+//! Configures every scheduler, flag, protocol, address family and forwarding method through
+//! Leasehold, and reads them back with `ipvsadm`.
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::site::LATER;
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Result, find_binary, until};
 
-/// A virtual server in TOML, and what `ipvsadm -Sn` should say of it, line by line.
+/// A virtual server in TOML, and the lines that `ipvsadm -Sn` should print for it.
 struct Word {
     toml: String,
     ipvsadm: Vec<String>,
@@ -18,7 +19,7 @@ fn word(toml: &str, ipvsadm: &[&str]) -> Word {
     }
 }
 
-/// One TCP service after the other, each on a port of its own.
+/// One TCP service per scheduler, each on its own port.
 fn schedulers() -> Vec<Word> {
     let all =
         ["rr", "wrr", "lc", "wlc", "lblc", "lblcr", "sh", "mh", "dh", "fo", "ovf", "sed", "nq"];
@@ -197,7 +198,7 @@ fn what_is_set_is_what_ipvsadm_reads() -> Result<()> {
         assert_eq!(is, wanted, "{done:?}");
         let timeouts = cluster.nodes()[0].host.run("ipvsadm", &["-L", "--timeout"])?;
         assert!(timeouts.contains("901 121 301"), "{timeouts}");
-        // The saved form leaves them out.
+        // `ipvsadm -Sn` does not print the connection thresholds.
         let limits = cluster.nodes()[0].host.run("ipvsadm", &["-Ln", "--thresholds"])?;
         let mut limits = limits.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let wanted = ["->", "10.9.0.1:80", "100", "50", "0", "0"];
@@ -208,7 +209,7 @@ fn what_is_set_is_what_ipvsadm_reads() -> Result<()> {
         let count = ours["services"].as_array().map_or(0, Vec::len);
         assert_eq!(count, words.len());
 
-        // What is not ours stays, whatever becomes of the rest.
+        // A service that another program created stays when Leasehold removes its own services.
         let host = &cluster.nodes()[0].host;
         host.run("ipvsadm", &["-A", "-t", "192.168.1.200:80", "-s", "rr"])?;
         cluster.apply("toml", &instance("VI_1", 51, &[v4]))?;

@@ -1,4 +1,4 @@
-//! Load balancing as clients see it, each case from its own keepalived.conf, in the kernel.
+//! The forwarding methods of IPVS, as clients see them. Each case has its own keepalived.conf.
 #![expect(clippy::print_stdout, reason = "how long it took is for whoever asks to see it")]
 
 use std::collections::BTreeSet;
@@ -11,19 +11,19 @@ use leasehold_lab::site::{
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, Signal};
 
-/// What is served, by which real servers.
+/// A configuration file, and the IPVS table that it should produce.
 struct Case {
     file: &'static str,
     instance: &'static str,
     vip: &'static str,
-    /// With every real server up.
+    /// The IPVS table when every real server is up.
     table: Vec<Row>,
-    /// With the first one down.
+    /// The IPVS table when the first real server is down.
     without_first: Vec<Row>,
 }
 
-/// Stops a real server's nginx and starts it again, with a client that asks all the while.
-/// Tells who is the holder then.
+/// Stops a real server's nginx and starts it again, while a client sends requests. Returns the
+/// director that holds the VIP afterwards.
 fn goes_and_returns(case: &Case, cluster: &Cluster, real: &mut RealServer) -> Result<usize> {
     let client = &cluster.client;
     let (mut answered, mut failed) = (0, 0);
@@ -52,7 +52,8 @@ fn goes_and_returns(case: &Case, cluster: &Cluster, real: &mut RealServer) -> Re
     Ok(holder)
 }
 
-/// Stops and starts a real server, kills the holder, and stops the next one in good order.
+/// Checks that the service survives a restart of a real server, a kill of the holder, a move, and a
+/// kill of the new holder's daemon.
 fn survives(case: &Case, cluster: &mut Cluster, real: &mut [RealServer]) -> Result<()> {
     let client = cluster.client.clone();
     let holder = goes_and_returns(case, cluster, &mut real[0])?;
@@ -88,15 +89,17 @@ fn start(case: &Case, subnet: &'static str, interface: &'static str) -> Result<C
     Ok(cluster)
 }
 
-/// So many answers in a row, from the first on: services are in the kernel before the VIP is.
+/// Waits for a first reply, then returns the next `times` replies. None may fail, because a
+/// director programs its services before it binds the VIP.
 fn answers_of(cluster: &Cluster, client: &Host, vip: &str, times: usize) -> Result<Vec<String>> {
     cluster.wait_longer_for("an answer", LATER, || ask(client, vip))?;
     ask_often(client, vip, times)
 }
 
-/// Waits for nine answers in a row that go round the real servers, in whatever order: the kernel
-/// has them in that in which they came, and a check that comes too late on a slow machine takes
-/// one out for a while.
+/// Waits for nine consecutive replies that cycle through the real servers.
+///
+/// Any order is accepted. The kernel keeps the servers in the order in which they were added, and
+/// on a slow machine a late health check can remove a server for a while.
 fn wait_for_rounds(cluster: &Cluster, vip: &str, real: &[RealServer]) -> Result<()> {
     let mut last = Vec::new();
     let seen = cluster.wait_longer_for("answers in turn", LATER, || {
@@ -127,7 +130,7 @@ fn tunnels_by_weighted_round_robin() -> Result<()> {
         for (nth, node) in (11..).zip(cluster.nodes()) {
             back.attach(&node.host, "eth2", nth)?;
         }
-        // Answers come straight from the other network.
+        // The real servers on the back network reply directly to the client.
         back.attach(&cluster.client, "eth1", 50)?;
         for name in ["all", "eth0", "eth1"] {
             cluster.client.sysctl(&format!("net.ipv4.conf.{name}.rp_filter"), "0")?;
@@ -146,7 +149,7 @@ fn tunnels_by_weighted_round_robin() -> Result<()> {
     })
 }
 
-/// Two real servers beside the directors.
+/// Starts two real servers on the directors' network.
 fn beside(cluster: &Cluster, vip: &str, nth: [u16; 2]) -> Result<Vec<RealServer>> {
     let one = |(name, nth)| RealServer::start(&cluster.lan, name, nth, vip, Mode::Direct);
     ["rs1", "rs2"].into_iter().zip(nth).map(one).collect()
@@ -185,7 +188,8 @@ fn direct_and_persistent() -> Result<()> {
             instance: "Group_LVS_1",
             vip: "10.0.0.100",
             table: rows(&[service, ("10.0.0.80:80", "Route", "3"), other]),
-            // It stays, and takes nothing new.
+            // The failed real server stays in the table with weight 0, so it gets no new
+            // connections.
             without_first: rows(&[service, ("10.0.0.80:80", "Route", "0"), other]),
         };
         let mut cluster = start(&case, "10.0.0.0/24", "eth0")?;
@@ -195,7 +199,7 @@ fn direct_and_persistent() -> Result<()> {
         assert!(answers.iter().all(|answer| *answer == answers[0]), "one client: {answers:?}");
         real[0].stop();
         wait_for_holders_table(&cluster, case.instance, &case.without_first)?;
-        // A client that never came before.
+        // A new client, which has no persistence entry.
         let stranger = Host::new("stranger")?;
         cluster.lan.attach(&stranger, "eth0", 51)?;
         let answers = answers_of(&cluster, &stranger, case.vip, 3)?;

@@ -1,4 +1,4 @@
-//! Load balancing by NAT: with nftables where the kernel has no IPVS, with IPVS where it has.
+//! Load balancing by NAT, with IPVS if the kernel has it and with nftables otherwise.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ fn counted(answers: &[String]) -> BTreeMap<&str, usize> {
     })
 }
 
-/// Answers in a row, each of which came, by a director that held the VIP all the time: a slow
-/// machine may move it in between, and who gets it begins its own round.
+/// Returns `times` consecutive replies that all passed through the same holder. On a slow machine
+/// the VIP may move, and the new holder starts its own round-robin cycle.
 fn of_one_holder(site: &NatSite, times: usize) -> Result<Vec<String>> {
     let epoch = || site.cluster.instance(NatSite::INSTANCE)?["epoch"].as_u64();
     until("answers of one holder", LATER, || {
@@ -25,8 +25,8 @@ fn of_one_holder(site: &NatSite, times: usize) -> Result<Vec<String>> {
     })?
 }
 
-/// Each in turn, by weight, always the same for one client; and all of it from another director
-/// when the holder is gone.
+/// Checks round robin, weights and persistence, and then round robin again after the holder was
+/// killed.
 fn balances(site: &mut NatSite) -> Result<()> {
     let client = site.cluster.client.clone();
     site.apply("rr", [1, 1, 1], "")?;
@@ -115,7 +115,7 @@ fn a_director_that_passes_nothing_on_leaves_it_to_another() -> Result<()> {
     let explained = site.cluster.cli(next, &["explain", NatSite::INSTANCE])?;
     let why = "can't serve all of it: -t 192.168.1.100:80: net.ipv4.ip_forward is 0";
     assert!(explained.contains(why), "{explained}");
-    // Its services are in the kernel before the VIP is.
+    // No request may fail: the new holder programs its services before it binds the VIP.
     until("an answer", LATER, || ask(&site.cluster.client, NatSite::VIP))?;
     ask_often(&site.cluster.client, NatSite::VIP, 3).map(drop)
 }
@@ -170,7 +170,7 @@ fn with_nftables_what_it_can_not_do_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// The weight of rs1 in the holder's kernel, if it has it.
+/// The weight of rs1 in the holder's IPVS table, or `None` if rs1 is not in the table.
 fn weight_of_first(site: &NatSite, holder: usize) -> Option<String> {
     let rows = table(&site.cluster, holder).ok()?;
     rows.into_iter().find(|row| row.0 == "10.9.0.1:80").map(|row| row.2)
@@ -184,7 +184,7 @@ fn one_that_is_removed_finishes_what_it_began() -> Result<()> {
         let all = NatSite::config("rr", [1, 1, 1], "");
         let without = all.replace(first, "");
         assert_ne!(all, without);
-        // Only the first one is there to ask.
+        // Configure only the first real server, so that the download goes to it.
         let only = all.split(first).next().unwrap_or_default().to_owned() + first + "]\n";
         site.cluster.apply("toml", &only)?;
         let holder = site.cluster.wait_for_holder(NatSite::INSTANCE)?;

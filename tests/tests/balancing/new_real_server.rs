@@ -1,10 +1,11 @@
-//! Real servers that are added while others serve, and are not there yet.
+//! Real servers that are added to a running service before they are ready.
 
 use leasehold_lab::cluster::Cluster;
 use leasehold_lab::site::{LATER, NatSite, ask, ask_often};
 use leasehold_lab::{Result, until};
 
-/// These real servers, each with a check that says nothing but its kind, as most are.
+/// A configuration with these real servers. Each has a TCP check with default settings, as is
+/// common.
 fn config(real: &[&str]) -> String {
     let one = |at: &&str| format!("{{ address = \"{at}\", check = [{{ type = \"tcp\" }}] }}");
     let real: Vec<String> = real.iter().map(one).collect();
@@ -33,7 +34,8 @@ fn who_serves_goes_on_until_a_new_real_server_has_passed() -> Result<()> {
     };
     answered("rs3")?;
 
-    // One that refuses, and one that is silent: its check takes its time.
+    // Add one server that refuses connections, and one that never replies, so its check is slow to
+    // fail.
     let (refuses, silent) = ("10.9.0.1:81", "10.9.0.77:80");
     site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, silent]))?;
     let answers = ask_often(&client, NatSite::VIP, 40)?;
@@ -48,7 +50,7 @@ fn who_serves_goes_on_until_a_new_real_server_has_passed() -> Result<()> {
     let answers = ask_often(&client, NatSite::VIP, 20)?;
     assert!(answers.iter().all(|answer| answer == "rs2"), "{answers:?}");
 
-    // It starts after it was added: nobody waits a whole minute for it.
+    // A real server that starts after it was added must come up without a wait of a whole minute.
     site.real[0].start_again()?;
     site.cluster.wait_for("the one that was started to be up", |cluster| {
         (state(cluster, holder, "10.9.0.1:80")? == "up").then_some(())

@@ -1,4 +1,5 @@
-//! An operator's word on a real server, and who sees which real server down.
+//! Operator overrides of real servers, and reports of which director sees which real server as
+//! down.
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::peers::nginx::Nginx;
@@ -8,7 +9,7 @@ use serde_json::Value;
 const VIP: &str = "192.168.1.100";
 const WEB: &str = "192.168.1.100:80";
 
-/// One virtual server of these real servers, each of which is checked once in half a second.
+/// One virtual server with these real servers, each checked every 500 ms.
 fn config(real: &[&str]) -> String {
     let vip = VIP.parse().expect("an address");
     let real: Vec<String> = real
@@ -31,7 +32,7 @@ fn start() -> Result<Cluster> {
     Cluster::start(&Plan::new(find_binary()?))
 }
 
-/// What a director's status says of a real server.
+/// A real server's entry in a director's status.
 fn real_server(cluster: &Cluster, director: usize, address: &str) -> Option<Value> {
     let status = cluster.status(director)?;
     let servers = status["virtual_servers"].as_array()?;
@@ -40,7 +41,7 @@ fn real_server(cluster: &Cluster, director: usize, address: &str) -> Option<Valu
     real.iter().find(|one| one["address"] == address).cloned()
 }
 
-/// Waits until every director says this of the operator's word.
+/// Waits until every director reports this override for the real server.
 fn wait_for_word(cluster: &Cluster, address: &str, word: Option<&str>) -> Result<()> {
     cluster.wait_for(&format!("{word:?} of {address} everywhere"), |this| {
         (0..this.nodes().len())
@@ -52,7 +53,7 @@ fn wait_for_word(cluster: &Cluster, address: &str, word: Option<&str>) -> Result
     })
 }
 
-/// The director that does not lead, and the one that does.
+/// Returns a follower and the leader.
 fn follower(cluster: &Cluster) -> Result<(usize, usize)> {
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
     let other = (0..cluster.nodes().len()).find(|one| *one != leader);
@@ -93,7 +94,8 @@ fn a_word_said_to_one_director_is_known_to_all_and_outlives_them() -> Result<()>
     let said = cluster.cli(follower, &["rs", "enable", WEB, nine])?;
     assert!(said.contains("disable is over"), "{said}");
     wait_for_word(&cluster, nine, None)?;
-    // Another configuration of the same real server leaves it, and one without it does not.
+    // An override survives a new configuration that keeps the real server, but not one that removes
+    // it.
     cluster.apply("toml", &config(&[nine, eight]))?;
     wait_for_word(&cluster, eight, Some("weight 65535"))?;
     let said = cluster.apply("toml", &config(&[nine]))?;
@@ -119,7 +121,8 @@ fn a_name_that_is_not_there_is_refused_with_the_nearest() -> Result<()> {
     Ok(())
 }
 
-/// Every director that the leader heard, and whether it sees the real server down.
+/// The directors that see the real server as down, and those that see it as up, according to the
+/// leader.
 fn seen(cluster: &Cluster, leader: usize, address: &str) -> Option<(Vec<String>, Vec<String>)> {
     let real = real_server(cluster, leader, address)?;
     let down = real["down_for"].as_array()?.iter().map(|one| one["director"].as_str());
@@ -168,7 +171,7 @@ fn a_real_server_that_one_director_can_not_reach_is_told_with_where_to_look() ->
     assert!(status.contains(&note), "{status}");
     println!("{status}");
 
-    // Down for all: nothing to tell apart.
+    // When the server is down for all directors, `explain` has no difference to report.
     drop(nginx);
     wait_for_seen(&names)?;
     let explained = cluster.cli(holder, &["explain", "VI_1"])?;
@@ -179,7 +182,7 @@ fn a_real_server_that_one_director_can_not_reach_is_told_with_where_to_look() ->
         nodes.iter().map(|node| node["real_servers_down"].as_u64()).collect()
     };
     assert_eq!(counts(&status), [Some(1); 3]);
-    // Only the leader hears the others.
+    // Only the leader receives the other directors' reports.
     let (follower, _) = follower(&cluster)?;
     let known = counts(&cluster.status(follower).expect("a status"));
     let own = (0..3).map(|nth| (nth == follower).then_some(1)).collect::<Vec<_>>();

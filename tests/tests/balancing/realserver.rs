@@ -1,4 +1,5 @@
-//! A machine made a real server and unmade: exactly as it was, from wherever it was interrupted.
+//! `realserver up` and `realserver down`. `down` restores the machine exactly, even after an
+//! interrupted `up`.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,7 @@ use leasehold_lab::{Host, LabError, Lan, Result, find_binary};
 
 const VIP: &str = "10.77.0.100";
 
-/// A real server, its network, and where it remembers.
+/// A real server, a client on its network, and the real server's state directory.
 struct Site {
     host: Host,
     client: Host,
@@ -35,7 +36,7 @@ impl Site {
         self.host.run(&binary, &all)
     }
 
-    /// Everything that a real server's settings touch, word for word.
+    /// A text dump of all the settings that `realserver up` may change.
     fn dump(&self) -> Result<String> {
         let settings =
             "cd /proc/sys/net/ipv4/conf && grep . */arp_ignore */arp_announce */rp_filter";
@@ -48,7 +49,7 @@ impl Site {
         .concat())
     }
 
-    /// Whether the client finds somebody who answers for the VIP.
+    /// Whether the client gets an ARP reply for the VIP.
     fn is_answered_for(&self) -> bool {
         self.client.run("arping", &["-c", "1", "-w", "1", "-I", "eth0", VIP]).is_ok()
     }
@@ -60,13 +61,13 @@ impl Drop for Site {
     }
 }
 
-/// Packets that come for the VIP are taken in, though nobody is told that they would be.
+/// Asserts that the real server accepts packets for the VIP, but does not reply to ARP for it.
 fn is_silent_and_takes_packets_in(site: &Site) -> Result<()> {
     assert!(!site.is_answered_for(), "nobody may answer for the VIP");
     let port = site.host.ip("-o link show dev eth0")?;
     let mac = port.split("link/ether ").nth(1).and_then(|rest| rest.split(' ').next());
     let mac = mac.ok_or_else(|| LabError::Argument("no hardware address".to_owned()))?;
-    // As a director would send it on.
+    // Send the packet to the real server's MAC address, as a director would.
     site.client.ip(&format!("neigh replace {VIP} lladdr {mac} dev eth0"))?;
     site.client.run("ping", &["-c", "1", "-W", "2", VIP]).map(drop)
 }
@@ -87,7 +88,8 @@ fn dr_is_silent_takes_packets_in_and_leaves_no_trace() -> Result<()> {
     Ok(())
 }
 
-/// As a kill between any two steps leaves it: remembered up to there, and done or not.
+/// Simulates a kill after each step of `up`. The last recorded step may or may not have been
+/// carried out.
 #[test]
 fn wherever_it_was_interrupted_it_is_undone_exactly() -> Result<()> {
     let site = Site::new()?;
@@ -98,7 +100,7 @@ fn wherever_it_was_interrupted_it_is_undone_exactly() -> Result<()> {
         for last_was_done in [false, true] {
             site.run(&format!("up --vip {VIP} --mode dr"))?;
             forget_after(&site.state, steps);
-            // What came after never happened.
+            // Undo the steps that the interrupted command would not have reached.
             let undone = if last_was_done { steps } else { steps.saturating_sub(1) };
             for command in commands[undone..].iter().rev() {
                 undo(&site.host, command)?;

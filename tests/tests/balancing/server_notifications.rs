@@ -1,5 +1,4 @@
-//! What a director tells when real servers and quorums come and go, end to end: scripts, pipes and
-//! mail, where it is served, and whatever hangs.
+//! Notifications (scripts, FIFOs, mail and webhooks) when real servers and quorums go up or down.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +17,8 @@ use serde_json::Value;
 const VIP: &str = "192.168.1.100";
 const REAL: &str = "192.168.1.9";
 
-/// A script that says by whom it was run, with how many arguments, as which user, and why.
+/// Writes a script that reports its first argument, the number of further arguments, its
+/// `LEASEHOLD_*` variables and its user to `sink`.
 fn script(folder: &Folder, sink: &Path) -> String {
     let text = format!(
         "#!/bin/sh\nwho=$1\nshift\n\
@@ -29,7 +29,7 @@ fn script(folder: &Folder, sink: &Path) -> String {
     folder.program("told", &text).display().to_string()
 }
 
-/// So many in a row; where some are missing, says what came.
+/// Receives `number` lines. If some are missing, panics with the lines that did arrive.
 fn several(told: &Receiver<String>, number: usize) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     while all.len() < number {
@@ -39,34 +39,34 @@ fn several(told: &Receiver<String>, number: usize) -> Vec<String> {
     all
 }
 
-/// What a pipe had left when its writers ended.
+/// Returns the unread lines of a pipe whose writers have exited.
 fn rest(path: &Path, told: &Receiver<String>) -> Vec<String> {
     const END: &str = "the end";
     fs::write(path, format!("{END}\n")).expect("the pipe");
     std::iter::repeat_with(|| next(told)).take_while(|line| line != END).collect()
 }
 
-/// Scripts of different subjects run side by side: in any order.
+/// Receives two lines and sorts them, because scripts for different servers run concurrently.
 fn next_two(told: &Receiver<String>) -> [String; 2] {
     let mut two = [next(told), next(told)];
     two.sort();
     two
 }
 
-/// A relay at port 25 of a host; the subjects of what it takes.
+/// Starts an SMTP relay on port 25 of `host`. Returns a receiver of the mails' subjects.
 fn relay(host: &Host) -> Result<Receiver<String>> {
     let listener = host.enter(|| TcpListener::bind("0.0.0.0:25"))?.expect("a port");
     let (tell, told) = sync_channel(1024);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            // Whoever hangs up is tried again by its own side.
+            // Errors are ignored: the sender retries after a broken connection.
             let _ = stream.and_then(|stream| take_mail(&stream, &tell));
         }
     });
     Ok(told)
 }
 
-/// A web server at port 80 of a host; the JSON that is posted to it.
+/// Starts a web server on port 80 of `host`. Returns a receiver of the posted JSON bodies.
 fn webhook(host: &Host) -> Result<Receiver<Value>> {
     let listener = host.enter(|| TcpListener::bind("0.0.0.0:80"))?.expect("a port");
     let (tell, told) = sync_channel(1024);
@@ -87,7 +87,7 @@ fn take_mail(mut stream: &TcpStream, tell: &SyncSender<String>) -> std::io::Resu
     let (mut data, mut subject) = (false, None);
     for line in BufReader::new(stream).lines() {
         let line = line?;
-        // A header goes on in lines that begin with a blank (RFC 5322, 2.2.3).
+        // A header continues on lines that begin with a space (RFC 5322, 2.2.3).
         match (&mut subject, line.strip_prefix("Subject: ")) {
             (None, Some(text)) => subject = Some(text.to_owned()),
             (Some(text), _) if line.starts_with(' ') => text.push_str(&line),
@@ -110,8 +110,8 @@ fn take_mail(mut stream: &TcpStream, tell: &SyncSender<String>) -> std::io::Resu
     Ok(())
 }
 
-/// With `wan`, a busy machine costs no lease: a test that counts what is told wants none lost.
-/// Two have a witness, or one that stops would leave no majority behind.
+/// Tests that count notifications use the profile `wan`, so that a busy machine loses no lease. Two
+/// directors also get a witness, so that a majority remains when one of them stops.
 fn start(directors: usize, profile: &'static str) -> Result<Cluster> {
     let witness = directors == 2;
     let plan = Plan { directors, witness, profile, ..Plan::new(find_binary()?) };
@@ -160,11 +160,11 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
     );
     cluster.apply("toml", &text)?;
     let (rs, vs) = (format!("[{REAL}]:tcp:80"), format!("[{VIP}]:tcp:80"));
-    // A real server that is up from the beginning goes without saying.
+    // A real server that is up from the start causes no notification.
     assert_eq!(next(&lines), format!("VS {vs} UP"));
     assert!(next(&scripts).starts_with(&format!("quorum_up 0 VS {VIP}:80 - UP ds1 ")));
     assert_eq!(next(&mails), format!("[ds1] Virtualserver {vs} - UP"));
-    // Granted is not open yet: that is told.
+    // Wait for the MASTER line: a granted lease does not mean that the fence is open yet.
     let master = "INSTANCE \"VI_1\" MASTER 100";
     let mut every = Vec::new();
     while every.last().is_none_or(|line| line != master) {
@@ -189,7 +189,7 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
         assert_eq!([next(&mails), next(&mails)], mailed);
     };
     drop(web);
-    // With what the check has to say.
+    // The check's own error message follows the colon.
     check(false, "a check of it fails: ");
     let web = Web::start(&real)?;
     check(true, "its checks pass");
@@ -198,16 +198,17 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
     cluster.cli(0, &["rs", "enable", &format!("{VIP}:80"), &format!("{REAL}:80")])?;
     check(true, "its checks pass");
 
-    // Without omega, the stop is no news of them; and nothing was told twice.
+    // Without `omega`, a stop sends no notifications about servers. Also check that nothing was
+    // sent twice.
     cluster.daemon(0)?.kill(Signal::SIGTERM)?;
     cluster.daemon(0)?.wait(SOON)?;
     cluster.mark_down(0);
     drop(web);
     assert!(rest(&sink, &scripts).is_empty(), "a script too many");
     assert!(rest(&pipe, &lines).is_empty(), "a line too many");
-    // A mail is sent on as soon as it was taken, and the daemon has ended.
+    // No wait is needed: the relay passes on each mail at once, and the daemon has exited.
     assert_eq!(mails.try_recv().ok(), None, "a mail too many");
-    // `notify_fifo` has both kinds.
+    // `notify_fifo` gets the lines about instances as well as those about servers.
     every.extend(rest(&all, &all_lines));
     let of_servers = every.iter().filter(|line| !line.starts_with("INSTANCE"));
     assert_eq!(of_servers.count(), 9, "{every:?}");
@@ -235,7 +236,7 @@ fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up()
     );
     cluster.apply("toml", &text)?;
     let holder = cluster.wait_for_holder("VI_1")?;
-    // Granted is not open yet: that is told.
+    // Wait for the MASTER line: a granted lease does not mean that the fence is open yet.
     let master = "INSTANCE \"VI_1\" MASTER ";
     assert!(std::iter::repeat_with(|| next(&lines)).any(|line| line.starts_with(master)));
     let name = |index: usize| cluster.nodes()[index].name.clone();
@@ -261,7 +262,7 @@ fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up()
     let wanted: BTreeSet<_> = down(&first, began).into_iter().chain([up(&second, moved)]).collect();
     assert_eq!(three, wanted);
 
-    // The stop gives it up too, and these scripts are waited for.
+    // A stop also releases the service, and the daemon waits for the scripts before it exits.
     cluster.daemon(1 - holder)?.kill(Signal::SIGTERM)?;
     cluster.daemon(1 - holder)?.wait(SOON)?;
     let mut all = several(&scripts, 4);
@@ -278,7 +279,7 @@ fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up()
     Ok(())
 }
 
-/// More real servers than scripts may run at once, and each of these hangs.
+/// There are more real servers than scripts may run at once, and each server's script hangs.
 #[test]
 fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Result<()> {
     const MANY: u16 = 70;
@@ -304,28 +305,28 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
         script(&folder, &sink),
     );
     cluster.apply("toml", &text)?;
-    // Both directors find all of them down, and say so.
+    // Both directors report every real server on a closed port as down.
     let down = |line: &String| line.starts_with("RS ") && line.ends_with(" DOWN");
     let told = std::iter::repeat_with(|| next(&lines)).filter(down).take(2 * usize::from(MANY));
     assert_eq!(told.collect::<BTreeSet<_>>().len(), usize::from(MANY));
     let holder = cluster.wait_for_holder("VI_1")?;
     let began = epoch(&cluster, "VI_1");
-    // Checks go on.
+    // Health checks keep running.
     drop(web);
     let began_at = Instant::now();
     for _ in 0..2 {
         let line = format!("RS [{REAL}]:tcp:80 [{VIP}]:tcp:80 DOWN");
         assert!(std::iter::repeat_with(|| next(&lines)).take(4).any(|one| one == line));
     }
-    // Each check comes ten times a second; a script that is waited for takes 30 s.
+    // Checks run ten times a second, whereas waiting for a hung script would take 30 s.
     assert!(began_at.elapsed() < Duration::from_secs(5), "{:?}", began_at.elapsed());
     assert_eq!(epoch(&cluster, "VI_1"), began, "the lease is the same");
-    // And so does what is told of instances.
+    // Notifications about instances keep working too.
     let other = cluster.nodes()[1 - holder].name.clone();
     cluster.cli(holder, &["move", "VI_1", "--to", &other])?;
     let words = format!(" MASTER {other} ");
     assert!(std::iter::repeat_with(|| next(&scripts)).any(|line| line.contains(&words)));
-    // What hangs is not waited for longer than it may be.
+    // On a stop, the daemon waits only a limited time for hung scripts.
     cluster.daemon(holder)?.kill(Signal::SIGTERM)?;
     cluster.daemon(holder)?.wait(SOON)?;
     cluster.mark_down(holder);
@@ -350,7 +351,7 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     );
     cluster.apply("toml", &text)?;
     assert!(next(&lines).starts_with("VS "));
-    // The pipe is told at once, silence or not.
+    // The FIFO gets its line at once, even while alerts are muted.
     let set = |word: &str, port: u16| -> Result<()> {
         cluster.cli(0, &["rs", word, &format!("{VIP}:80"), &format!("{REAL}:{port}")])?;
         assert!(next(&lines).starts_with(&format!("RS [{REAL}]:tcp:{port} ")));
@@ -368,16 +369,16 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     set("disable", 82)?;
     set("enable", 81)?;
     cluster.cli(0, &["silence", "--end"])?;
-    // Mail keeps its order: one about port 81 would have come first.
+    // Mails are sent in order, so a mail about port 81 would have arrived first.
     assert_mail(82, "DOWN");
     assert!(cluster.cli(0, &["events"])?.contains(&format!("{REAL}:81 of {VIP}:80: disable")));
 
-    // Webhooks are called at once, and can tell that nobody wants to be woken.
+    // Webhooks are called at once, with a field that shows that alerts are muted.
     let mut posts = std::iter::from_fn(|| posts.recv_timeout(SOON).ok());
     let post = posts.find(|post| post["kind"] == "RS").expect("a post");
     assert_eq!((&post["state"], &post["silenced"]), (&"DOWN".into(), &true.into()), "{post}");
 
-    // A silence also ends by itself.
+    // Muting also ends when its duration expires.
     cluster.cli(0, &["silence", "2s", "-m", "briefly"])?;
     set("enable", 82)?;
     assert_mail(82, "UP");

@@ -1,4 +1,5 @@
-//! A member's machine gets another address: whatever its operator does first brings it back.
+//! A member's machine gets a new address. Each command that an operator might try brings the member
+//! back.
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Result, find_binary};
@@ -8,14 +9,14 @@ fn listen(last: usize) -> String {
     format!("192.168.1.{last}:7400")
 }
 
-/// Gives the machine another address instead of the one it has.
+/// Replaces the machine's address. `from` and `to` are last octets.
 fn renumber(cluster: &Cluster, index: usize, from: usize, to: usize) -> Result<()> {
     let host = &cluster.nodes()[index].host;
     host.ip(&format!("addr del 192.168.1.{from}/24 dev eth0"))?;
     host.ip(&format!("addr add 192.168.1.{to}/24 dev eth0")).map(drop)
 }
 
-/// Which address the machine has on its interface, less its prefix.
+/// The last octet of the machine's original address.
 fn last_octet(cluster: &Cluster, index: usize) -> usize {
     let address = cluster.nodes()[index].port.v4.expect("an address").to_string();
     address.rsplit('.').next().expect("four").parse().expect("a number")
@@ -27,7 +28,7 @@ fn stop(cluster: &mut Cluster, index: usize) -> Result<()> {
     Ok(())
 }
 
-/// Waits until every member has `name` at `address`, and the leader hears it.
+/// Waits until every member lists `name` at `address`, and the leader can reach it.
 fn wait_for(cluster: &Cluster, name: &str, address: &str) -> Result<()> {
     let there = |status: &Value| {
         let mut nodes = status["nodes"].as_array()?.iter();
@@ -44,10 +45,11 @@ fn a_member_that_moved_comes_back_by_whatever_is_tried_first() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let first = last_octet(&cluster, 2);
 
-    // While it runs, on the member itself.
+    // First: `member address` on the member itself, while its daemon runs.
     renumber(&cluster, 2, first, 203)?;
     let says = format!("this machine no longer has 192.168.1.{first}, where the others reach ds3");
-    // A look between the two addresses has none to suggest; the next one has.
+    // A poll between the removal and the addition finds no address to suggest, so wait for the next
+    // poll.
     let suggests = "`leasehold member address ds3 192.168.1.203:7400`";
     cluster.wait_for("ds3 to say what is wrong", |this| {
         this.cli(2, &["status"]).ok().filter(|text| text.contains(&says) && text.contains(suggests))
@@ -58,7 +60,7 @@ fn a_member_that_moved_comes_back_by_whatever_is_tried_first() -> Result<()> {
     wait_for(&cluster, "ds3", &listen(203))?;
     assert!(!cluster.cli(2, &["status"])?.contains("no longer has"));
 
-    // While it is down: by `join`, as if it were new. The token stays good.
+    // Second: `join` while the daemon is down, as for a new member. The token stays valid.
     stop(&mut cluster, 2)?;
     renumber(&cluster, 2, 203, 204)?;
     let token = cluster.cli(0, &["token", "create"])?;
@@ -68,7 +70,7 @@ fn a_member_that_moved_comes_back_by_whatever_is_tried_first() -> Result<()> {
     cluster.run(2)?;
     wait_for(&cluster, "ds3", &listen(204))?;
 
-    // By another member, for one that can't be reached.
+    // Third: `member address` on another member, while ds3 is unreachable.
     stop(&mut cluster, 2)?;
     renumber(&cluster, 2, 204, 205)?;
     let refused = cluster.cli(0, &["member", "address", "ds3", &peer]).unwrap_err();

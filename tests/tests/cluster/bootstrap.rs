@@ -1,11 +1,12 @@
-//! Three machines become a cluster by the command line alone, and serve seed 003's VIP.
+//! Three machines form a cluster using only the command line, and serve a VIP imported from
+//! keepalived.
 
 use std::net::IpAddr;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Result, Returns, find_binary};
 
-/// The pair of a floating VIP: the same router, two priorities, an alias as label.
+/// The keepalived.conf of one router of a pair that shares a floating VIP. The VIP has a label.
 fn keepalived(router_id: &str, state: &str, priority: u8) -> String {
     format!(
         "! floating address\nglobal_defs {{\n    router_id {router_id}\n    \
@@ -49,12 +50,12 @@ fn a_pair_of_keepalived_files_becomes_one_configuration_with_its_priorities() ->
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3), "{status}");
     assert_eq!(status["instances"][0]["holder"], "ds2", "{status}");
 
-    // ds3 is a spare: it serves when nobody better can.
+    // ds3 is a spare: it serves only when no director with a higher priority can.
     cluster.cli(0, &["drain", "ds1"])?;
     cluster.daemon(1)?.kill_tree()?;
     cluster.mark_down(1);
     observer.wait_for(vip, Some(cluster.nodes()[2].port.mac), SOON)?;
-    // And the priorities take it back.
+    // When ds2 returns, it preempts ds3.
     cluster.run(1)?;
     observer.wait_for(vip, Some(cluster.nodes()[1].port.mac), SOON)?;
     let seen = observer.stop()?;

@@ -1,4 +1,4 @@
-//! A node whose certificate is about to end gets another without a hand; the CA is replaced while
+//! A certificate that is about to expire is renewed automatically, and the CA can be replaced while
 //! clients use the VIP.
 
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, find_binary, now_ns};
 use serde_json::Value;
 
-/// Signs the node's certificate again, with the key that directors have, for thirty days.
+/// Signs the node's certificate again with the CA key, so that it expires in thirty days.
 fn shorten(cluster: &Cluster, index: usize) -> Result<()> {
     let dir = |index: usize| cluster.nodes()[index].data_dir.display().to_string();
     let (ca, own) = (dir(0), dir(index));
@@ -21,7 +21,7 @@ fn shorten(cluster: &Cluster, index: usize) -> Result<()> {
     cluster.nodes()[index].host.run("sh", &["-c", &script]).map(drop)
 }
 
-/// What `doctor` says of the certificate.
+/// The verdict and finding of `doctor` for the certificate.
 fn examine(cluster: &Cluster, index: usize) -> Option<(String, String)> {
     let data_dir = cluster.nodes()[index].data_dir.display();
     let binary = find_binary().ok()?;
@@ -48,14 +48,15 @@ fn a_certificate_is_made_anew_long_before_it_ends() -> Result<()> {
             examine(this, index).filter(|(verdict, _)| verdict == "ok")
         })?;
     }
-    // A director makes its own before it meets anybody; a witness takes the new one up now.
+    // A director renews its own certificate at startup. A witness loads its new one only on this
+    // restart.
     cluster.daemon(witness)?.kill_tree()?;
     cluster.mark_down(witness);
     cluster.run(witness)?;
     cluster.wait_for_voters()
 }
 
-/// Gives the command on every member in turn, as the manual says.
+/// Runs the command on each member in turn, with its daemon stopped, as the manual describes.
 fn on_all(cluster: &mut Cluster, words: &[&str]) -> Result<()> {
     for index in 0..cluster.nodes().len() {
         cluster.stop(index)?;

@@ -1,4 +1,5 @@
-//! Damage that makes the storage engine panic: every command that reads the log says what to do.
+//! A log so damaged that the storage engine panics. Every command that reads the log must print a
+//! remedy.
 
 use std::fs;
 use std::net::IpAddr;
@@ -11,7 +12,7 @@ use leasehold_lab::{Result, find_binary};
 const PAGE: usize = 4096;
 const PANICKED: &str = "the store is damaged: the storage engine panicked";
 
-/// Reads the log and changes nothing, since no member has this name.
+/// A command that reads the log but changes nothing, because no member has this name.
 const RENUMBER: &[&str] = &["recover", "--address", "nobody=192.168.1.9:7400"];
 
 const SERVICE: &str = r#"
@@ -58,8 +59,8 @@ fn refusal(cluster: &Cluster, words: &[&str]) -> Result<String> {
     Ok(said)
 }
 
-/// A copy of the stopped member's log at which the engine panics. It is found by changing the number
-/// of entries in one page after another.
+/// Returns a copy of the stopped member's log that makes the storage engine panic. Corrupts the
+/// entry count of each page in turn until the engine panics.
 fn damaged_copy(cluster: &Cluster) -> Result<Vec<u8>> {
     let whole = fs::read(log_of(cluster)).expect("a log");
     let used = whole.chunks(PAGE).enumerate().filter(|(_, page)| page[0] != 0);

@@ -1,5 +1,5 @@
-//! Acknowledged is durable: every process of every member killed at once, again and again, and a
-//! disk that lost what it was to write.
+//! Acknowledged changes are durable: they survive repeated kills of all members at once, failed
+//! syncs and full disks.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::disk::{Make, Syncs, Unsynced};
 use leasehold_lab::{LabError, Result, Signal, find_binary};
 
-/// For a daemon to find that its disk fails.
+/// The time that a daemon gets to notice that its disk fails.
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
@@ -44,7 +44,8 @@ fn what_was_acknowledged_is_there_after_all_were_killed_at_once() -> Result<()> 
     Ok(())
 }
 
-/// A configuration of many pages, so that later ones leave its pages as they are.
+/// Applies a configuration that fills many database pages, so that later ones do not overwrite its
+/// pages. Returns its VIP.
 fn apply(cluster: &Cluster, last: u8) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, last]);
     let mut text = instance("VI_1", 88, &[vip]);
@@ -58,7 +59,8 @@ fn apply(cluster: &Cluster, last: u8) -> Result<String> {
     Ok(vip.to_string())
 }
 
-/// As Linux: what a failed sync was to write is read as before, and gone when the power goes.
+/// The disk behaves as on Linux: after a failed sync the data can still be read, but is lost at a
+/// power failure.
 #[test]
 fn what_a_failed_sync_left_is_not_built_upon() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 64)), ..Plan::new(find_binary()?) };
@@ -67,7 +69,8 @@ fn what_a_failed_sync_left_is_not_built_upon() -> Result<()> {
         let victim = usize::from(round % 3);
         set_syncs(&cluster, victim, Syncs::FailForGood)?;
         cluster.wait_longer_for("a daemon to find that its disk fails", SOON, || {
-            // In doubt where the victim leads; all that matters is that the victim is to write it.
+            // The result is ignored: it is uncertain if the victim leads. The victim only has to
+            // attempt a write.
             let _ = apply(&cluster, 100 + round * 10);
             cluster.daemon(victim).ok()?.ended()
         })?;
@@ -77,7 +80,8 @@ fn what_a_failed_sync_left_is_not_built_upon() -> Result<()> {
         cluster.wait_for_voters()?;
         let mut expected = String::new();
         for step in 1..5 {
-            // Who is back may be given the leadership, and a change on its way is in doubt then.
+            // Retry: leadership may move to the restarted member, which makes the outcome of a
+            // pending change uncertain.
             expected = cluster.wait_longer_for("a change", SOON, || {
                 apply(&cluster, 100 + round * 10 + step).ok()
             })?;
@@ -94,8 +98,8 @@ fn what_a_failed_sync_left_is_not_built_upon() -> Result<()> {
     Ok(())
 }
 
-/// Whatever fills them: no lease moves, one can still be moved, and changes are refused with the
-/// reason until there is room.
+/// With full disks, no lease moves by itself, `move` still works, and changes are refused with a
+/// reason until space is freed.
 #[test]
 fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
     let plan = Plan { disk: Some((Make::Ext4, 64)), ..Plan::new(find_binary()?) };
@@ -121,7 +125,7 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
         cluster.cli(0, &["move", "VI_1", "--to", &cluster.nodes()[next].name])?;
         cluster.wait_for("the move", |this| (this.holder("VI_1") == Some(next)).then_some(()))?;
     }
-    // One that dies now writes its log anew when it starts.
+    // A member that is killed has to rewrite its log at startup, on the full disk.
     cluster.daemon(holder)?.kill_tree()?;
     cluster.mark_down(holder);
     cluster.run(holder)?;

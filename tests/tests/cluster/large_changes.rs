@@ -1,4 +1,4 @@
-//! Large configurations on narrow links.
+//! Large configurations on slow links.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use leasehold_lab::{Result, Returns};
 use leasehold_tests::{INSTANCE, serving};
 use serde_json::Value;
 
-/// No director has the interface of the virtual servers' instance, so no kernel has them.
+/// A document with 4000 virtual servers. No director has the interface of their instance, so they
+/// are never programmed into a kernel.
 fn document(vip: IpAddr, host: &str) -> String {
     let idle = instance("idle", 9, &[[192, 0, 2, 1].into()]).replace("eth0", "none");
     let server = |port| {
@@ -32,7 +33,7 @@ fn sent(cluster: &Cluster, index: usize) -> Result<u64> {
     Ok(link[0]["stats64"]["tx"]["bytes"].as_u64().expect("a counter"))
 }
 
-/// The packets that found the queue of a member's link full.
+/// The number of packets dropped because the queue of the member's link was full.
 fn dropped(cluster: &Cluster, index: usize) -> Result<u64> {
     let queues = cluster.nodes()[index]
         .host
@@ -50,13 +51,14 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
         node.host.run("tc", &words.split(' ').collect::<Vec<_>>())?;
     }
     cluster.wait_for_holder(INSTANCE)?;
-    // A full queue holds an answer up for 150 ms.
+    // A full queue delays a reply by 150 ms.
     let observer = cluster.lan.observe_delayed(&cluster.client, &[vip], Duration::from_secs(1))?;
     observer.wait_for(vip, None, SOON)?;
     let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).expect("a status")["epoch"].clone();
     let before = epoch(&cluster);
 
-    // At the leader and at the follower. Together they are enough for a snapshot.
+    // Apply on the leader and on the follower. The four changes are large enough to trigger a
+    // snapshot.
     for (at, letter) in [(0, "a"), (1, "b"), (0, "c"), (1, "d")] {
         apply(&cluster, at, &document(vip, &letter.repeat(200)))?;
     }
@@ -67,7 +69,7 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
     cluster.cli(0, &["rs", "set", "192.0.2.1:77", "192.0.2.7", "weight=9"])?;
     cluster.cli(1, &["rs", "set", "192.0.2.1:78", "192.0.2.7", "weight=9"])?;
     let bytes = sent(&cluster, 0)? + sent(&cluster, 1)? - so_far;
-    // Most of it is heartbeats, and answers to the observer.
+    // Most of these bytes are heartbeats and replies to the observer.
     assert!(bytes < 500_000, "two weights took {bytes} bytes");
     let exported = cluster.cli(0, &["export"])?;
     assert_eq!(exported.matches("weight = 9").count(), 2);

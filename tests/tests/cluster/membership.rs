@@ -1,4 +1,4 @@
-//! Who leads and who votes, whatever stands in the way.
+//! Leadership and membership changes while members are unreachable.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use leasehold_lab::{Result, Returns, now_ns};
 use leasehold_tests::{INSTANCE, serving};
 use serde_json::Value;
 
-/// Three ttls, and a busy machine of two cores.
+/// Three ttls, plus a margin for a busy machine with two cores.
 const SILENT_AT_MOST: Duration = Duration::from_secs(5);
 
 fn leader(status: &Value) -> Option<&str> {
     status["cluster"]["leader"].as_str()
 }
 
-/// A firewall that knows nothing of the port: the leader's own connections go on, the others' to it
-/// do not.
+/// A firewall blocks the leader's peer port. The leader's outgoing connections still work, but the
+/// other members cannot connect to it.
 #[test]
 fn a_leader_that_nobody_reaches_gives_the_office_away() -> Result<()> {
     let (cluster, vip) = serving()?;
@@ -43,7 +43,7 @@ fn a_leader_that_nobody_reaches_gives_the_office_away() -> Result<()> {
         let told = cluster.cli(index, &["explain", INSTANCE])?;
         assert!(told.contains("is held by"), "{told}");
     }
-    // Long enough for leadership to be balanced, and for a second attempt.
+    // Watch long enough for leadership to be rebalanced, and for a second attempt at that.
     observer.wait_for_silence(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
     let status = cluster.status(others[0]).expect("it answers");
     assert_ne!(leader(&status), Some(name.as_str()), "after {next}");
@@ -57,7 +57,7 @@ fn a_leader_that_nobody_reaches_gives_the_office_away() -> Result<()> {
 #[test]
 fn members_come_and_go_though_one_is_away() -> Result<()> {
     let (mut cluster, _) = serving()?;
-    // One that joined and does not run is nobody's concern but its own.
+    // A member that joined but never started does not keep later members from becoming voters.
     let late = cluster.admit("ds4", "director", "relaxed")?;
     let after = cluster.admit("ds5", "director", "relaxed")?;
     cluster.run(after)?;
@@ -71,7 +71,7 @@ fn members_come_and_go_though_one_is_away() -> Result<()> {
     cluster.cli(0, &["member", "rm", "ds4"])?;
     cluster.mark_down(late);
 
-    // The holder hands over before it goes, and is told that it went.
+    // A holder that is removed hands over its VIP first, and is notified of its removal.
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let name = cluster.nodes()[holder].name.clone();
     let other = (0..3).find(|index| *index != holder).expect("there are three");
@@ -82,7 +82,7 @@ fn members_come_and_go_though_one_is_away() -> Result<()> {
         (this.status(holder)?["node"]["removed"] == true).then_some(())
     })?;
 
-    // Of three, one is away: no other can go before it is back or gone.
+    // While one of three voters is down, no other voter can be removed.
     let stays: Vec<usize> = [0, 1, 2, after].into_iter().filter(|index| *index != holder).collect();
     cluster.daemon(stays[2])?.kill_tree()?;
     cluster.mark_down(stays[2]);

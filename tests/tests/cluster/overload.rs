@@ -1,5 +1,6 @@
-//! What must move no lease and lose no change: crowds of callers, a time of day that jumps, a log
-//! that nobody reads, and changes that affect all directors alike. Full disks are in `durability.rs`.
+//! Conditions that must not move a lease or lose a change: many concurrent callers, wall clock
+//! jumps, an unread log, and changes that affect all directors equally. Full disks are in
+//! `durability.rs`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,10 +14,10 @@ const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const CROWD: usize = 200;
 
-/// The holder does not lead, so that its lease depends on the network, and its calls are forwarded.
+/// The holder is not the leader, so its lease depends on the network and its calls are forwarded.
 const HOLDER: usize = 0;
 
-/// With so many virtual servers, which are on no VIP and so get no traffic.
+/// A document with `servers` virtual servers. Their address is not a VIP, so they get no traffic.
 fn document(servers: u16) -> String {
     let server = |port| {
         format!(
@@ -28,7 +29,7 @@ fn document(servers: u16) -> String {
     instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n" + &servers
 }
 
-/// A client watches the VIP throughout.
+/// Runs `trouble` and asserts that the lease does not move. A client watches the VIP throughout.
 fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(plan)?;
     cluster.apply("toml", &document(0))?;
@@ -52,7 +53,8 @@ fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> 
     Ok(())
 }
 
-/// Starts so many commands on the holder's machine, and lets them go at the same moment.
+/// Starts `count` commands on the holder's machine. A file lock makes them all begin at the same
+/// moment.
 fn at_once(
     cluster: &Cluster,
     count: usize,
@@ -91,11 +93,12 @@ fn two_hundred_callers_at_once_and_ten_that_never_read() -> Result<()> {
                 editor.wait_for_line("nothing was changed; try again", SOON)?;
             }
         }
-        // Each tries 32 times, and fails only where another succeeded.
+        // Each editor tries 32 times, and an attempt fails only if another editor succeeded.
         assert!(acknowledged.iter().filter(|done| **done).count() >= 32);
         drop(editors);
 
-        // Each answer takes long now, and comes over TLS from the member that confirms leases.
+        // With 2000 virtual servers each response is slow. The callers use TLS and go to the
+        // leader, which also confirms the leases.
         cluster.apply("toml", &document(2000))?;
         let file = cluster.nodes()[HOLDER].data_dir.with_file_name("client.pem");
         fs::write(&file, cluster.cli(HOLDER, &["member", "certificate", "ops"])?).expect("a file");
@@ -125,7 +128,8 @@ fn clocks_that_are_set_back_and_forward_by_an_hour() -> Result<()> {
 
 #[test]
 fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
-    // The holder's pipe is never read, ds2's has lost its reader, and ds3 has none.
+    // The stderr of ds1 (the holder) is a full pipe, that of ds2 is a pipe without a reader, and
+    // that of ds3 is closed.
     let script = r#"case "$*" in
         */ds1\ run) mkfifo "$2.log"; exec 2<>"$2.log"; head -c 65536 /dev/zero >&2 ;;
         */ds2\ run) exec 2> >(true) ;;
@@ -143,7 +147,7 @@ fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
 
 #[test]
 fn a_change_that_affects_all_directors_alike() -> Result<()> {
-    // Each director gains 100, the holder last.
+    // The script adds 100 to each director's priority. On the holder it passes last.
     let script = "track_script = { well = 100 }\n\
                   [script.well]\nscript = '/bin/true'\ntimeout_ms = 5000\ninterval_ms = 100\n\
                   init_fail = true\nrise = 2\nscript_at.ds1 = '/bin/sleep 0.3'\n";

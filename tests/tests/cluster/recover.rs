@@ -1,4 +1,5 @@
-//! A majority is lost for good: one member's data becomes a new cluster, and only when told twice.
+//! `recover` after a majority is lost permanently: one member's data becomes a new cluster, once
+//! the operator confirms.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use leasehold_lab::{PinDir, Result, Returns, find_binary};
 use leasehold_tests::settings;
 use serde_json::Value;
 
-/// Runs `recover` on a member, with this typed.
+/// Runs `recover` on a member, with `typed` as its standard input.
 fn recover(cluster: &Cluster, index: usize, typed: &str) -> Output {
     let node = &cluster.nodes()[index];
     let mut child = Command::new("nsenter")
@@ -23,12 +24,12 @@ fn recover(cluster: &Cluster, index: usize, typed: &str) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .expect("nsenter");
-    // It may have refused before it read.
+    // The write can fail, because the command may exit before it reads its input.
     let _ = child.stdin.take().expect("a pipe").write_all(typed.as_bytes());
     child.wait_with_output().expect("its output")
 }
 
-/// The line of a refusal.
+/// Asserts that the command failed, and returns its error line.
 fn refused(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -54,7 +55,8 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
 
     let said = refused(&recover(&cluster, 0, "ds2 ds3\n"));
     assert!(said.contains("is in use by pid"), "{said}");
-    // The others go on without the survivor, and grant what it never hears of.
+    // The other members continue without the survivor, and grant leases that are missing from its
+    // log.
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     for _ in 0..30 {
@@ -102,12 +104,13 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(1), "{status}");
     assert!(epoch(&cluster, 0) > last_epoch, "a token of the lost cluster is older");
 
-    // One of the lost comes back: it is no member of this cluster, and no quorum of the other.
+    // A lost member returns. It is not a member of the new cluster, and has no quorum in the old
+    // one.
     cluster.run(1)?;
-    // By now nobody has answered this voter for a long time, which has no others.
+    // The only voter stays leader, although no peer has replied to it for a long time.
     let status = cluster.status(0).expect("status");
     assert_eq!(status["cluster"]["leader"], status["nodes"][0]["name"], "{status}");
-    // Another joins anew.
+    // A new member can join.
     let added = cluster.add("ds4", "director", "relaxed")?;
     cluster.wait_for("ds4 to be heard", |this| {
         let status = this.status(0)?;

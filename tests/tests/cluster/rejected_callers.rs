@@ -1,4 +1,5 @@
-//! Who may not: used-up and damaged tokens, another cluster's, a second daemon, a removed member.
+//! Callers that are rejected: a used, damaged or foreign token, a second daemon, and a removed
+//! member.
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Result, find_binary};
@@ -45,7 +46,7 @@ fn a_token_admits_one_machine_once() -> Result<()> {
     assert!(refused.contains("damaged"), "{refused}");
 
     join(token, listen)?;
-    // The leader adds the new member to Raft with an entry of its own, up to seconds later.
+    // The leader adds the new member to Raft in a separate entry, up to a few seconds later.
     cluster.daemon(0)?.wait_for_line("was brought", SOON)?;
     let written =
         |cluster: &Cluster| cluster.status(0).expect("status")["cluster"]["applied"].clone();
@@ -57,7 +58,7 @@ fn a_token_admits_one_machine_once() -> Result<()> {
     let expiring = cluster.cli(0, &["token", "create", "--expires", "1"])?;
     cluster.wait_for("the token to expire", |_| {
         let refused = join(expiring.trim(), listen).err()?.to_string();
-        // The address is taken already, which is told only while the token is good.
+        // Until the token expires, the error is that the address is already in use.
         refused.contains("expired").then_some(())
     })?;
     Ok(())
@@ -83,7 +84,7 @@ fn a_removed_member_is_out_and_holds_nothing() -> Result<()> {
         let status = this.status(by)?;
         (status["nodes"].as_array()?.len() == 2).then_some(())
     })?;
-    // Its own changes are refused: its certificate no longer counts.
+    // The removed member's changes are refused, because its certificate is not accepted.
     assert!(cluster.cli(removed, &["drain", &name]).is_err());
     Ok(())
 }

@@ -11,7 +11,8 @@ fn json(cluster: &Cluster, index: usize, words: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.cli(index, words)?).expect("JSON"))
 }
 
-/// Until every member has restarted its Raft with `profile`, and no longer ttl counts.
+/// Waits until every running member has restarted Raft with `profile`, and no earlier, longer ttl
+/// still applies.
 fn wait_for(cluster: &Cluster, profile: &str) -> Result<()> {
     cluster.wait_longer_for(&format!("the profile {profile}"), Duration::from_secs(60), || {
         let has = |index| {
@@ -65,7 +66,7 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
         let mut all = this.nodes().iter().map(|node| settings(&node.data_dir));
         all.all(|one| one["timing"]["ttl"]["secs"] == 6).then_some(())
     })?;
-    // A unit that names the first profile still starts.
+    // A daemon whose systemd unit still names the initial profile can start.
     cluster.stop(2)?;
     cluster.run_with(2, &["--profile", "relaxed", "--fence", "address-lifetime"])?;
     cluster.wait_for("ds3 to answer, and to object", |this| {
@@ -82,10 +83,10 @@ fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
     assert!(survey["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{survey}");
     let said = cluster.cli(0, &["timing", "--auto"])?;
     assert!(said.ends_with("it follows what the leader measures\n"), "{said}");
-    // Long enough to delay a wake-up by more than the slack of `relaxed`.
+    // The stall is long enough to delay a wake-up by more than the slack of `relaxed`.
     cluster.wait_longer_for("a late wake-up", Duration::from_secs(60), || {
         cluster.daemon(2).ok()?.kill(Signal::SIGSTOP).ok()?;
-        // Sleeps for the length of the stall, which is shorter than the guard's patience.
+        // Sleeps for the length of the stall, which is shorter than the guard's timeout.
         std::thread::sleep(Duration::from_millis(300));
         cluster.daemon(2).ok()?.kill(Signal::SIGCONT).ok()?;
         let survey = json(&cluster, 0, &["timing", "--measure", "--json"]).ok()?;

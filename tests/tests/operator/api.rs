@@ -1,4 +1,4 @@
-//! The control API as a client in another language finds it, and its documentation.
+//! The control API as seen by a client in another language, and the API's documentation.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use leasehold_lab::{LabError, Result, find_binary};
 use leasehold_tests::{root, serving};
 use serde_json::{Value, json};
 
-/// For one run of the client: it ends by itself before.
+/// The timeout in seconds for one run of the client. The client normally exits sooner.
 const WITHIN: &str = "120";
 
-/// Debian's, which has Debian's packages.
+/// Debian's interpreter, which can import Debian's Python packages.
 const PYTHON: &str = "/usr/bin/python3";
 
 fn proto() -> String {
@@ -41,7 +41,7 @@ impl Client {
         Client { work }
     }
 
-    /// Runs it on a director.
+    /// Runs the client on a director's machine.
     fn run(&self, cluster: &Cluster, director: usize, words: &[&str]) -> Result<String> {
         let program = root().join("tests/data/api/client.py").display().to_string();
         let work = self.work.display().to_string();
@@ -64,7 +64,7 @@ fn a_python_client_speaks_it() -> Result<()> {
     let own = socket(follower);
     println!("{}", client.run(&cluster, follower, &["socket", &own])?);
 
-    // The same over the network, for those with a certificate and for nobody else.
+    // The API also works over the network, but only for callers with a certificate.
     let bundle = cluster.cli(0, &["member", "certificate", "python"])?;
     let file = client.work.join("client.pem").display().to_string();
     fs::write(&file, bundle).expect("a file");
@@ -76,13 +76,14 @@ fn a_python_client_speaks_it() -> Result<()> {
     client.run(&cluster, 1, &["tls", &address, &name, &file])?;
     client.run(&cluster, 1, &["stranger", &address, &name, &file])?;
 
-    // Alone it knows no leader, and says so.
+    // A member that is left alone has no leader, and reports that.
     for director in (0..3).filter(|one| *one != follower) {
         cluster.daemon(director)?.kill_tree()?;
     }
     client.run(&cluster, follower, &["health", &own, "NOT_SERVING"])?;
     let alone = cluster.status(follower).expect("a status")["cluster"].clone();
-    // Which one, elections and the instance's holder decide.
+    // Any member may have been the last leader: it depends on elections and on who held the
+    // instance.
     let was = alone["last_leader"].as_str().expect("the last one that led");
     assert_eq!(alone["leader"], Value::Null, "{alone}");
     assert!(alone["leader_heard_ms_ago"].as_u64() > Some(0), "{alone}");
@@ -97,7 +98,7 @@ fn a_python_client_speaks_it() -> Result<()> {
     Ok(())
 }
 
-/// The table in docs/api.md is the expectation, so it has to list every call.
+/// The expected results come from the table in docs/api.md, so that table must list every call.
 #[test]
 fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
     let (cluster, _) = serving()?;
@@ -124,7 +125,7 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
             assert_eq!(verdict == "allowed", is_listed, "{call} is {verdict} for {role}");
         }
     }
-    // A member that passes a call on names the client, and lends it none of its own rights.
+    // A member that forwards a call passes on the client's name and role, not its own rights.
     let r#move = |role: &str| {
         let file = client.work.join(format!("{role}.pem")).display().to_string();
         cluster
@@ -141,7 +142,8 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
     Ok(())
 }
 
-/// As after an upgrade with stricter rules: a member proposes what this version would refuse.
+/// Simulates an upgrade to stricter validation: a member proposes a document that this version
+/// would refuse.
 #[test]
 fn a_document_that_is_valid_no_longer_is_not_gone_back_to() -> Result<()> {
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
@@ -185,8 +187,8 @@ fn a_document_that_is_valid_no_longer_is_not_gone_back_to() -> Result<()> {
     Ok(())
 }
 
-/// Every call, field and value of an enumeration is in docs/api.md, each call's fields under its
-/// own heading.
+/// docs/api.md mentions every call, field and enum value. Each call's fields are under that call's
+/// heading.
 #[test]
 fn the_documentation_has_every_call_and_field() {
     let text = fs::read_to_string(root().join("docs/api.md")).expect("docs/api.md");
@@ -214,7 +216,7 @@ fn missing(proto: &str, docs: &str) -> Vec<String> {
             [before @ .., "=", _, _] | [before @ .., "=", _] if !around.is_empty() => {
                 let field = before.last().copied().unwrap_or_default();
                 let message = around.first().cloned().unwrap_or_default();
-                // From where the message is told of to the next heading.
+                // Search from the first mention of the message to the next heading.
                 let from = docs.find(&format!("`{message}`")).map_or("", |at| &docs[at..]);
                 let part = from.split("\n#").next().unwrap_or_default();
                 if !part.contains(&format!("`{field}`")) {

@@ -1,4 +1,4 @@
-//! `doctor` finds what was broken for it to find, and nothing on a machine that is well.
+//! `doctor` finds each fault that the test creates, and finds none on a healthy machine.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,8 @@ use serde_json::Value;
 
 const VIP: &str = "192.168.1.100";
 
-/// What it finds, less what it says of a test's directory in memory; and the line it ends with.
+/// Returns the findings of `doctor` and its error message. Omits the disk check, because the test's
+/// directory is in memory.
 fn examine(cluster: &Cluster, index: usize) -> (Vec<Value>, String) {
     let node = &cluster.nodes()[index];
     let binary = find_binary().expect("a binary").display().to_string();
@@ -18,7 +19,7 @@ fn examine(cluster: &Cluster, index: usize) -> (Vec<Value>, String) {
         Ok(_) => String::new(),
         Err(error) => error.to_string(),
     };
-    // Where a check fails, the lab's own way of running a command gives no output.
+    // The lab returns no output from a command that fails, so `true` hides the exit status.
     let script = format!("{binary} --data-dir {data_dir} doctor --json; true");
     let json = node.host.run("sh", &["-c", &script]).expect("JSON");
     let mut found: Vec<Value> = serde_json::from_str(json.trim()).expect("JSON");
@@ -46,7 +47,7 @@ fn what_is_broken_is_found_and_named() -> Result<()> {
         assert_eq!(failures(&cluster, index), Vec::<String>::new());
     }
 
-    // A machine that is no member has the VIP: the old pair's, forgotten.
+    // A machine outside the cluster has the VIP, like a forgotten keepalived router.
     let stranger = Host::new("stranger")?;
     let port = cluster.lan.attach(&stranger, "eth0", 77)?;
     stranger.ip(&format!("addr add {VIP}/24 dev eth0"))?;
@@ -69,7 +70,7 @@ fn what_is_broken_is_found_and_named() -> Result<()> {
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].starts_with("ds3 at 192.168.1."), "{found:?}");
 
-    // Without a daemon it looks at the machine alone.
+    // Without a daemon, `doctor` checks only the machine.
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     let (found, _) = examine(&cluster, 0);
@@ -87,7 +88,7 @@ fn the_fence_of_a_node_that_is_no_more_is_named_and_removed() -> Result<()> {
     cluster.wait_for_holder("VI_1")?;
     cluster.cli(0, &["move", "VI_1", "--to", "ds1"])?;
 
-    // ds1's disk is lost. The machine joins again, as the manual says, and its old fence stays.
+    // ds1 loses its disk. The machine joins again as the manual describes, and its old fence stays.
     let lost = settings(&cluster.nodes()[0].data_dir);
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
@@ -111,7 +112,8 @@ fn the_fence_of_a_node_that_is_no_more_is_named_and_removed() -> Result<()> {
 
     let old = pin_dir(&lost);
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-    // It may say that it is there and gone again before it says that it can't be.
+    // The result is ignored: ds1 may get the lease and lose it again before it reports that it is
+    // not eligible.
     let _ = cluster.cli(1, &["move", "VI_1", "--to", "ds1"]);
     daemon.wait_for_line(&format!("leasehold doctor --remove-fence {old}"), SOON)?;
     let here = cluster.nodes()[0].port.mac;

@@ -1,17 +1,18 @@
-//! Changes in a few words each: two sites built from nothing, and several editors at once.
+//! The editing commands: two sites built from an empty configuration, and concurrent editors.
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::site::plan;
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Result, find_binary};
 
-/// One site: its keepalived.conf for each director, and the commands that say the same.
+/// A site's keepalived.conf for each director, and the commands that produce the same
+/// configuration.
 struct Site {
     keepalived: fn(&str, &str, u8) -> String,
     commands: &'static [&'static str],
 }
 
-/// A TUN site: TCP checks, router ids and priorities that differ.
+/// A TUN site with TCP checks, and a different router id and priority on each director.
 const TUNNELS: Site = Site {
     keepalived: |director, state, priority| {
         let real = |address: &str| {
@@ -84,7 +85,7 @@ fn refused(cluster: &Cluster, line: &str) -> String {
     say(cluster, 1, line).expect_err(line).to_string()
 }
 
-/// What importing the site's files gives.
+/// The document that results from importing the site's keepalived.conf files.
 fn imported(cluster: &Cluster, site: &Site) -> Result<String> {
     let directory = cluster.nodes()[0].data_dir.parent().expect("a parent").to_owned();
     let files = [("ds1", "MASTER", 100), ("ds2", "BACKUP", 90)].map(|(name, state, priority)| {
@@ -109,7 +110,7 @@ fn two_sites_from_nothing() -> Result<()> {
                 println!("leasehold {line}\n{said}");
             }
             assert_eq!(cluster.cli(2, &["export"])?.trim(), imported(&cluster, &site)?.trim());
-            // And away again, the last with its name.
+            // Remove everything again. Removing the last instance needs `--allow-empty`.
             let vs = site.commands.iter().find(|line| line.starts_with("vs add ")).expect("one");
             let vs = vs.split_whitespace().find(|word| word.ends_with(":80")).expect("a name");
             say(&cluster, 0, &format!("vs rm {vs}"))?;
@@ -170,7 +171,7 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     assert!(why.contains("did you mean quorum?"), "{why}");
     assert_eq!(revision(&cluster, 0)?, at, "nothing half done");
 
-    // An operator's word ends with what it is about.
+    // An override is deleted together with its real server.
     say(&cluster, 0, "rs drain 192.168.1.100:80 192.168.1.8:80")?;
     say(&cluster, 1, "vs rm 192.168.1.100:80")?;
     say(&cluster, 2, "vs add 192.168.1.100:80 -s rr")?;
@@ -182,7 +183,7 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     })
 }
 
-/// Each adds ten real servers of its own while the others do; all of them are there at the end.
+/// Each editor adds ten real servers, concurrently with the other editors. No server may be lost.
 #[test]
 fn of_eight_editors_none_loses_a_change() -> Result<()> {
     const EDITORS: u16 = 8;

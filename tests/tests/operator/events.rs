@@ -1,4 +1,4 @@
-//! What happened, as any member tells it afterwards: events, and a lost quorum in every place.
+//! The event history that every member reports, and all the places that show a lost quorum.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn events(cluster: &Cluster, member: usize, words: &[&str]) -> Option<Vec<Value>
     text.lines().map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// The latest event of `member` whose text has all of these parts.
+/// Waits for an event on `member` whose text contains all `parts`, and returns the latest match.
 fn wait_for_event(cluster: &Cluster, member: usize, parts: &[&str]) -> Result<Value> {
     let has_all = |event: &Value| {
         event["text"].as_str().is_some_and(|text| parts.iter().all(|part| text.contains(part)))
@@ -99,7 +99,7 @@ fn a_lost_quorum_is_said_everywhere_and_so_is_its_return() -> Result<()> {
         })?;
     }
 
-    // Whoever is left has the VIP, and will get it back without a new grant.
+    // The isolated member holds the VIP, and will get it back without a new grant.
     let mark = cluster.daemon(holder)?.mark();
     Fault::Partition.inject(&cluster, INSTANCE, holder)?;
     let status = wait_for_status(&cluster, holder, |text| text.contains("1 of 3 voters"))?;
@@ -126,7 +126,7 @@ fn a_lost_quorum_is_said_everywhere_and_so_is_its_return() -> Result<()> {
     let said = log[mark..].iter().take_while(|line| !line.contains("quorum is back"));
     let said: Vec<_> = said.filter(|line| line.contains("quorum lost")).collect();
     assert!(said.len() == 1 && said[0].contains("ERROR"), "{said:#?}");
-    // What it saw alone reaches the others.
+    // The events that the member recorded while it was isolated reach the other members.
     let alone = name(&cluster, holder);
     wait_for_event(&cluster, others[1], &[&format!("{alone} has no quorum")])?;
     wait_for_event(&cluster, others[1], &[&format!("{alone} has a quorum again")])?;
@@ -156,12 +156,13 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
     wait_for_event(&cluster, 1, &["applied revision", "track the application"])?;
 
     cluster.wait_for("a repair", |this| {
-        // It is no repair while the address is still being bound, and an error before that.
+        // Retry: the deletion fails before the address is bound, and is not reported as a repair
+        // while the binding is in progress.
         let _ = this.nodes()[0].host.ip("addr del 192.168.1.100/24 dev eth0");
         this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was gone"))
     })?;
 
-    // Before Linux 6.6 the fence hangs on the qdisc; since then, on links that are pinned.
+    // Before Linux 6.6 the fence is attached to the qdisc. Later kernels use pinned links.
     let detach = format!(
         "tc qdisc del dev eth0 clsact || \
          find {} -name '*_in' -exec bpftool link detach pinned {{}} ';'",
@@ -191,12 +192,12 @@ fn news_waits_for_stalled_disks_and_costs_no_lease() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 128)), ..Plan::new(find_binary()?) };
     let (cluster, vip) = (Cluster::start(&plan)?, [192, 168, 1, 100].into());
     cluster.apply("toml", &(instance(INSTANCE, 88, &[vip]) + "director.ds1.priority = 150\n"))?;
-    // The leadership leaves the holder, and nothing is written for a while.
+    // Wait until the holder is not the leader, and nothing has been written to the log for a while.
     cluster.wait_for("the cluster to settle", |this| {
         this.leader().filter(|leader| *leader != 0 && this.holder(INSTANCE) == Some(0))?;
         let applied = || this.status(0).map(|status| status["cluster"]["applied"].clone());
         let before = applied()?;
-        // Sleeps for two rounds of news, to see that none is left.
+        // Sleeps for two rounds of event reports, to be sure that no event is pending.
         std::thread::sleep(Duration::from_secs(1));
         (applied()? == before).then_some(())
     })?;

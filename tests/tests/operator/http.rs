@@ -1,4 +1,4 @@
-//! The HTTP listener as Prometheus, a browser and careless clients find it.
+//! The HTTP listener as seen by Prometheus, a browser and misbehaving clients.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use leasehold_tests::{INSTANCE, root};
 
 const REAL: &str = r#"{virtual_server="192.168.1.100:80",real_server="192.168.1.9:80"}"#;
 
-/// One director that serves one real server, which is up as long as its `Web` lives.
+/// Starts one director with one real server. The real server is up until its `Web` is dropped.
 fn site(run: Vec<&'static str>) -> Result<(Cluster, Web, Host)> {
     let cluster =
         Cluster::start(&Plan { directors: 1, profile: "wan", run, ..Plan::new(find_binary()?) })?;
@@ -68,7 +68,7 @@ fn metrics_pass_promtool_follow_the_facts_and_are_all_documented() -> Result<()>
     for family in families.filter_map(|line| line.split(' ').next()) {
         assert!(manual.contains(&format!("`{family}`")), "docs/monitoring.md lacks {family}");
     }
-    // Traffic is counted only by IPVS: `nat.rs` sees to that.
+    // Only IPVS counts traffic, so those metrics may be missing here. `nat.rs` tests them.
     let used = read("monitoring/alerts.yml") + &read("monitoring/dashboard.json");
     let mut unknown = &names(&used) - &names(&text);
     unknown.retain(|name| {
@@ -114,7 +114,7 @@ fn the_listener_is_optional_read_only_and_bounded() -> Result<()> {
     assert_eq!(code("GET /node.json HTTP/1.1"), Some(404));
     assert_eq!(code("GET /status.json HTTP/1.1\r\nHost: example.com:9740"), Some(421));
     assert_eq!(code("GET /status.json HTTP/1.1\r\nHost: localhost:9740"), Some(200));
-    // Refused, or hung up on before the refusal is read.
+    // The listener replies 431, but may close the connection before the client reads the reply.
     let long = code(&format!("GET / HTTP/1.1\r\nPadding: {}", "x".repeat(40_000)));
     assert!(matches!(long, Some(431) | None), "{long:?}");
     assert!(!get(&host, "/metrics").expect("an answer").1.contains("keepalived_"));

@@ -56,7 +56,7 @@ fn a_missing_check_is_ignored_until_it_is_there_and_each_director_runs_its_own()
     let vip = "192.168.1.100".parse().expect("an address");
     cluster.lan.observe(&cluster.client, &[vip])?.wait_for(vip, None, SOON)?;
     wait_until_shown(&cluster, "script chk is ignored: it did not start")?;
-    // Like many real checks, it has no `#!` line.
+    // Like many real check scripts, this script has no `#!` line.
     folder.program("check", "echo trying >&2\necho no luck at $1 >&2\nexit 1\n");
     for node in &cluster.nodes()[..2] {
         let text = format!("exited with 1 as user root: trying / no luck at {}", node.name);

@@ -1,5 +1,6 @@
-//! Debian's keepalived reads what `export --keepalived` writes: every document of the conformance
-//! tests, imported or in TOML, and those generated from fixed seeds, for every director they name.
+//! Debian's keepalived accepts the output of `export --keepalived`. The inputs are the documents of
+//! the conformance tests and those generated from fixed seeds. Each is exported for every director
+//! that it names.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +10,8 @@ use std::process::Command;
 use leasehold_lab::{Host, LabError, Result, find_binary};
 use toml::{Table, Value};
 
-/// What keepalived 2.2.7 says of a text that is right, and why that is no fault of the text.
+/// Warnings that keepalived 2.2.7 prints for a correct file, each with the reason why it is
+/// harmless.
 const EXPECTED: [(&str, &str); 24] = [
     ("No VIP specified; at least one is sensible", "nor has the document any"),
     ("Unknown keyword 'v3_checksum_as_v2'", "a word of 2.4"),
@@ -36,7 +38,8 @@ const EXPECTED: [(&str, &str); 24] = [
     ("has only 1 virtual router", "nor has the document more"),
     ("Rule has no preference specified", "the document leaves it to the kernel too"),
 ];
-/// The same, of what is tracked twice: keepalived watches an instance's own interface anyway.
+/// Harmless warnings about an interface that is tracked twice. keepalived always tracks an
+/// instance's own interface.
 const TWICE: [&str; 2] = ["since own interface", "is configured on VRRP instance and sync group"];
 
 #[test]
@@ -71,7 +74,7 @@ fn keepalived_reads_every_document_that_leasehold_writes() -> Result<()> {
     Ok(())
 }
 
-/// Every document without an error in the data of the core's tests.
+/// Every valid document in the test data of `node/config`.
 fn documents() -> Vec<PathBuf> {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/config/tests/data");
     let entries = |folder: PathBuf| {
@@ -92,7 +95,7 @@ fn read(path: &Path) -> (PathBuf, Table) {
     (path.to_owned(), text.parse().expect("TOML"))
 }
 
-/// Those that the document names; one where it names none.
+/// The directors that the document names, or `ds1` if it names none.
 fn directors(document: &Table) -> BTreeSet<String> {
     let in_table = |table: Option<&Value>| -> Vec<String> {
         let table = table.and_then(Value::as_table);
@@ -110,7 +113,7 @@ fn directors(document: &Table) -> BTreeSet<String> {
     all
 }
 
-/// Every interface that a document names: keepalived looks for each.
+/// Creates every interface that the documents name, because keepalived checks that each exists.
 fn interfaces(host: &Host, documents: &[(PathBuf, Table)]) -> Result<()> {
     let mut names = BTreeSet::new();
     for (_, document) in documents {
@@ -157,13 +160,13 @@ fn export(binary: &Path, document: &Path, director: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// keepalived 2.2.7 ends itself by SIGTERM where it tests a script of another user: it takes the
-/// shell for a parent that has died (`check_script_secure`).
+/// Replaces script users with root. keepalived 2.2.7 kills itself with SIGTERM when it tests a
+/// script of another user, because it mistakes the shell for a dead parent (`check_script_secure`).
 fn as_root(text: &str) -> String {
     let line = |line: &str| {
         let words = line.split(' ').map(|word| match word {
             "nobody" | "nogroup" | "staff" | "keepalived_script" => "root",
-            // Alone on its line it is a keyword.
+            // On a line by itself, `ops` is a keyword and not a user name.
             "ops" if line.trim() != "ops" => "root",
             word => word,
         });
@@ -172,18 +175,18 @@ fn as_root(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// What keepalived says of a file: nothing where it takes it as it is.
+/// The complaints of keepalived about a file. Empty if keepalived accepts the file unchanged.
 fn verdict(host: &Host, file: &Path) -> Result<Vec<String>> {
     let mut command = Command::new("timeout");
     command.args(["30", "nsenter"]).arg(format!("--net={}", host.path().display()));
     command.args(["keepalived", "--config-test", "--use-file"]).arg(file);
-    // There is no DNS here to wait for.
+    // The lab has no DNS server, so keep the resolver's timeout short.
     command.env("RES_OPTIONS", "timeout:1 attempts:1");
     let output = command.output().map_err(|error| LabError::Argument(error.to_string()))?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     match output.status.code() {
         Some(0) => Ok(Vec::new()),
-        // It runs, and something of it is ignored or changed; 6 is about scripts.
+        // keepalived would run, but ignores or changes part of the file. Status 6 concerns scripts.
         Some(5 | 6) => Ok(said.lines().map(str::to_owned).collect()),
         other => Ok(vec![format!("keepalived ended with {other:?}: {said}")]),
     }

@@ -1,7 +1,8 @@
-//! Debian's keepalived and Leasehold on every file of the importer's corpus. Where they disagree,
-//! `data/keepalived-verdicts.toml` says why; `docs/keepalived-verdicts.md` is made from it.
+//! Runs Debian's keepalived and Leasehold on every file of the importer's corpus.
+//! `data/keepalived-verdicts.toml` explains each disagreement, and `docs/keepalived-verdicts.md` is
+//! generated from the results.
 //!
-//! `LEASEHOLD_REWRITE=1` writes the document anew; the difference is for a reviewer.
+//! `LEASEHOLD_REWRITE=1` regenerates that document. Review the diff.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,10 +13,10 @@ use std::process::{Command, Output};
 use leasehold_lab::{Host, LabError, Result, find_binary};
 use leasehold_tests::root;
 
-/// One file's verdict, and the first words about it.
+/// A program's verdict on one file, and its first diagnostic.
 struct Verdict {
     word: &'static str,
-    /// Of how many lines the first is.
+    /// The total number of diagnostics.
     count: usize,
     first: String,
 }
@@ -52,14 +53,16 @@ fn files() -> Vec<PathBuf> {
     all
 }
 
-/// The exit codes of `keepalived -t` in 2.2.7: 0 right, 5 it would run without what it complains
-/// of, 6 a script that it would not run or a file that is missing, others it can't run. Later
-/// versions have 4, 5 and 3.
+/// keepalived's verdict, from the exit status of `keepalived -t`.
+///
+/// In 2.2.7, 0 means that the file is correct, and 5 that keepalived would ignore parts of it. 6
+/// means a rejected script or a missing file. Any other status means that keepalived cannot run.
+/// Later versions use 4, 5 and 3.
 fn theirs(host: &Host, file: &Path) -> Result<Verdict> {
     let name = file.display().to_string();
     let output = inside(host, &["keepalived", "-t", "-f", &name])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    // Beside what is wrong with a file it says what it does.
+    // keepalived prints informational lines as well as complaints.
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let word = match output.status.code() {
         Some(0) => TAKEN,
@@ -68,7 +71,7 @@ fn theirs(host: &Host, file: &Path) -> Result<Verdict> {
     };
     let place = format!("({name}: ");
     let ended = || match output.status.code() {
-        // `timeout` says of a program that a signal ended: 128 and its number.
+        // `timeout` exits with 128 plus the signal number if a signal killed the program.
         Some(code) if code > 128 => format!("ended by signal {}", code - 128),
         Some(_) | None => String::new(),
     };
@@ -84,7 +87,7 @@ fn ours(host: &Host, file: &Path) -> Result<Verdict> {
     let said = |line: &&str| line.contains(": warning: ") || line.contains(": error: ");
     let lines: Vec<&str> = text.lines().filter(said).collect();
     let is_error = |line: &&&str| line.contains(": error: ");
-    // The worst is what decides.
+    // Show the first error if there is one, otherwise the first warning.
     let first = lines.iter().find(is_error).or(lines.first()).copied().unwrap_or_default();
     let first = first.trim_start_matches("leasehold: ").replace(&format!("{name}:"), "");
     let word = match (output.status.code(), lines.is_empty()) {
@@ -95,7 +98,7 @@ fn ours(host: &Host, file: &Path) -> Result<Verdict> {
     Ok(Verdict { word, count: lines.len(), first })
 }
 
-/// Why they disagree, by file.
+/// The reason for each disagreement, by file name.
 fn reasons() -> BTreeMap<String, String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/keepalived-verdicts.toml");
     let text = fs::read_to_string(path).expect("the reasons");

@@ -1,4 +1,4 @@
-//! What a director tells when an instance comes and goes, end to end; and the example for AWS.
+//! Notifications when an instance changes state, and the example script for AWS.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -31,7 +31,7 @@ fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() ->
         instance("VI_2", 89, &vips[1..]),
     );
     cluster.apply("toml", &text)?;
-    // Every script of VI_2 hangs; those of VI_1 and all leases don't know it.
+    // Every script of VI_2 hangs. That must not affect the scripts of VI_1 or any lease.
     let holder = cluster.wait_for_holder("VI_1")?;
     cluster.wait_for_holder("VI_2")?;
     let name = &cluster.nodes()[holder].name;
@@ -55,7 +55,7 @@ fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() ->
         (held["holder"].as_str(), held["epoch"].as_u64()),
         (Some(name.as_str()), epochs.pop())
     );
-    // The pipe, which both directors write to here, had the same.
+    // The FIFO, which both directors share in this test, got the same transitions.
     let mut masters = 0;
     while masters < 3 {
         let line = next(&lines);
@@ -71,7 +71,7 @@ fn a_stop_is_told_after_the_lease_is_given_up() -> Result<()> {
     let folder = Folder::writable();
     let (sink, scripts) = folder.pipe("sink");
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
-    // At the stop it looks whether the address is bound still.
+    // The script reports the state, and whether the VIP is still bound.
     let text = format!(
         "#!/bin/sh\necho \"$3 $(ip addr show | grep -c 192.168.1.100)\" > {}\n",
         sink.display()
@@ -92,8 +92,9 @@ fn a_stop_is_told_after_the_lease_is_given_up() -> Result<()> {
     Ok(())
 }
 
-/// A cloud as far as the example asks for one: a table that refuses earlier epochs, and the
-/// interface that an address is on. `late` is what happens while the address moves.
+/// A fake `aws` command with just what the example needs: a table that rejects older epochs, and
+/// the interface that has the address. The file `late` simulates a newer claim that arrives while
+/// the address moves.
 const AWS: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" || exit 1
 echo "$1 $2" >> calls
@@ -189,7 +190,8 @@ fn the_example_for_aws_moves_for_a_later_epoch_and_refuses_an_earlier_one() {
     assert_eq!(cloud.run(9, "eni-2").status.code(), Some(0), "it can be run again");
 }
 
-/// Frozen between its claim and its move, it finds that it was late and mends that.
+/// The script is delayed between its claim and its move. It detects the newer claim and moves the
+/// address to the newer holder.
 #[test]
 fn the_example_for_aws_mends_what_it_did_too_late() {
     let cloud = Cloud::new();
@@ -203,7 +205,7 @@ fn the_example_for_aws_mends_what_it_did_too_late() {
 fn the_example_for_aws_runs_as_notify_master() -> Result<()> {
     let cloud = Cloud::new();
     let (_, done) = cloud.0.pipe("done");
-    // Where the checkout lies, the scripts' user may have no way in.
+    // Use a copy, because the scripts' user may have no access to the checkout.
     let copy = cloud.0.program("move", &fs::read_to_string(script()).expect("the example"));
     let wrapper = cloud.0.program(
         "wrapper",
@@ -218,7 +220,7 @@ fn the_example_for_aws_runs_as_notify_master() -> Result<()> {
     let vip = "192.168.1.100".parse().expect("an address");
     let text = instance("VI_1", 88, &[vip]);
     cluster.apply("toml", &format!("{text}notify_master = \"{}\"\n", wrapper.display()))?;
-    // Each grant runs it once more, and the last one counts.
+    // Each grant runs the script again, and the last run decides where the address is.
     let follows = || {
         assert_eq!(next(&done), "0");
         cluster.wait_for("the address to follow the lease", |cluster| {

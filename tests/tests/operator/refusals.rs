@@ -1,6 +1,6 @@
-//! What is said to bad input: every line as an operator sees it, in `data/refusals.txt`.
+//! The error messages for bad input, compared with `data/refusals.txt`.
 //!
-//! `LEASEHOLD_REWRITE=1` writes the file anew; the difference is for a reviewer to read.
+//! `LEASEHOLD_REWRITE=1` regenerates that file. Review the diff.
 
 use std::fmt::Write;
 use std::fs;
@@ -41,7 +41,7 @@ impl Desk {
         command.output().map_err(|error| LabError::Argument(error.to_string()))
     }
 
-    /// Notes what a command says and how it exits.
+    /// Runs a command, and records its standard error and exit status.
     fn ask(&mut self, what: &str, data_dir: &str, words: &[&str]) -> Result<()> {
         let output = self.output(&self.root.join(data_dir), words, None)?;
         self.note(what, &output);
@@ -75,7 +75,8 @@ impl Desk {
     }
 }
 
-/// How long the log is depends on elections; and it says when it was changed.
+/// Replaces the revision and the time of a change with placeholders, because they differ between
+/// runs.
 fn without_revision(text: &str) -> String {
     let Some((before, rest)) = text.split_once("at revision ") else { return text.to_owned() };
     let rest = rest.trim_start_matches(|digit: char| digit.is_ascii_digit());
@@ -129,7 +130,7 @@ fn configurations(desk: &mut Desk) -> Result<()> {
     desk.ask("import without a node's name", "ds1", &["import", "ds1.conf"])
 }
 
-/// Each with one fault, in an instance of which the rest is good.
+/// Each case adds one error to an otherwise valid instance.
 const VRRP: [(&str, &str); 22] = [
     ("VRRPv2 with a fraction", "version = 2\nadvert_int_ms = 500"),
     ("a group that is none", "mcast_dst_ip = \"192.168.1.9\""),
@@ -162,7 +163,8 @@ fn vrrp(desk: &mut Desk) -> Result<()> {
     Ok(())
 }
 
-/// Each with one fault: what is written of the virtual server, and of its real servers.
+/// Each case has one error. The fields are a title, the virtual server's settings, and its real
+/// servers.
 const VIRTUAL_SERVERS: [(&str, &str, &str); 20] = [
     ("an unknown scheduler", "lb_algo = \"fastest\"", ""),
     ("an unknown forwarding method", "lb_kind = \"FNAT\"", ""),
@@ -284,7 +286,7 @@ fn beginnings(desk: &mut Desk) -> Result<()> {
     desk.ask("a token that is none", "n1", &join("hello"))?;
     desk.ask("a directory that is no node", "n1", &["run"])?;
     desk.ask("a second daemon", "ds1", &["run"])?;
-    // Another node of its own, whose port the first one's daemon has.
+    // Initialize a separate node on the port that the first node's daemon uses.
     desk.ask(
         "(a node with the same port)",
         "n2",
@@ -316,7 +318,7 @@ fn tokens(desk: &mut Desk) -> Result<()> {
         let output =
             desk.output(&desk.root.join("j3"), &join("ds1", "192.168.1.93:7400", &expiring), None);
         let said = String::from_utf8_lossy(&output.ok()?.stderr).into_owned();
-        // The name is taken, which is told only while the token is good.
+        // Until the token expires, the error is that the name is already in use.
         said.contains("expired").then_some(())
     })?;
     desk.ask("a token that has expired", "j3", &join("j3", "192.168.1.93:7400", &expiring))?;
@@ -361,7 +363,7 @@ fn interfaces(desk: &mut Desk) -> Result<()> {
     desk.apply("(an interface that is missing)", "q.toml", &missing)?;
     let explained = desk.cluster.wait_for("the instance to be given up", |this| {
         let text = this.cli(0, &["explain", "VI_1"]).ok()?;
-        // It says so as soon as the lease is given up, and it stays so.
+        // `explain` names the interface from the moment the lease is released.
         (text.contains("eth9") && !text.contains("holds it")).then_some(text)
     })?;
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");

@@ -1,4 +1,4 @@
-//! Who changed what, when and why: history, differences, rollback, conflicts, plans and the watch.
+//! Revisions of the configuration: history, diffs, rollback, conflicts, dry runs and `--follow`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{LabError, Process, Program, Result, Signal, find_binary};
 use serde_json::Value;
 
-/// One instance and one virtual server, at the end of which real servers can be added.
+/// One instance and one virtual server. More real servers can be appended to the text.
 fn document(weight: u16, more: &str) -> String {
     format!(
         "[instance.VI_1]\nvirtual_router_id = 51\ninterface = \"eth0\"\npriority = 100\n\
@@ -21,7 +21,7 @@ fn document(weight: u16, more: &str) -> String {
 
 struct Desk {
     cluster: Cluster,
-    /// For files; of one member's data directory it is the parent.
+    /// The parent of the members' data directories, where the test writes its files.
     root: PathBuf,
 }
 
@@ -32,14 +32,14 @@ impl Desk {
         Ok(Desk { cluster, root })
     }
 
-    /// The words that apply this text, kept in a file of this name.
+    /// Writes `text` to `NAME.toml` and returns the path.
     fn file(&self, name: &str, text: &str) -> String {
         let file = self.root.join(format!("{name}.toml"));
         fs::write(&file, text).expect("a file in the test's directory");
         file.display().to_string()
     }
 
-    /// Applies by way of `director`; the revision that is then in force.
+    /// Applies `text` on `director` and returns the resulting revision.
     fn apply(&self, director: usize, text: &str, message: &str) -> Result<u64> {
         let file = self.file("document", text);
         let said = self.cluster.cli(director, &["apply", &file, "-m", message, "--json"])?;
@@ -51,7 +51,7 @@ impl Desk {
         Ok(json(&said)["revisions"].clone())
     }
 
-    /// What a command is refused with, without what the shell around it adds.
+    /// Runs a command that must fail, and returns its error message without the lab's additions.
     fn refused(&self, director: usize, words: &[&str]) -> String {
         let error = self.cluster.cli(director, words).expect_err("it is refused").to_string();
         let line = error.lines().find_map(|line| line.split_once("leasehold: "));
@@ -141,7 +141,7 @@ fn history_diff_and_rollback_outlive_every_daemon() -> Result<()> {
     rollback(&desk, first, second)
 }
 
-/// Back to the first of two revisions, by way of a director that does not lead.
+/// Rolls back to the first of two revisions, with commands that run on a follower.
 fn rollback(desk: &Desk, first: u64, second: u64) -> Result<()> {
     let follower = desk.follower()?;
     let old = desk.cluster.cli(follower, &["export", "--revision", &first.to_string()])?;
@@ -183,7 +183,7 @@ fn rollback(desk: &Desk, first: u64, second: u64) -> Result<()> {
     empty(desk, third)
 }
 
-/// One that takes every VIP away is put in force only where that is said.
+/// A rollback to a revision that has no VIPs needs `--allow-empty`.
 fn empty(desk: &Desk, before: u64) -> Result<()> {
     let file = desk.file("empty", "");
     desk.cluster.cli(0, &["apply", &file, "--allow-empty"])?;
@@ -206,7 +206,7 @@ fn a_client_is_named_by_its_certificate_wherever_it_asks() -> Result<()> {
     let file = desk.root.join("ops.pem");
     fs::write(&file, certificate).expect("a file in the test's directory");
     let file = file.display().to_string();
-    // One that does not lead passes it on.
+    // A follower forwards the call to the leader.
     let follower = desk.follower()?;
     let address = desk.cluster.peer_address(follower)?;
     let toml = desk.file("document", &document(1, ""));
@@ -226,7 +226,8 @@ fn a_client_is_named_by_its_certificate_wherever_it_asks() -> Result<()> {
 const WRITERS: usize = 8;
 const WRITES: usize = 4;
 
-/// Each adds real servers of its own to what it has read, and tries again where it was late.
+/// Each writer exports the document, adds a real server and applies the result. It retries after a
+/// conflict.
 #[test]
 fn of_many_writers_at_once_none_loses_an_update() -> Result<()> {
     let desk = Desk::new()?;
@@ -302,7 +303,7 @@ fn a_watch_tells_every_revision_and_ends_with_its_node() -> Result<()> {
     let line = all.wait_for_line("second", SOON)?;
     assert!(line.starts_with(&format!("{second}  ")), "{line}");
     assert!(line.ends_with("[~virtual server 192.168.1.100:80]  second"), "{line}");
-    // One that knows the first begins after it, and may be a program.
+    // With `--from`, the output starts after that revision. `--json` makes it machine-readable.
     let late = follow(&desk, follower, &["--from", &first.to_string(), "--json"])?;
     let event = json(&late.wait_for_line("second", SOON)?);
     assert_eq!(event["revision"], second);
@@ -352,7 +353,7 @@ fn a_plan_says_what_changes_and_where_everything_goes() -> Result<()> {
     assert_eq!(plan["plan"]["changes"][1]["name"], "VI_2");
     assert_eq!(told(&desk.history(0, &[])?).len(), 1, "nothing was changed");
 
-    // What was foretold happens.
+    // The VIP moves as the dry run predicted.
     desk.cluster.cli(follower, &["apply", &file, "-m", "as planned"])?;
     desk.cluster.wait_for(&format!("VI_1 to be at {to}"), |this| {
         (this.holder("VI_1").map(&name)? == to).then_some(())

@@ -1,4 +1,5 @@
-//! `--fence address-lifetime`: without BPF, slower, and still one answerer.
+//! `--fence address-lifetime` needs no BPF. It is slower, but still only one director replies for a
+//! VIP.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use leasehold_lab::{Result, find_binary};
 
 const INSTANCE: &str = "VI_1";
 
-/// A cluster slow enough for it.
+/// A timing profile whose ttl is long enough for this fence.
 const PROFILE: &str = "lifetime";
 
 #[test]
@@ -65,7 +66,7 @@ fn what_is_left_is_unbound_by_close_whatever_became_of_the_pins() -> Result<()> 
     cluster.wait_for_holder(INSTANCE)?;
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
-    // As a process that was killed while it pinned leaves it.
+    // Simulate a process that was killed before it had pinned its maps.
     let pins = cluster.pin_dir(0)?;
     let layouts = std::fs::read_dir(&pins).expect("pins");
     let layout = layouts.flatten().find(|one| one.path().is_dir()).expect("a layout").path();
@@ -75,7 +76,8 @@ fn what_is_left_is_unbound_by_close_whatever_became_of_the_pins() -> Result<()> 
     }
     let host = &cluster.nodes()[0].host;
     let bound = format!("{vip}/24");
-    // With a lifetime, as a director binds it: one without is the machine's own.
+    // Bind the address with a lifetime, as a director does. A permanent address counts as the
+    // machine's own.
     host.ip(&format!("addr replace {bound} dev eth0 valid_lft 30 preferred_lft 30"))?;
     cluster.cli(0, &["close"])?;
     let left = host.run("ip", &["addr", "show", "dev", "eth0"])?;
@@ -93,7 +95,7 @@ fn a_cluster_that_is_too_quick_for_it_is_refused() -> Result<()> {
         refused.contains("needs a ttl of at least").then_some(refused)
     })?;
     assert!(refused.contains("`leasehold init --profile lifetime`"), "{refused}");
-    // A start with the program works as before.
+    // The daemon still starts with the BPF fence.
     cluster.run(0)?;
     cluster.wait_for_voters()?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Machines whose processors are all busy with something else lose no lease.
+//! No lease is lost while other processes keep all processors busy.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const BUSY_FOR: Duration = Duration::from_secs(8);
 fn busy_processors_cost_no_lease() -> Result<()> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip = "192.168.1.100".parse().expect("an address");
-    // Each start of a script is a fork, which holds up the whole daemon for its time.
+    // Starting a script forks the daemon, which pauses the whole daemon during the fork.
     let scripts: String = (0..4)
         .map(|nth| format!("[script.s{nth}]\ninterval_ms = 100\nscript = '/bin/sleep 0.01'\n"))
         .collect();
@@ -31,7 +31,7 @@ fn busy_processors_cost_no_lease() -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < BUSY_FOR {
         assert_eq!(epoch(&cluster), before, "{:?}", cluster.instance("VI_1"));
-        // Sleeps between looks, so that it is not this test that keeps the processors busy.
+        // Sleeps between polls, so that the polling itself adds little load.
         std::thread::sleep(Duration::from_millis(200));
     }
     drop(burners?);
@@ -53,7 +53,7 @@ fn scripts_run_below_the_daemon() -> Result<()> {
     cluster.wait_for("a script at nice -5", |_| told().lines().any(|one| one == "-5").then_some(()))
 }
 
-/// The real-time priority of each thread of the process that has one, with the thread's name.
+/// The name and real-time priority of each real-time thread of the process.
 fn real_time(pid: &str) -> Vec<(String, u32)> {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let priority = |task: std::fs::DirEntry| {

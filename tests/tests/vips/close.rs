@@ -1,4 +1,4 @@
-//! `close` finishes what daemon and guard were both killed before they could.
+//! `close` cleans up after both the daemon and the guard were killed.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! A director that clients can't reach leaves their VIPs to one that they can.
+//! A director that clients cannot reach hands its VIPs to a director that they can reach.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use leasehold_lab::{Host, Lan, Result, Traffic, find_binary};
 
 const VIP: &str = "10.99.0.100";
 
-/// Peers talk on one network; clients and their router are on another.
+/// The members communicate on one network. The clients and their router are on another.
 struct Site {
     cluster: Cluster,
     lan: Lan,
@@ -61,9 +61,9 @@ fn a_gateway_counts_where_it_answers_another_director() -> Result<()> {
     let site = Site::new("track_gateway = [\"ROUTER\"]\n")?;
     let directors: Vec<&Host> = site.cluster.nodes().iter().map(|one| &one.host).collect();
     let silence = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
-    // It hears the others, which do not hear it: nobody could serve better.
+    // The router replies to no director, so no other director could serve better.
     silence(&directors)?;
-    // Sleeps for longer than a director needs to leave a VIP for such a reason.
+    // Sleeps for longer than a director takes to give up a VIP for an unreachable gateway.
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(site.cluster.wait_for_holder("web")?, 0);
     site.lan.heal_all()?;

@@ -1,7 +1,8 @@
-//! One answerer, whatever becomes of the holder: judged by a client on the wire.
+//! Only one director replies for a VIP, whatever happens to the holder. A client on the link checks
+//! this.
 //!
-//! Duplicates are asserted exactly. Outages are asserted loosely: a loaded machine of two cores
-//! must pass; the figures are the benchmark's.
+//! Duplicate replies are asserted exactly. The limits on outages are loose, so that a loaded
+//! machine with two cores passes. The benchmarks measure the real figures.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use leasehold_lab::cluster::{
 use leasehold_lab::{Result, Returns, find_binary};
 use leasehold_tests::{INSTANCE, serving};
 
-/// Well above a ttl, an election and a loaded machine; far below keepalived's forever.
+/// The longest outage allowed. It is well above a ttl plus an election, even on a loaded machine.
 const LOOSELY_MS: f64 = 5000.0;
 
-/// With flows open, whose every frame is judged.
+/// Injects each fault while connections are open, and checks every frame against the grants.
 fn all_hold(faults: &[Fault]) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     for fault in faults {
@@ -67,19 +68,21 @@ fn a_minority_holds_nothing_and_a_majority_takes_it_up_again() -> Result<()> {
     Ok(())
 }
 
-/// As machines do that share a host which stands still. Guards wake with their daemons, and by any
-/// clock those were silent for long.
+/// Simulates virtual machines whose common host pauses. Each guard resumes together with its
+/// daemon, and every clock shows that the daemon was unresponsive for a long time.
 #[test]
 fn a_pause_of_all_ends_no_daemon() -> Result<()> {
     let (cluster, vip) = serving()?;
     for _ in 0..3 {
-        // Each round by itself: who leads afterwards may give the lease to another, and back.
+        // Each round has its own observer, because the next leader may move the lease away and
+        // back.
         let observer = cluster.lan.observe(&cluster.client, &[vip])?;
         observer.wait_for(vip, None, SOON)?;
         for index in 0..3 {
             cluster.daemon(index)?.freeze_tree()?;
         }
-        // The kernel's fence alone; then well past what a guard waits for.
+        // Only the kernel's fence can stop the replies. The pause then lasts well beyond the
+        // guard's timeout.
         observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
         for index in 0..3 {
             cluster.daemon(index)?.thaw_tree();
@@ -106,7 +109,7 @@ fn two_directors_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
     for lost in 0..3 {
         cluster.daemon(lost)?.kill_tree()?;
         cluster.mark_down(lost);
-        // The kernel may answer for the rest of the ttl: what counts is who does afterwards.
+        // The killed holder's kernel may reply until the ttl ends, so wait for the next holder.
         let holder = cluster.wait_for("a holder that is up", |this| {
             this.holder(INSTANCE).filter(|holder| *holder != lost)
         })?;
@@ -134,7 +137,7 @@ fn an_address_that_changes_groups_has_one_answerer() -> Result<()> {
     assert_ne!(a, b, "equal priorities are spread");
     let observer = cluster.lan.observe(&cluster.client, &[vip, other])?;
     observer.wait_for(vip, Some(cluster.nodes()[a].port.mac), SOON)?;
-    // The two addresses trade places, so each moves to the other's holder.
+    // The two addresses swap instances, so each moves to the other instance's holder.
     cluster.apply("toml", &pair(&[other, third], &[vip, fourth]))?;
     observer.wait_for(vip, Some(cluster.nodes()[b].port.mac), SOON)?;
     observer.wait_for(other, Some(cluster.nodes()[a].port.mac), SOON)?;
@@ -160,7 +163,7 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     Ok(())
 }
 
-/// The other tests have the profile `relaxed`, in which renewals do not replace heartbeats.
+/// The other tests use the profile `relaxed`, in which renewals do not replace heartbeats.
 #[test]
 fn the_default_profile_survives_a_link_cut() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;

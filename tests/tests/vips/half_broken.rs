@@ -1,5 +1,5 @@
-//! Faults that leave every member running and most of its messages passing. Nothing heals them, and
-//! the VIP must be served all the same.
+//! Partial faults: every member keeps running and most messages get through. The VIP must be served
+//! while the fault lasts.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -12,7 +12,7 @@ const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const THREE_TTLS: Duration = Duration::from_secs(3);
 
-/// ds1 holds. Its successor by priority is the follower.
+/// A cluster in which ds1 holds the VIP, and `follower` has the next highest priority.
 struct Site {
     cluster: Cluster,
     leader: usize,
@@ -34,13 +34,13 @@ impl Site {
         Ok(Site { cluster, leader, follower, config })
     }
 
-    /// A client watches the fault, and what follows it, until `server` answers for good.
+    /// Injects `fault` while a client watches, and asserts that `server` serves the VIP in the end.
     fn is_served_by(&self, server: usize, fault: impl FnOnce() -> Result<()>) -> Result<()> {
         let observer = self.cluster.lan.observe(&self.cluster.client, &[VIP])?;
         observer.wait_for(VIP, None, SOON)?;
         let begun = now_ns();
         fault()?;
-        // Sleeps through the end of the lease, and through several attempts to place it.
+        // Sleeps until the lease has ended and the leader has tried several times to reassign it.
         std::thread::sleep(THREE_TTLS * 3);
         observer.wait_for(VIP, Some(self.cluster.nodes()[server].port.mac), THREE_TTLS)?;
         let seen = observer.stop()?;
@@ -54,7 +54,8 @@ impl Site {
         self.cluster.cli(0, &["drain", &self.cluster.nodes()[member].name]).map(drop)
     }
 
-    /// The follower is barred for one of `causes`, and gets the VIP once `heal` has let it catch up.
+    /// Asserts that the follower is not eligible for one of `causes`, and that it gets the VIP
+    /// after `heal` lets it catch up.
     fn follower_returns(&self, causes: &[&str], heal: impl FnOnce() -> Result<()>) -> Result<()> {
         let told = self.cluster.cli(0, &["explain", INSTANCE])?;
         let is_named = |cause| told.contains(&format!("priority 120, not eligible: {cause}"));
@@ -73,7 +74,7 @@ fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
         disk.stall()?;
         site.drain(0)
     });
-    // It stops answering heartbeats, and can't store a new leader's term either.
+    // The follower stops replying to heartbeats, and cannot store a new leader's term either.
     let causes = ["the leader can't reach it", "not heard", "it does not follow the log"];
     let returned = served.and_then(|()| site.follower_returns(&causes, || disk.thaw()));
     disk.thaw().and(returned)
@@ -88,7 +89,8 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
     let config = site.config.clone() + "preempt_delay_ms = 1\n";
     site.is_served_by(site.leader, || {
         host.run("nft", &[rules])?;
-        // Heartbeats and renewals fit. This entry does not, and all later ones wait behind it.
+        // Heartbeats and renewals are small enough to pass. This entry is dropped, which blocks all
+        // later entries.
         site.cluster.apply_with("toml", &config, &["-m", &"x".repeat(1024)])?;
         site.drain(0)
     })?;

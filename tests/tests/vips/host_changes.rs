@@ -1,5 +1,5 @@
-//! The machine under a director is changed by others: by managers of networks, by operators, by a
-//! mistake in the configuration.
+//! A director's machine is changed from outside: by a network manager, an operator or a
+//! configuration mistake.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
@@ -12,10 +12,10 @@ use leasehold_tests::Folder;
 
 const INSTANCE: &str = "VI_1";
 
-/// What a director of a healthy link should do at once.
+/// The time limit for anything that a director with a healthy link should do at once.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
-/// Two directors, of which the first is preferred.
+/// A configuration in which ds1 has the highest priority.
 fn preferred(more: &str) -> String {
     let vip = "192.168.1.100".parse().expect("an address");
     let director = format!("[instance.{INSTANCE}.director.ds1]\npriority = 150\n");
@@ -31,8 +31,8 @@ fn epoch(cluster: &Cluster) -> Option<u64> {
     cluster.instance(INSTANCE)?["epoch"].as_u64()
 }
 
-/// The link of the preferred director is well, and its kernel takes no IPv6 address: not for a
-/// packet size below that of IPv6.
+/// The preferred director's link is up, but its MTU is below the IPv6 minimum, so its kernel
+/// rejects the IPv6 VIP.
 #[test]
 fn a_director_that_cannot_serve_tries_by_itself_and_not_on_the_clients() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
@@ -44,7 +44,7 @@ fn a_director_that_cannot_serve_tries_by_itself_and_not_on_the_clients() -> Resu
         (this.holder(INSTANCE) == Some(1) && told.contains("could not serve it")).then_some(())
     })?;
     let before = epoch(&cluster);
-    // Two of its tries, at least.
+    // Wait long enough for ds1 to retry at least twice.
     let quiet = cluster
         .wait_longer_for("another grant", AT_ONCE, || (epoch(&cluster) != before).then_some(()));
     assert!(quiet.is_err(), "the VIP left a healthy holder");
@@ -54,8 +54,8 @@ fn a_director_that_cannot_serve_tries_by_itself_and_not_on_the_clients() -> Resu
     cluster.wait_longer_for("the preferred one to hold", AT_ONCE, healed)
 }
 
-/// As `systemctl restart systemd-networkd` does it: the host's own address is flushed and added
-/// again, and is then the second of its subnet.
+/// `systemctl restart systemd-networkd` removes the host's own address and adds it again. That
+/// makes it a secondary address behind the VIP.
 #[test]
 fn the_hosts_address_stays_first_and_a_new_mac_address_is_told() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
@@ -93,7 +93,7 @@ fn the_hosts_address_stays_first_and_a_new_mac_address_is_told() -> Result<()> {
     Ok(())
 }
 
-/// A VIP that is typed wrongly is a machine's own address.
+/// A mistyped VIP can be a machine's own address.
 #[test]
 fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
@@ -101,7 +101,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     let refused = cluster.apply("toml", &instance(INSTANCE, 88, &[own])).unwrap_err().to_string();
     assert!(refused.contains("the address by which its peers reach ds2"), "{refused}");
 
-    // One that its peers don't use.
+    // Next, an address of the machine that its peers do not use.
     let other: IpAddr = "192.168.1.77".parse().expect("an address");
     let host = &cluster.nodes()[1].host;
     host.add_address("eth0", &format!("{other}/24"))?;
@@ -114,7 +114,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     cluster.apply("toml", &config)?;
     cluster.wait_for_holder(INSTANCE)?;
     for to in ["ds2", "ds1"] {
-        // A lease that comes and goes takes nothing along.
+        // Gaining and losing the lease must not remove the machine's own address.
         cluster.wait_for(to, |this| this.cli(0, &["move", INSTANCE, "--to", to]).ok())?;
         let index = usize::from(to == "ds2");
         cluster.wait_for(to, |this| (this.holder(INSTANCE) == Some(index)).then_some(()))?;
@@ -131,7 +131,8 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     Ok(())
 }
 
-/// The VIP's /25 is more specific than the machine's /24, so the kernel would speak from the VIP.
+/// The VIP's /25 is more specific than the machine's /24, so the kernel would choose the VIP as the
+/// source address.
 #[test]
 fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let mut cluster = Cluster::start(&plan()?)?;
@@ -156,7 +157,7 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     }
     assert_eq!(Vec::from_iter(askers), ["192.168.1.1", "192.168.1.2"]);
 
-    // The holder has to connect to each of its peers anew.
+    // Restart the peers, so that the holder has to reconnect to each of them.
     for peer in [1, 2] {
         cluster.stop(peer)?;
         cluster.run(peer)?;
@@ -165,12 +166,12 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let connections = cluster.nodes()[0].host.run("ss", &["-Htn", "dport", "=", ":7400"])?;
     assert!(connections.contains("192.168.1.1:"), "{connections}");
     assert!(!connections.contains("192.168.1.100:"), "{connections}");
-    // So have commands.
+    // Commands must not connect from the VIP either.
     let rule = "table ip t { chain c { type filter hook input priority 0; ip saddr 192.168.1.100 drop; }; }";
     cluster.nodes()[1].host.feed("nft", &["-f", "-"], rule)?;
     let said = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
     assert!(said.contains("ds2 shakes hands"), "{said}");
-    // So has its guard.
+    // The guard must not connect from the VIP either.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
     cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)
 }
@@ -211,7 +212,8 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
     let script = format!("PATH={}:$PATH", folder.display());
     let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
     let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;
-    // Or all would be impaired for that, and none better than another.
+    // Without forwarding, all directors would be equally impaired, and the VIP would have no reason
+    // to move.
     cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "1"))?;
     let service = "[global]\ndataplane = \"nftables\"\n\
                    [[virtual_server]]\naddress = \"192.168.1.100:80\"\nlb_algo = \"rr\"\n";
@@ -225,7 +227,7 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
         }
         (last.1.elapsed().as_secs() >= 10).then_some(())
     })?;
-    // One for each director, and one of those may be quoted twice.
+    // Expect at most one report per director. One report may appear in two events.
     let events = cluster.cli(0, &["events"])?;
     assert!((1..=4).contains(&events.matches("not in the kernel yet").count()), "{events}");
     Ok(())
@@ -247,8 +249,9 @@ fn an_idle_member_needs_little_memory() -> Result<()> {
 #[test]
 fn a_request_to_a_peer_takes_one_packet_as_its_reply_does() -> Result<()> {
     let (cluster, _) = leasehold_tests::serving()?;
-    // The leader's requests are mostly heartbeats, and those of the others renewals. One in pieces
-    // takes two or three packets. A call that times out adds one, which later calls even out.
+    // The leader's requests are mostly heartbeats, and the followers' requests are mostly renewals.
+    // A request that is written in pieces would take two or three packets. A call that times out
+    // adds a packet without a reply, but later calls restore the ratio.
     for node in cluster.nodes() {
         cluster.wait_longer_for("under three packets for two replies", SOON * 3, || {
             let sockets = node.host.run("ss", &["--tcp", "--info", "dport", "7400"]).ok()?;

@@ -1,5 +1,5 @@
-//! When Leasehold goes, the addresses are free: Debian's keepalived serves them on the same machine,
-//! and a client is answered. After a crash they are not, until an operator says so.
+//! After a clean stop of Leasehold, Debian's keepalived can serve the VIPs on the same machine.
+//! After a crash, the VIPs stay fenced until an operator frees them.
 
 use std::fs;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ fn serving(directors: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// As the director's export has it.
+/// Starts keepalived on a director, with a configuration like the one that `export` writes.
 fn keepalived(cluster: &Cluster, index: usize) -> Result<Keepalived> {
     let text = format!(
         "vrrp_instance VI_1 {{\n    state BACKUP\n    interface eth0\n    virtual_router_id 88\n    \
@@ -35,7 +35,7 @@ fn keepalived(cluster: &Cluster, index: usize) -> Result<Keepalived> {
     Ok(program)
 }
 
-/// Packets, not only its word for an address.
+/// Whether the client can ping the VIP. An ARP reply alone is not enough.
 fn reaches(cluster: &Cluster) -> bool {
     cluster.client.run("ping", &["-c", "1", "-W", "1", VIP]).is_ok()
 }
@@ -45,7 +45,7 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     let mut cluster = serving(1)?;
     let pins = cluster.pin_dir(0)?;
     assert!(pins.exists());
-    // Nobody else can take it: the lease ends without a successor.
+    // There is no other director, so the lease ends without a successor.
     let daemon = cluster.daemon(0)?;
     daemon.kill(Signal::SIGTERM)?;
     daemon.wait_for_line("`leasehold close --all` frees them", SOON)?;
@@ -61,11 +61,11 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     assert!(refused.contains("a daemon runs here"), "{refused}");
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
-    // As the unit does.
+    // The systemd unit runs `close` after the daemon exits.
     assert_eq!(cluster.cli(0, &["close"])?.trim(), "ds1 answers for nothing");
     let successor = keepalived(&cluster, 0)?;
     assert!(!reaches(&cluster), "another director could have been given it");
-    // As a package that is removed, with its data.
+    // Simulate the removal of the package and its data.
     fs::remove_dir_all(&cluster.nodes()[0].data_dir).expect("the lab's own");
     let mark = successor.process().mark();
     assert_eq!(cluster.cli(0, &["close", "--all"])?.trim(), "no fence of a node is left here");

@@ -1,4 +1,4 @@
-//! Each link has a router address of its own, `fe80::1`, and each may be at another director.
+//! Each link has its own router address `fe80::1`, and different directors may hold them.
 
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::{Result, find_binary};
@@ -16,7 +16,7 @@ fn instance(name: &str, vrid: u8, interface: &str, at: &str) -> String {
 fn each_link_has_its_own_holder_of_one_address() -> Result<()> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     for node in cluster.nodes() {
-        // A link that no other director is on.
+        // Give each director a link that it shares with no other director.
         node.host.ip("link add lan9 type veth peer name far9")?;
         node.host.ip("link set lan9 up")?;
         node.host.ip("link set far9 up")?;
@@ -28,7 +28,8 @@ fn each_link_has_its_own_holder_of_one_address() -> Result<()> {
     };
     at("here", 0)?;
     at("there", 1)?;
-    // The director that has it on one link is a client of it on the other.
+    // The director that holds the address on one link is a client of that address on the other
+    // link.
     let asks = |index: usize| {
         let host = &cluster.nodes()[index].host;
         host.run("ping", &["-6", "-c", "1", "-W", "1", &format!("{ROUTER}%eth0")])

@@ -1,4 +1,5 @@
-//! Who answers for a VIP, as clients see it: failovers, tracking, VRRP, routes and the fence.
+//! Which director replies for a VIP, as clients see it: failovers, tracking, VRRP, routes and the
+//! fence.
 
 mod address_lifetime;
 mod busy;

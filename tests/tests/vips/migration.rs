@@ -1,5 +1,5 @@
-//! A pair of keepalived moves to Leasehold and back, all of it on the pair's own machines, while a
-//! client uses the VIP.
+//! A keepalived pair migrates to Leasehold and back on the same machines, while a client uses the
+//! VIP.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,8 @@ use leasehold_lab::{Observer, Result, Signal, find_binary, now_ns};
 
 const VIP: &str = "192.168.1.100";
 
-/// Three ttls. keepalived's own election takes 1.7 s where nobody says goodbye, and here all do.
+/// The longest outage allowed: three ttls. keepalived's election takes 1.7 s without a priority 0
+/// advert, and in this test every master sends one.
 const SILENT_NS: u64 = 3_000_000_000;
 
 fn vip() -> IpAddr {
@@ -27,13 +28,13 @@ fn keepalived(cluster: &Cluster, index: usize, priority: u8, state: &str) -> Res
     Ok(program)
 }
 
-/// In good order: its master says goodbye.
+/// Stops keepalived cleanly, so that a master sends an advert with priority 0.
 fn stop(program: Keepalived) -> Result<()> {
     program.process().kill(Signal::SIGTERM)?;
     program.process().wait(SOON).map(drop)
 }
 
-/// What a client felt since then, by its pings.
+/// Asserts that the client's pings saw no long outage since `since_ns`.
 fn assert_served(client: &Observer, since_ns: u64, when: &str) {
     let outage = client.snapshot().outage(vip(), since_ns);
     assert!(outage.as_ref().is_none_or(|one| one.length_ns < SILENT_NS), "{when}: {outage:?}");
@@ -73,7 +74,8 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     asked.wait_for(vip(), Some(mac(holder)), SOON)?;
     assert_served(&client, begun, "from keepalived to a director");
 
-    // Back again, first on a machine whose director does not hold it; then all leave.
+    // Migrate back: start keepalived on a machine that does not hold the VIP, then let all members
+    // leave.
     let begun = now_ns();
     let other = (holder + 1) % 3;
     let _successor = keepalived(&cluster, other, 200, "MASTER")?;

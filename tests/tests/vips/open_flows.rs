@@ -1,5 +1,5 @@
-//! A former holder sends nothing from a VIP, though its sockets and tracked connections remain and
-//! its client ignores announcements. Every frame on the link is judged against the grants.
+//! A former holder sends nothing from a VIP, even though its sockets and tracked connections remain
+//! and its client ignores announcements. Every frame on the link is checked against the grants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 /// Long enough for TCP to retransmit what was lost around the takeover.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
-/// `depose` makes the holder lose the VIPs. What it returns is kept until the verdict.
+/// `depose` makes the holder lose the VIPs. Its return value is kept alive until the end of the
+/// test.
 fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result<T>) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     let observer = cluster.observe_frames(&FLOWS_VIPS)?;
@@ -28,7 +29,7 @@ fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result
     })?;
     observer.wait_for_other(FLOWS_VIPS[0], mac, SOON)?;
     cluster.wait_for_flows(next)?;
-    // Sleeps while the former holder has every chance to send.
+    // Sleeps to give the former holder time to send a stray packet.
     std::thread::sleep(AFTERMATH);
 
     let seen = observer.stop()?;

@@ -1,5 +1,5 @@
-//! Who is back with a higher priority takes the VIP again, later or not at all, as keepalived's
-//! `preempt_delay` and `nopreempt` say: judged by a client on the wire.
+//! A director that returns with a higher priority takes the VIP back after `preempt_delay`, or
+//! never with `nopreempt`, as in keepalived. A client on the link checks this.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use leasehold_lab::{Observation, Observer, Result, Returns, find_binary, now_ns}
 const INSTANCE: &str = "VI_1";
 const PREFERRED: usize = 0;
 const OTHER: usize = 1;
-/// Ten times what a move takes.
+/// Ten times as long as a move takes.
 const PATIENT: Duration = Duration::from_secs(3);
 const DELAY: Duration = Duration::from_secs(8);
 
-/// The file of one of a pair, with a script that always ends well.
+/// The keepalived.conf of one router of a pair, with a tracked script that always succeeds.
 fn keepalived(priority: u8, word: &str) -> String {
     format!(
         "vrrp_script chk_haproxy {{\n    script \"/usr/bin/true\"\n    interval 2\n    weight 2\n}}\n\
@@ -49,8 +49,8 @@ impl World {
             Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
         let cluster = Cluster::start(&plan)?;
         let vip = "192.168.1.200".parse().expect("an address");
-        // The other may have it first, for a moment. The word counts from when the preferred one has
-        // it.
+        // The other director may hold the VIP briefly at first. Apply the preemption setting only
+        // after the preferred director holds the VIP.
         let early = cluster.lan.observe(&cluster.client, &[vip])?;
         apply(&cluster, "")?;
         early.wait_for(vip, Some(cluster.nodes()[PREFERRED].port.mac), SOON)?;
@@ -67,15 +67,15 @@ impl World {
         Ok(self.observer.wait_for(self.vip, Some(mac), SOON)?.received_ns)
     }
 
-    /// The preferred one dies, the other takes over, and the preferred one is back. Returns when it
-    /// was started.
+    /// Kills the preferred director, waits for the other one to take over, and restarts the
+    /// preferred one. Returns the time of the restart.
     fn lose_and_regain(&mut self) -> Result<u64> {
         self.cluster.daemon(PREFERRED)?.kill_tree()?;
         self.cluster.mark_down(PREFERRED);
         self.wait_for(OTHER)?;
         let started = now_ns();
         self.cluster.run(PREFERRED)?;
-        // From now on it could hold it: that it has said.
+        // Wait until the preferred director has reported that it is eligible.
         self.cluster.wait_for("the preferred one to be a candidate", |cluster| {
             let why = cluster.cli(OTHER, &["explain", INSTANCE]).ok()?;
             let line = why.lines().find(|line| line.trim_start().starts_with("ds1"))?;
@@ -84,12 +84,12 @@ impl World {
         Ok(started)
     }
 
-    /// And not given away because its holder was too slow.
+    /// Whether the VIP moved by preemption, and not because its holder was too slow.
     fn is_preempted(&self) -> bool {
         self.cluster.instance(INSTANCE).is_some_and(|one| one["cause"] == "preempted")
     }
 
-    /// Which of the two was the first to answer after that instant, and when.
+    /// The time of the first reply from `director` at or after `from_ns`.
     fn first_answer(&self, seen: &Observation, director: usize, from_ns: u64) -> Option<u64> {
         let mac = self.cluster.nodes()[director].port.mac;
         let answers = &seen.records[&self.vip].answers;
@@ -105,7 +105,7 @@ fn with_nopreempt_it_stays_where_it_is() -> Result<()> {
     let mac = world.cluster.nodes()[PREFERRED].port.mac;
     let early = world.observer.wait_for(world.vip, Some(mac), PATIENT).is_ok();
     assert!(!(early && world.is_preempted()), "it took it from the other");
-    // Nothing but that word kept it there.
+    // Without `nopreempt` the VIP moves, so only that setting kept it in place.
     let preempts = now_ns();
     apply(&world.cluster, "")?;
     world.wait_for(PREFERRED)?;
@@ -113,7 +113,7 @@ fn with_nopreempt_it_stays_where_it_is() -> Result<()> {
     let first = world.first_answer(&seen, PREFERRED, started).expect("it answers now");
     assert!(early || first > preempts, "it answered {} ns too early", preempts - first);
     assert_eq!(seen.duplicates(world.vip, Returns::Granted(&world.cluster.grants(INSTANCE)?)), []);
-    // And where the other is gone, the word keeps nobody from serving.
+    // `nopreempt` does not prevent a takeover when the holder dies.
     apply(&world.cluster, "nopreempt")?;
     world.cluster.daemon(PREFERRED)?.kill_tree()?;
     world.cluster.mark_down(PREFERRED);

@@ -1,4 +1,4 @@
-//! Routes and rules of an instance are where its lease is, and nowhere else, whatever dies.
+//! An instance's routes and rules exist only on its holder, whichever process dies.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use leasehold_lab::cluster::{Cluster, Fault, Plan, instance};
 use leasehold_lab::{Result, find_binary, until};
 
 const INSTANCE: &str = "VI_1";
-/// A look each second, and time to look.
+/// The daemon checks the routes once a second. The extra second is for the check itself.
 const PUT_BACK_WITHIN: Duration = Duration::from_secs(2);
 
 const ROUTE: &str = "10.50.0.0/16 via 192.168.1.254 dev eth0 proto 76 src 192.168.1.100";
@@ -15,8 +15,8 @@ const RULE: &str = "100:\tfrom 192.168.1.100 lookup 1000 proto 76";
 const THEIRS: [&str; 2] =
     ["route add 10.60.0.0/16 dev eth0 proto static", "rule add from 10.9.9.9 table 1000"];
 
-/// How many of the lines that ours are made of are in the kernel of this director; the lines of
-/// others are always there.
+/// Counts Leasehold's routes and rules in the director's kernel. Also asserts that the route and
+/// rule of another program are still there.
 fn there(cluster: &Cluster, index: usize) -> usize {
     let host = &cluster.nodes()[index].host;
     let all = |words: &str| host.ip(words).expect("ip");
@@ -26,8 +26,8 @@ fn there(cluster: &Cluster, index: usize) -> usize {
     shown.lines().filter(|line| line.contains("proto 76")).count()
 }
 
-/// Waits until a holder that is not `before` has all of it, and no other has any; of `dead` nobody
-/// asks.
+/// Waits until a holder other than `before` has all the routes and rules, and no other director has
+/// any. The director `dead` is not checked.
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("routes at the holder, and nowhere else", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;
@@ -62,7 +62,7 @@ fn they_go_where_the_lease_goes() -> Result<()> {
     until("what was deleted is put back", PUT_BACK_WITHIN, || {
         (there(&cluster, first) == 3).then_some(())
     })?;
-    // One that can't be added is said once, and costs nothing.
+    // A route that cannot be added is logged once, and has no other effect.
     let output = cluster.daemon(first)?.output();
     assert_eq!(output.iter().filter(|line| line.contains("none0")).count(), 1, "{output:?}");
 
@@ -70,7 +70,7 @@ fn they_go_where_the_lease_goes() -> Result<()> {
     let second = wait_until_only(&cluster, Some(first), None)?;
 
     cluster.daemon(second)?.kill(leasehold_lab::Signal::SIGKILL)?;
-    // Its guard has removed them.
+    // The guard of the killed daemon removes the routes.
     let third = wait_until_only(&cluster, Some(second), None)?;
     cluster.mark_down(second);
     cluster.run(second)?;
@@ -81,7 +81,7 @@ fn they_go_where_the_lease_goes() -> Result<()> {
     assert_eq!(there(&cluster, third), 3, "nobody was left to remove them");
     wait_until_only(&cluster, Some(third), Some(third))?;
     cluster.run(third)?;
-    // The next start has.
+    // The restarted daemon removes the leftover routes.
     wait_until_only(&cluster, None, None)?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Two instances on two networks that move together, whichever of the links goes.
+//! Two instances on two networks move together when either link fails.
 
 use std::net::IpAddr;
 
@@ -41,7 +41,7 @@ impl Site {
         Ok(Self { cluster, inside, _inner: inner, observers })
     }
 
-    /// Waits until both networks are answered by this director.
+    /// Waits until this director replies on both networks.
     fn is_at(&self, index: usize) -> Result<()> {
         let host = &self.cluster.nodes()[index].host;
         let macs = [self.cluster.lan.port(host)?.mac, self.inside.port(host)?.mac];
@@ -51,7 +51,8 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until both are answered by another director than this one, the same.
+    /// Waits until one director other than `than` replies on both networks, and returns that
+    /// director.
     fn is_at_another(&self, than: usize) -> Result<usize> {
         let mac = self.cluster.nodes()[than].port.mac;
         let answer = self.observers[0].wait_for_other(address(OUTSIDE), mac, SOON)?;
@@ -76,7 +77,7 @@ fn either_link_cut_moves_both() -> Result<()> {
     site.inside.link_down(host(first), End::Bridge)?;
     let second = site.is_at_another(first)?;
     site.inside.link_up(host(first), End::Bridge)?;
-    // The network of the directors themselves, too.
+    // Also cut the network on which the directors communicate.
     site.cluster.lan.link_down(host(second), End::Bridge)?;
     let third = site.is_at_another(second)?;
     site.cluster.lan.link_up(host(second), End::Bridge)?;
@@ -88,7 +89,7 @@ fn either_link_cut_moves_both() -> Result<()> {
     let networks = [(&site.cluster.lan, OUTSIDE), (&site.inside, INSIDE)];
     for (observer, (lan, vip)) in site.observers.into_iter().zip(networks) {
         let seen = observer.stop()?;
-        // A director has another MAC address in each network.
+        // A director has a different MAC address on each network.
         let on_this_lan = |mac| {
             let node = site.cluster.nodes().iter().find(|node| node.port.mac == mac)?;
             Some(lan.port(&node.host).ok()?.mac)

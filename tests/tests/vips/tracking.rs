@@ -1,4 +1,5 @@
-//! What a director watches decides who holds an instance: judged by a client on the wire.
+//! Tracked scripts, files and interfaces decide which director holds an instance. A client on the
+//! link checks this.
 
 use std::fs;
 use std::net::IpAddr;
@@ -26,14 +27,14 @@ impl World {
         Ok(Self { cluster, vip: "192.168.1.100".parse().expect("an address"), folder })
     }
 
-    /// The instance's table, open for more, and then other tables.
+    /// Applies the instance with `more` appended: further keys of the instance, then other tables.
     fn apply(&self, more: &str) -> Result<()> {
         let text = instance(INSTANCE, 51, &[self.vip]) + more;
         self.cluster.apply("toml", &text).map(|_| ())
     }
 
-    /// A script that fails at the directors which are flagged. Directors share the files of this
-    /// machine, and tell each other apart by their networks.
+    /// A script that fails on each director whose flag file exists. The directors share one file
+    /// system, so each flag is named after the director's network namespace.
     fn flag_script(&self) -> String {
         let folder = self.folder.display();
         format!(
@@ -156,8 +157,8 @@ fn scripts_that_hang_fork_or_babble_move_nothing() -> Result<()> {
         })
         .collect();
     let tracked: Vec<_> = scripts.iter().map(|(name, _)| format!("{name} = 1")).collect();
-    // On a busy machine each of them is late now and then, which is a point less: no reason to move
-    // where the next director is twenty behind.
+    // On a busy machine any script may time out, which lowers the priority by one. The priorities
+    // are twenty apart, so that does not move the VIP.
     let priorities = [100, 80, 60].iter().zip(world.cluster.nodes());
     let priorities: String = priorities
         .map(|(own, node)| {

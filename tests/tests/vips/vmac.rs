@@ -1,4 +1,5 @@
-//! A virtual MAC address moves with the lease: neighbours see one, whoever holds it.
+//! A virtual MAC address moves with the lease, so neighbours see the same MAC address for every
+//! holder.
 
 use std::net::IpAddr;
 
@@ -9,8 +10,9 @@ const INSTANCE: &str = "VI_1";
 const VRID: u8 = 88;
 const VIRTUAL: Mac = Mac([0, 0, 0x5e, 0, 1, VRID]);
 
-/// An answer is known by whom it goes to. A macvlan's broadcasts wait for a worker of the kernel's,
-/// on a busy machine for tens of milliseconds, and nobody may ask again by then.
+/// The number of source addresses that the observer cycles through. It matches a reply to its
+/// request by the address, so an address must not be reused too soon. On a busy machine, a
+/// broadcast to a macvlan can wait tens of milliseconds for a kernel worker.
 const ASKERS: usize = 200;
 
 fn has(cluster: &Cluster, index: usize) -> bool {
@@ -18,7 +20,7 @@ fn has(cluster: &Cluster, index: usize) -> bool {
     links.contains("vrrp.88@")
 }
 
-/// Waits until a holder that is not `before` has the interface, and nobody else who lives.
+/// Waits until a holder other than `before` has the macvlan, and no other running director has it.
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("a virtual MAC address at the holder alone", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;
@@ -52,7 +54,7 @@ fn it_goes_where_the_lease_goes_and_nothing_is_left() -> Result<()> {
     sniffer.wait_for_line_after(mark, "vrid 88, prio 100", SOON)?;
 
     cluster.daemon(second)?.kill(leasehold_lab::Signal::SIGKILL)?;
-    // Its guard has deleted it.
+    // The guard of the killed daemon deletes the macvlan.
     let third = wait_until_only(&cluster, Some(second), None)?;
     cluster.mark_down(second);
     cluster.run(second)?;

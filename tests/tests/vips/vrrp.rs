@@ -1,4 +1,5 @@
-//! VRRP beside Debian's keepalived: each believes the other, and the lease decides among ours.
+//! VRRP between Leasehold and Debian's keepalived. Each accepts the other's adverts, and the lease
+//! decides which director is master.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,16 +9,16 @@ use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{Host, Port, Result, Returns, Signal, find_binary, until};
 
 const INSTANCE: &str = "VI_1";
-/// keepalived's master-down interval at priority 100, and room for a busy machine.
+/// keepalived's master-down interval at priority 100, plus a margin for a busy machine.
 const PATIENT: Duration = Duration::from_secs(4);
 
-/// One way to speak VRRP.
+/// One variant of VRRP: version, authentication, address family and transport.
 struct Kind {
     name: &'static str,
     vip: &'static str,
-    /// In our instance.
+    /// Settings for Leasehold's instance.
     ours: &'static str,
-    /// In theirs.
+    /// Settings for keepalived's instance.
     theirs: &'static str,
     unicast: bool,
 }
@@ -62,7 +63,7 @@ const KINDS: [Kind; 5] = [
     },
 ];
 
-/// A cluster, and a host for keepalived on the same wire.
+/// A cluster, and a host for keepalived on the same link.
 struct Wire {
     cluster: Cluster,
     host: Host,
@@ -79,7 +80,7 @@ impl Wire {
         Ok(Self { cluster, host, port })
     }
 
-    /// Ours, of priority 150.
+    /// Applies Leasehold's instance, with priority 150.
     fn apply(&self, kind: &Kind, more: &str) -> Result<()> {
         let prefix = if kind.vip.contains(':') { 64 } else { 24 };
         let peers = if kind.unicast {
@@ -116,7 +117,7 @@ impl Wire {
         Keepalived::start(&self.host, &text)
     }
 
-    /// Our directors let go of it.
+    /// Removes the instance, so that the directors release its VIP.
     fn release(&self) -> Result<()> {
         let other = "[instance.OTHER]\nvirtual_router_id = 7\ninterface = \"eth0\"\n\
                      virtual_ipaddress = [\"192.168.1.200/24\"]\n";
@@ -128,8 +129,9 @@ impl Wire {
     }
 }
 
-/// It stays backup while we hold; takes over when we release; gives way to us; makes us give way;
-/// and when it stops, we have it again. At no time do two directors of ours answer.
+/// keepalived stays backup while a director holds the VIP, takes over when the cluster releases it,
+/// and yields when the cluster returns. With a higher priority, keepalived keeps the VIP until it
+/// stops. Two directors never reply at once.
 fn beside_keepalived(wire: &Wire, kind: &Kind) -> Result<()> {
     let vip: IpAddr = kind.vip.parse().expect("an address");
     wire.apply(kind, "foreign_master = \"yield\"\n")?;
@@ -187,7 +189,7 @@ fn keepalived_and_we_take_turns() -> Result<()> {
     Ok(())
 }
 
-/// The line that `tcpdump` makes of the adverts of a network whose group and number are its own.
+/// Checks what `tcpdump` prints for adverts with a custom multicast group and VRID.
 #[test]
 fn a_network_s_own_group_and_number_are_on_the_wire() -> Result<()> {
     let wire = Wire::start()?;
@@ -225,7 +227,7 @@ fn a_network_s_own_group_and_number_are_on_the_wire() -> Result<()> {
     Ok(())
 }
 
-/// The guard says it where the daemon can't.
+/// The guard sends the priority 0 advert when the daemon cannot.
 #[test]
 fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
     let wire = Wire::start()?;
@@ -241,7 +243,7 @@ fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
             let all: Vec<&str> = all.iter().map(String::as_str).collect();
             client.run("timeout", &[&["20", "tcpdump"], &all[..]].concat())
         });
-        // It listens when it hears an ordinary advert.
+        // Waiting for two ordinary adverts gives the first tcpdump time to start.
         let words = ["-nn", "-t", "-i", "eth0", "-c", "2", "ip", "proto", "112"];
         wire.cluster.client.run("tcpdump", &words)?;
         wire.cluster.daemon(holder)?.kill(Signal::SIGKILL)?;
@@ -251,7 +253,8 @@ fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
     })
 }
 
-/// With `warn`, the default, a stranger is told of and nothing is given up.
+/// With `foreign_master = "warn"`, the default, a foreign master is reported and the holder keeps
+/// the VIP.
 #[test]
 fn a_stranger_is_told_of() -> Result<()> {
     let wire = Wire::start()?;

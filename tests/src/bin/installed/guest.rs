@@ -13,10 +13,11 @@ use leasehold_lab::{Host, Lan, Mac, PortSpec, Process, Program, Scratch, until};
 pub(crate) const ADDRESS: &str = "192.168.1.3";
 pub(crate) const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 3]);
 
-/// Emulation is slow, and slower on a busy machine.
+/// The timeout for the guest. Emulation is slow, especially on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Starts the line that ends a command's output, with its exit status, or `up` after a boot.
+/// Prefix of the line that follows a command's output and holds its exit status. After a boot, the
+/// line holds `up` instead.
 const MARK: &str = "@@ ";
 
 const FILES: [(&str, &str); 5] = [
@@ -45,7 +46,8 @@ const ENABLED: [&str; 3] = [
     "/lib/systemd/system/systemd-networkd-wait-online.service",
 ];
 
-/// NetworkManager has its turn later. The others only cost time.
+/// Units that must not start. NetworkManager is unmasked by a later step, and the rest only waste
+/// time.
 const MASKED: [&str; 8] = [
     "NetworkManager.service",
     "NetworkManager-wait-online.service",
@@ -59,7 +61,7 @@ const MASKED: [&str; 8] = [
 
 pub(crate) struct Guest {
     shell: BufReader<UnixStream>,
-    /// Its output is the guest's console.
+    /// The QEMU process. Its output is the guest's console.
     pub(crate) emulator: Process,
     _folder: Scratch,
 }
@@ -101,7 +103,7 @@ impl Guest {
         Ok(guest)
     }
 
-    /// Runs one line in the guest and returns its output. Fails if any command in it does.
+    /// Runs a shell line in the guest and returns its output. Fails if any of its commands fails.
     pub(crate) fn run(&mut self, line: &str) -> Result<String> {
         self.send(line)?;
         let (output, status) = self.read().with_context(|| line.to_owned())?;
@@ -109,7 +111,7 @@ impl Guest {
         Ok(output)
     }
 
-    /// Starts a line without waiting for its end.
+    /// Sends a shell line to the guest without waiting for it to finish.
     pub(crate) fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.shell.get_mut(), "{line}")?)
     }
@@ -119,7 +121,7 @@ impl Guest {
         Ok(())
     }
 
-    /// The output up to the next mark, and the word after the mark.
+    /// Returns the output up to the next [`MARK`], and the word that follows the mark.
     fn read(&mut self) -> Result<(String, String)> {
         let mut output = String::new();
         for line in (&mut self.shell).split(b'\n') {

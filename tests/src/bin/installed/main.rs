@@ -1,5 +1,5 @@
-//! The life of the Debian package on a machine with systemd, from installation to purge. It takes
-//! minutes of emulation, so `.ci/installed` runs it, and `cargo test` does not.
+//! Tests the Debian package on a machine with systemd, from installation to purge. The emulation
+//! takes minutes, so `.ci/installed` runs this program and `cargo test` does not.
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
 mod guest;
@@ -13,7 +13,8 @@ use leasehold_lab::{Observer, now_ns};
 use guest::{ADDRESS, MAC};
 use site::{LONG, Site, TTL, VIP};
 
-/// The guest is preferred. It must be able to ping as an unprivileged user, and to program IPVS.
+/// The guest (ds3) has the highest priority. To hold the VIP, it must be able to run `ping` as an
+/// unprivileged user and to program IPVS.
 const CONFIGURATION: &str = r#"
 [instance.VI_1]
 virtual_router_id = 88
@@ -45,7 +46,7 @@ fn main() -> Result<()> {
     outcome.inspect(|()| println!("all checks passed"))
 }
 
-/// From the package to a VIP on a cluster of one.
+/// Installs the package and serves a VIP from a single-node cluster.
 fn install(site: &mut Site) -> Result<()> {
     site.show("dpkg -i new.deb")?;
     site.expect("systemctl is-failed leasehold || true", "inactive")?;
@@ -59,7 +60,7 @@ fn install(site: &mut Site) -> Result<()> {
     found(site)
 }
 
-/// From `init` to a VIP that answers.
+/// Creates a cluster with `init`, adds a VIP and waits until the VIP replies.
 fn found(site: &mut Site) -> Result<()> {
     let init = format!("leasehold init --name ds3 --listen {ADDRESS}:7400 --profile wan");
     site.expect(&init, "next: systemctl enable --now leasehold")?;
@@ -70,7 +71,8 @@ fn found(site: &mut Site) -> Result<()> {
     site.show("leasehold status").map(drop)
 }
 
-/// The commands of docs/operating.md, which end with keepalived on an empty machine.
+/// Runs the commands of docs/operating.md. The last ones hand the VIP to keepalived and remove
+/// Leasehold.
 fn operate(site: &mut Site) -> Result<()> {
     site.show("leasehold export > cluster.toml; leasehold apply cluster.toml")?;
     site.show(&format!("leasehold member address ds3 {ADDRESS}:7401"))?;
@@ -99,7 +101,8 @@ fn join(site: &mut Site) -> Result<()> {
     site.show("systemctl enable --now leasehold").map(drop)
 }
 
-/// Joins with the old binary installed by hand, and upgrades twice while it holds the VIP.
+/// Joins the cluster with a manually installed old binary, then upgrades twice while the guest
+/// holds the VIP.
 fn upgrade(site: &mut Site) -> Result<()> {
     site.show("dpkg --extract old.deb old; cp old/usr/bin/leasehold /usr/bin/; cp old/lib/systemd/system/leasehold.service /etc/systemd/system/")?;
     join(site)?;
@@ -155,7 +158,8 @@ fn network(site: &mut Site) -> Result<()> {
     restart(site, "NetworkManager")
 }
 
-/// A real-time loop starves every process and kernel thread. Only interrupts still run.
+/// Hangs the guest with a real-time loop, which starves every process and kernel thread. Only
+/// interrupts still run.
 fn watchdog(site: &mut Site) -> Result<()> {
     let options = "echo 'LEASEHOLD_OPTS=\"--watchdog required\"' > /etc/default/leasehold";
     site.show(&format!("{options}; ! systemctl restart leasehold"))?;
@@ -207,7 +211,7 @@ fn remove(site: &mut Site) -> Result<()> {
     .map(drop)
 }
 
-/// "From source" in docs/installing.md. The binary was compiled outside the emulator.
+/// Follows "From source" in docs/installing.md. The binary was compiled outside the emulator.
 fn by_hand(site: &mut Site) -> Result<()> {
     site.guest.run(&format!(
         "ip address del {VIP}/24 dev eth0; rm -r /run/systemd/system/leasehold.service.d; \
@@ -223,7 +227,8 @@ fn by_hand(site: &mut Site) -> Result<()> {
     found(site)
 }
 
-/// Runs a line that must make another director take the VIP over, at least for a while.
+/// Runs a shell line in the guest, and waits until another director has taken over the VIP, at
+/// least briefly.
 fn away(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
     site.show(line)?;
     let moved = || observer.snapshot().reigns(VIP).iter().any(|one| one.mac != MAC).then_some(());

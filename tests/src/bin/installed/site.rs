@@ -1,4 +1,5 @@
-//! The guest, two directors beside it, and a client that judges who answers for the VIP.
+//! The test network: the guest, two more directors, and a client that records who replies for the
+//! VIP.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use crate::guest::{self, Guest};
 
 pub(crate) const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 168, 1, 100));
 
-/// Enough for an emulated reboot.
+/// A timeout that is long enough for an emulated reboot.
 pub(crate) const LONG: Duration = Duration::from_secs(300);
 
 /// The ttl of the profile `wan`, which an emulated director needs.
@@ -22,13 +23,14 @@ pub(crate) struct Site {
     pub(crate) guest: Guest,
     /// ds1 and ds2, which run natively.
     pub(crate) peers: Cluster,
-    /// Holds the peers' binary.
+    /// The directory that contains the peers' binary.
     folder: Scratch,
     packages: PathBuf,
 }
 
 impl Site {
-    /// `packages` has `debian.tar`, `old.deb` and `new.deb`. The peers start as the old version.
+    /// The directory `packages` contains `debian.tar`, `old.deb` and `new.deb`. The peers start
+    /// with the old version.
     pub(crate) fn start(packages: &Path) -> Result<Self> {
         let folder = Scratch::new()?;
         let [tarball, old, new] =
@@ -48,7 +50,7 @@ impl Site {
         Ok(output)
     }
 
-    /// Like [`Self::show`], and the output must contain `expected`.
+    /// Like [`Self::show`], but fails unless the output contains `expected`.
     pub(crate) fn expect(&mut self, line: &str, expected: &str) -> Result<()> {
         ensure!(self.show(line)?.contains(expected), "`{line}` did not print {expected:?}");
         Ok(())
@@ -64,7 +66,8 @@ impl Site {
         Ok(())
     }
 
-    /// Asks less often than in other tests: each answer costs the emulator time.
+    /// Starts an observer that probes less often than in other tests, because each reply costs the
+    /// emulator time.
     fn observe(&self) -> Result<Observer> {
         let own = [VIP, guest::ADDRESS.parse()?];
         let settings = Settings {
@@ -79,8 +82,8 @@ impl Site {
         Ok(self.observe()?.wait_for(VIP, Some(guest::MAC), LONG).map(drop)?)
     }
 
-    /// Runs `act` while the guest holds the VIP, and waits until it does again. Meanwhile the VIP
-    /// must have one answerer at most, and be silent for `limit` at most.
+    /// Runs `act` while the guest holds the VIP, then waits until the guest holds it again. Fails
+    /// if two directors replied for the VIP at once, or if the outage was longer than `limit`.
     pub(crate) fn judge(
         &mut self,
         what: &str,
@@ -103,7 +106,7 @@ impl Site {
     }
 }
 
-/// Returns the path of the package's binary.
+/// Extracts the package and returns the path of its binary.
 fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
     let binary = folder.join("usr/bin/leasehold");
     // A running program can be unlinked, but not overwritten.

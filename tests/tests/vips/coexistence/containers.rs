@@ -9,7 +9,7 @@ use leasehold_lab::{Host, Process, Program, Result, Signal, find_binary};
 
 use super::{CONFIG, VIP, VIP6, reaches, serving, wait_for_holder, wait_until_reached};
 
-/// As Docker does it: behind a bridge, and masqueraded.
+/// Creates a container as Docker does: behind a bridge, with masquerading.
 fn container_on(director: &Host) -> Result<Host> {
     let container = Host::new("container")?;
     director.sysctl("net.ipv4.ip_forward", "1")?;
@@ -67,7 +67,8 @@ fn a_former_holder_that_is_its_own_real_server_accepts_nothing_from_a_stale_clie
     server.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
     let is_received = || server.recv(&mut [0; 1]).is_ok();
     let arrives = || client.send_to(b"?", (VIP, 7)).is_ok() && is_received();
-    // A new port each time: an entry that is older than the service stays untranslated.
+    // Use a new port each time, because a conntrack entry that is older than the service is never
+    // translated.
     let translated = cluster.wait_for("the service", |_| {
         let client = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0")).ok()?.ok()?;
         client.send_to(b"?", (VIP, 7)).ok().filter(|_| is_received())
@@ -90,11 +91,11 @@ fn interfaces_that_come_and_go_leave_no_pins() -> Result<()> {
     let links = cluster.pin_dir(0)?.join("layout1/links");
     let pins = || fs::read_dir(&links).map_or(0, Iterator::count);
     let (director, before) = (&cluster.nodes()[0].host, pins());
-    // Before Linux 6.6 the fence has no links.
+    // Before Linux 6.6 the fence uses no BPF links, so there are no pins to count.
     let with_veths = if before == 0 { 0 } else { before + 4 };
     director.ip("link add outer type veth peer inner")?;
     cluster.wait_for("the fence on both ends", |_| (pins() == with_veths).then_some(()))?;
-    // One end moves into a container, as runtimes do it.
+    // Move one end of the veth pair into a container, as container runtimes do.
     let container = Host::new("container")?;
     director.ip(&format!("link set inner netns {}", container.namespace()))?;
     director.ip("link del outer")?;

@@ -1,4 +1,4 @@
-//! Directors that share their machine and their link: with containers, other BPF programs, keepalived
+//! Directors that share their machine or their link with containers, other BPF programs, keepalived
 //! and other clusters.
 
 mod containers;
@@ -13,7 +13,7 @@ use leasehold_lab::{Host, Result, find_binary};
 const VIP: &str = "192.168.1.100";
 const VIP6: &str = "fd77::100";
 
-/// ds1 is preferred.
+/// ds1 has the highest priority.
 const CONFIG: &str = r#"
 [instance.VI_1]
 virtual_router_id = 88

@@ -1,4 +1,4 @@
-//! A second cluster on the link is given the first cluster's VIPs.
+//! A second cluster on the same link is configured with the first cluster's VIPs.
 
 use std::fs;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{CONFIG, VIP, VIP6, serving, vip, wait_for_holder};
 
-/// A machine on the first cluster's link on which `init` was run.
+/// A single-node cluster on the first cluster's link.
 struct SecondCluster {
     daemon: Process,
     _pins: PinDir,
@@ -41,7 +41,7 @@ impl SecondCluster {
         cli(self.daemon.host(), &self.directory, words)
     }
 
-    /// Returns the answer as JSON, with its warnings.
+    /// Applies `config` and returns the JSON response, which includes the warnings.
     fn apply(&self, config: &str) -> Result<String> {
         let file = self.directory.join("cluster.toml");
         fs::write(&file, config).expect("the test's own directory");
@@ -127,7 +127,7 @@ fn a_restarted_director_takes_no_vip_back_while_it_listens() -> Result<()> {
     cluster.run(0)?;
     wait_for_holder(&cluster, 0)?;
     let daemon = cluster.daemon(0)?;
-    // Lines begin with the time, as in 2026-01-01T12:00:00.000000Z.
+    // Log lines begin with a timestamp such as 2026-01-01T12:00:00.000000Z.
     let second_of = |text| -> Result<f64> {
         Ok(daemon.wait_for_line(text, SOON)?[17..26].parse().expect("seconds"))
     };

@@ -1,4 +1,5 @@
-//! Programs that insist on running before the fence, and programs that take over after a stop.
+//! BPF programs that keep attaching ahead of the fence, and programs that take over a VIP after a
+//! stop.
 
 use std::fs;
 
@@ -23,7 +24,7 @@ fn a_director_whose_fence_cannot_stay_first_says_so_and_gives_way() -> Result<()
     let doctor = cluster.cli(0, &["doctor"]).unwrap_err().to_string();
     assert!(doctor.contains("the fence can't stay first"), "{doctor}");
 
-    // It is still better than no holder.
+    // ds1 still gets the VIP if no other director can hold it.
     cluster.cli(0, &["drain", "ds2"])?;
     cluster.cli(0, &["drain", "ds3"])?;
     wait_for_holder(&cluster, 0)

@@ -1,4 +1,4 @@
-//! keepalived's BFD, imported and served by a routing daemon with a real peer.
+//! keepalived's BFD settings, imported and tested with a routing daemon and a real peer.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,8 +7,8 @@ use leasehold_lab::{Result, find_binary};
 
 use super::site::{Daemon, Site, page};
 
-/// Director `nth` tracks its router, and the first one has the highest priority. The first router is
-/// also a real server.
+/// Director `nth` tracks its router, and ds1 has the highest priority. The router of ds1 is also a
+/// real server.
 fn keepalived_conf(nth: usize) -> String {
     format!(
         "bfd_instance router {{\n neighbor_ip 10.0.{nth}.1\n}}\n\
@@ -21,7 +21,8 @@ fn keepalived_conf(nth: usize) -> String {
     )
 }
 
-/// Adds the page's line for a tracked neighbour, and slows BFD down for a busy machine.
+/// Adds the line for a tracked neighbour from `docs/routing.md`, and slows BFD down for a busy
+/// machine.
 fn with_neighbour(config: String) -> String {
     let config = config.replace("interval 100", "interval 700");
     let config = config.replace("protocol bfd {", "protocol bfd { neighbor 10.0.1.1;");
@@ -39,8 +40,8 @@ fn import(site: &Site) -> Result<String> {
     with_sockets(site, &document)
 }
 
-/// The binary is not installed and the sockets are not the usual ones, so a script stands in for
-/// `leasehold` and adds them.
+/// Replaces `leasehold` in the document with a wrapper script. The binary is not installed, and the
+/// wrapper passes the test's socket paths.
 fn with_sockets(site: &Site, document: &str) -> Result<String> {
     let script = site.folder.join("leasehold");
     let text = format!(
@@ -55,7 +56,7 @@ fn with_sockets(site: &Site, document: &str) -> Result<String> {
 }
 
 fn a_vip_leaves_a_director_whose_session_is_down(daemon: Daemon) -> Result<()> {
-    // Long leases: all these scripts keep a small machine busy, and no time is measured here.
+    // Use long leases: the scripts keep a small machine busy, and this test measures no times.
     let mut site = Site::new("wan")?;
     for director in 0..3 {
         site.host(director).sysctl("net.ipv4.ip_forward", "1")?;
@@ -71,7 +72,7 @@ fn a_vip_leaves_a_director_whose_session_is_down(daemon: Daemon) -> Result<()> {
     let ask = |site: &Site, words: &[&str]| {
         site.host(0).run(&site.folder.join("leasehold").display().to_string(), words)
     };
-    // No routing daemon runs yet, which must not cost the VIP.
+    // No routing daemon runs yet. The VIP must be served anyway.
     wait_for(&site, 0)?;
     assert!(ask(&site, &["bfd", "10.0.1.1", "--missing", "up"]).is_ok());
     assert!(ask(&site, &["bfd", "10.0.1.1"]).is_err());

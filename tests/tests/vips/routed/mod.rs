@@ -1,4 +1,4 @@
-//! VIPs that clients reach by a route, with real BIRD and real FRR as `docs/routing.md` sets them up.
+//! VIPs that clients reach by a route, with real BIRD and FRR configured as in `docs/routing.md`.
 
 mod bfd;
 mod site;
@@ -15,7 +15,7 @@ fn observe(site: &Site) -> Result<Observer> {
     Ok(observer)
 }
 
-/// Routes the VIPs to a director by hand.
+/// Adds static routes that send the VIPs to a director.
 fn point_at(site: &Site, director: usize) -> Result<()> {
     let nth = director + 1;
     site.router.ip(&format!("route replace {} via 10.0.{nth}.2", VIPS[0]))?;
@@ -30,7 +30,7 @@ fn the_fence_silences_a_vip_that_stays_on_lo() -> Result<()> {
     let observer = observe(&site)?;
     site.cluster.daemon(0)?.freeze_tree()?;
     for vip in vips() {
-        // For good, so that only the fence can end the answers.
+        // Make the address permanent, so that only the fence can stop the replies.
         site.host(0).ip(&format!("address replace {vip} dev lo"))?;
         observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
         site.host(0).run("ping", &["-c", "1", &vip.to_string()])?;
@@ -42,7 +42,8 @@ fn the_fence_silences_a_vip_that_stays_on_lo() -> Result<()> {
 fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<()> {
     let site = Site::new("relaxed")?;
     for director in 0..3 {
-        // Like a dummy, which not every kernel has. Without IPv6 the kernel itself sends nothing.
+        // A substitute for a dummy interface, which not every kernel has. With IPv6 disabled, the
+        // kernel itself sends nothing on it.
         let host = site.host(director);
         host.sysctl("net.ipv6.conf.default.disable_ipv6", "1")?;
         host.ip("link add vips up arp off type veth peer name void")?;
@@ -58,7 +59,7 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
     site.cluster.wait_for("the VIP to be bound", |_| {
         site.host(holder).ip("address show vips").ok().filter(|said| said.contains("192.0.2.11"))
     })?;
-    // Sleeps for longer than a director takes to report that it hears nobody.
+    // Sleeps for longer than a director takes to report that it receives no hellos.
     std::thread::sleep(Duration::from_secs(5));
     for (director, mark) in marks.into_iter().enumerate() {
         let link = site.host(director).ip("-json -statistics link show vips")?;
@@ -76,7 +77,8 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
     Ok(())
 }
 
-/// A routing daemon would announce a trial, and draw clients away from the holder.
+/// A routing daemon would announce the VIP during a bind probe, and draw clients away from the
+/// holder.
 #[test]
 fn a_director_that_starts_does_not_bind_a_routed_vip_for_a_trial() -> Result<()> {
     let mut site = Site::new("relaxed")?;
@@ -129,7 +131,8 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
         let began = now_ns();
         fault.inject(&site.cluster, "web", holder)?;
         if fault == Fault::CutLink {
-            // The router keeps its carrier, as behind a switch: only BFD can tell it.
+            // The router keeps its carrier, as it would behind a switch, so only BFD can detect the
+            // cut.
             let cut = "table netdev cut { chain in { type filter hook ingress device eth1 priority 0; \
                  policy drop; }; chain out { type filter hook egress device eth1 priority 0; \
                  policy drop; }; }\n";
@@ -152,7 +155,8 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
     Ok(())
 }
 
-/// What bounds the silence after a freeze, and can be checked exactly on a busy machine.
+/// Waits until the VIPs have a lifetime of one second. The lifetime limits the outage after a
+/// freeze and, unlike the outage, can be checked exactly on a busy machine.
 fn wait_for_brief_lifetimes(site: &Site, holder: usize) -> Result<()> {
     site.cluster.wait_for("lifetimes of one second", |_| {
         let said = site.host(holder).ip("address show lo").ok()?;

@@ -9,7 +9,7 @@ use leasehold_lab::{Host, Process, Program, Result, Scratch, find_binary, until}
 
 pub(crate) const VIPS: [&str; 2] = ["192.0.2.10", "2001:db8:ffff::10"];
 
-/// The number of the client's subnet. Those of the directors are 1 to 3.
+/// The number of the client's subnet. The directors have subnets 1 to 3.
 const CLIENTS: usize = 9;
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub(crate) fn vips() -> [IpAddr; 2] {
 }
 
 impl Site {
-    /// No routing daemon runs yet. Directors talk to each other on `eth0`.
+    /// Builds the network, without routing daemons. The directors communicate on `eth0`.
     pub(crate) fn new(profile: &'static str) -> Result<Site> {
         let cluster = Cluster::start(&Plan { profile, ..Plan::new(find_binary()?) })?;
         let (router, client) = (Host::new("router")?, Host::new("far")?);
@@ -68,8 +68,8 @@ impl Site {
         &self.cluster.nodes()[director].host
     }
 
-    /// Starts BIRD on the router, and `daemon` on each director as the page configures it. `edit`
-    /// changes the page's text first.
+    /// Starts BIRD on the router, and `daemon` on each director. The directors use the
+    /// configuration from `docs/routing.md`, after `edit` has changed it.
     pub(crate) fn route(&mut self, daemon: Daemon, edit: fn(String) -> String) -> Result<()> {
         let router = bird(&self.router, &self.folder.join("router"), &router_config())?;
         self.daemons.push(router);
@@ -94,7 +94,7 @@ impl Site {
         self.daemons.iter().filter(is_there).try_for_each(Process::kill_tree)
     }
 
-    /// Where a director's routing daemon has its sockets.
+    /// The directory of the sockets of a director's routing daemon.
     pub(crate) fn sockets(&self, director: usize) -> PathBuf {
         self.folder.join(self.host(director).namespace())
     }
@@ -112,7 +112,8 @@ impl Site {
         })
     }
 
-    /// Waits until the router sends both VIPs to a holder that is `wanted`, and to nobody else.
+    /// Waits until the router sends both VIPs to the same director, for which `wanted` is true.
+    /// Returns that director.
     pub(crate) fn wait_for_routes(&self, wanted: impl Fn(usize) -> bool) -> Result<usize> {
         self.cluster.wait_for("the routes to lead to the holder", |_| {
             let leads = |to: &usize, vip| {
@@ -123,7 +124,7 @@ impl Site {
         })
     }
 
-    /// Has the router drop a director's BFD packets, or pass those of all again.
+    /// Makes the router drop a director's BFD packets. With `None`, the router drops nothing.
     pub(crate) fn drop_bfd(&self, director: Option<usize>) -> Result<()> {
         let rule = director.map(|one| format!("iifname port{} udp dport 3784 drop;", one + 1));
         let rules = format!(

@@ -17,21 +17,22 @@ use super::{ALL, VIP, instance};
 const ROUTER: &str = "192.168.1.50";
 const REAL: [u16; 3] = [11, 12, 13];
 
-/// The director that comes and goes.
+/// The director that leaves and returns.
 const VICTIM: usize = 1;
 
-/// How long the load runs on after the routes have changed. Longer than a server sends without an
-/// acknowledgement, so that a download which the directors drop is noticed.
+/// How long the load continues after the routes have changed. This is longer than a server can send
+/// without an acknowledgement, so the test notices a download that the directors drop.
 const WATCHED: Duration = Duration::from_secs(4);
 
-/// Each visitor opens ten connections a second.
+/// Each client thread opens ten connections a second.
 const VISIT_EVERY: Duration = Duration::from_millis(100);
 
 const BFD: &str =
     "protocol device {}\nprotocol bfd { interface \"eth0\" { interval 500 ms; multiplier 6; }; }\n";
 const BGP: &str = "bfd on; connect delay time 1; connect retry time 1; error wait time 1, 2;";
 
-/// The cluster's client is the router. The directors and real servers are on one side of it.
+/// The cluster's client host acts as the router. The directors and real servers are on one side of
+/// it, and `client` is on the other.
 struct Site {
     cluster: Cluster,
     client: Host,
@@ -51,12 +52,13 @@ impl Site {
         client.ip("route add default via 10.9.0.1")?;
         router.sysctl("net.ipv4.ip_forward", "1")?;
         router.sysctl("net.ipv4.fib_multipath_hash_policy", "1")?;
-        // As a router has for the prefix that it announces. If the emulated machine stalls until all
-        // leases end, connections are delayed and not refused.
+        // A real router has a blackhole route for the prefix that it announces. If the emulated
+        // machine stalls until all leases end, this route makes connections wait instead of being
+        // refused.
         router.ip("route add blackhole 192.0.2.0/24")?;
         let mut real = Vec::new();
         for nth in REAL {
-            // Without its nginx: the load has servers of its own.
+            // Keep only the host and drop its nginx, because the load runs its own servers.
             let RealServer { host, .. } =
                 RealServer::start(&cluster.lan, &format!("rs{nth}"), nth, VIP, Mode::Direct)?;
             host.ip(&format!("route add default via {ROUTER}"))?;
@@ -90,7 +92,7 @@ impl Site {
     fn wait_for_routes(&self, wanted: &[usize]) -> Result<()> {
         let cluster = &self.cluster;
         cluster.wait_longer_for(&format!("routes to the directors {wanted:?}"), LATER, || {
-            // Sleeps so that the load gets the machine's one processor.
+            // Sleeps so that the load gets the machine's only processor.
             std::thread::sleep(Duration::from_millis(500));
             let route = cluster.client.ip(&format!("route show {VIP}")).ok()?;
             let is_hop = |one: &usize| route.contains(&format!("via 192.168.1.{} ", one + 1));
@@ -106,7 +108,7 @@ impl Site {
         Ok(self.victim().run("cat", &["/proc/sys/net/ipv4/vs/sloppy_tcp"])?.trim() == "1")
     }
 
-    /// Every director forwards some of the downloads.
+    /// Asserts that every director forwards some of the downloads.
     fn assert_spread(&self) -> Result<()> {
         for node in self.cluster.nodes() {
             let connections = node.host.run("cat", &["/proc/net/ip_vs_conn"])?;
@@ -118,7 +120,8 @@ impl Site {
         Ok(())
     }
 
-    /// Does something to the victim, and watches the load until well after the routes have followed.
+    /// Runs `act`, waits for the routes to change, and asserts that no connection fails until
+    /// [`WATCHED`] later.
     fn stage(
         &mut self,
         load: &Load,
@@ -175,7 +178,8 @@ impl Site {
 fn bird(host: &Host, files: &Scratch, config: &str) -> Result<Process> {
     let file = files.join(format!("{}.conf", host.label()));
     std::fs::write(&file, config).expect("a scratch file");
-    // A daemon that starts would otherwise keep the one processor until the BFD sessions end.
+    // Run BIRD at high priority. Otherwise a starting daemon could occupy the only processor until
+    // the BFD sessions time out.
     let program = Program::new(&format!("bird in {}", host.label()), "nice");
     let program = program.args(["-n", "-20", "bird", "-f", "-c"]).arg(&file);
     program.arg("-s").arg(file.with_extension("socket")).start(host)

@@ -1,4 +1,4 @@
-//! Real servers and a client that keep many connections going, and notice each that breaks.
+//! Real servers and a client that keep many connections open and count those that break.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 pub(crate) const LONG: u16 = 80;
 pub(crate) const SHORT: u16 = 81;
 
-/// A download gets a piece this often.
+/// The interval between two pieces of a download.
 const PIECE_EVERY: Duration = Duration::from_millis(200);
 const PIECE: [u8; 1000] = [b'x'; 1000];
 const READ_EVERY: Duration = Duration::from_millis(100);
 const ACCEPT_EVERY: Duration = Duration::from_millis(25);
 
-/// A new connection that takes longer has failed.
+/// A new connection that takes longer than this counts as failed.
 const PATIENCE: Duration = Duration::from_secs(70);
 
-/// What the client has seen.
+/// The client's statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) broken: usize,
     /// The longest time between two pieces of one download.
     pub(crate) gap: Duration,
     pub(crate) opened: usize,
-    /// When the first of those ended.
+    /// When the first of the `opened` connections ended.
     pub(crate) since: Option<Instant>,
     /// The errors of the new connections that failed.
     pub(crate) failed: Vec<String>,
@@ -36,13 +36,13 @@ pub(crate) struct Seen {
 pub(crate) struct Load {
     is_over: AtomicBool,
     seen: Mutex<Seen>,
-    /// For each download, when its last piece came.
+    /// For each download, when its last piece arrived.
     heard: Mutex<Vec<Instant>>,
-    /// When each new connection under way was begun.
+    /// The start time of each short connection that is in progress.
     opening: Mutex<Vec<Instant>>,
 }
 
-/// Ends the load's threads when it is dropped, also by a failing test.
+/// Stops the load's threads when dropped, so that they also stop if the test fails.
 pub(crate) struct Ending<'a>(pub(crate) &'a Load);
 
 impl Drop for Ending<'_> {
@@ -52,7 +52,7 @@ impl Drop for Ending<'_> {
 }
 
 impl Load {
-    /// Runs `step` once in each `period`, as far as the machine keeps up.
+    /// Runs `step` once per `period`, or less often if the machine is too slow.
     fn repeat(&self, period: Duration, mut step: impl FnMut()) {
         while !self.is_over.load(Ordering::Relaxed) {
             let begun = Instant::now();
@@ -72,7 +72,7 @@ impl Load {
         let (mut downloads, mut sent) = (Vec::new(), Instant::now());
         self.repeat(ACCEPT_EVERY, || {
             for mut one in short.incoming().map_while(Result::ok) {
-                // The client notices a failure.
+                // Errors are ignored here, because the client counts them.
                 let _ = one.write(b"x");
             }
             let new = long.incoming().map_while(Result::ok);
@@ -84,7 +84,7 @@ impl Load {
         });
     }
 
-    /// Reads so many downloads. One that breaks is counted, and not begun again.
+    /// Reads `count` downloads. A download that breaks is counted and not restarted.
     pub(crate) fn download(&self, vip: Ipv4Addr, count: usize) {
         let open = |_| {
             let one = TcpStream::connect_timeout(&(vip, LONG).into(), PATIENCE).expect("a server");
@@ -109,7 +109,7 @@ impl Load {
         });
     }
 
-    /// Opens a connection in each `period`, one after the other.
+    /// Opens one short connection per `period`, never two at once.
     pub(crate) fn visit(&self, vip: Ipv4Addr, period: Duration) {
         self.repeat(period, || {
             let begun = Instant::now();
@@ -129,14 +129,15 @@ impl Load {
         });
     }
 
-    /// Whether every download has gone on since `then`, and every connection of before has ended.
+    /// Whether every download has received data since `then`, and every short connection that began
+    /// before `then` has ended.
     pub(crate) fn has_passed(&self, then: Instant) -> bool {
         let (heard, opening) =
             (self.heard.lock().expect("no panic"), self.opening.lock().expect("no panic"));
         !heard.is_empty() && heard.iter().chain(opening.iter()).all(|one| *one > then)
     }
 
-    /// What was seen since the last call.
+    /// Returns and resets the statistics.
     pub(crate) fn take(&self) -> Seen {
         std::mem::take(&mut self.seen.lock().expect("no panic"))
     }

@@ -19,7 +19,7 @@ fn instance(interface: &str, shared: bool) -> String {
     )
 }
 
-/// Directors that each answer on port 80 with their names.
+/// Starts three directors, each with a web server that replies with the director's name.
 fn start() -> Result<(Cluster, Vec<Web>)> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let webs = cluster.nodes().iter().map(|one| Web::start(&one.host)).collect::<Result<_>>()?;
@@ -34,7 +34,7 @@ fn bound(cluster: &Cluster) -> Option<Vec<usize>> {
     Some(all)
 }
 
-/// Whether the director answers a client whose route to the VIP leads to it.
+/// Whether the director replies when the client routes the VIP through it.
 fn answers(cluster: &Cluster, director: usize) -> bool {
     let (node, vip) = (&cluster.nodes()[director], VIP.parse::<IpAddr>().expect("an address"));
     let via = node.port.v4.expect("directors have IPv4");
@@ -105,7 +105,7 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
         cluster.apply("toml", &instance("eth0", true)).expect_err("nobody could serve it");
     assert!(refused.to_string().contains("WEB is shared, but eth0 has neighbours"), "{refused}");
 
-    // The leases of ds1 and ds3 are open when their VIP comes to the wire.
+    // ds1 and ds3 hold leases at the moment when their VIP moves to eth0, which has neighbours.
     let apart = &cluster.nodes()[1].host;
     apart.ip("link add vips0 up arp off type veth peer name vips1")?;
     apart.ip("link set vips1 up")?;
@@ -138,7 +138,8 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
 #[test]
 fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     let (cluster, _webs) = start()?;
-    // With 3, the kernel answers for the addresses of other interfaces, whatever `all` says.
+    // With `arp_ignore` 3, the kernel replies to ARP for the addresses of other interfaces,
+    // whatever the setting for `all` is.
     let (odd, setting) = (&cluster.nodes()[1].host, "net.ipv4.conf.eth0.arp_ignore");
     odd.sysctl(setting, "3")?;
     let vip = VIP.parse::<IpAddr>().expect("an address");
