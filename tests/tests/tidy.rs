@@ -96,15 +96,15 @@ const LINES_MAX: usize = 500;
 
 /// Text that no source file may contain, and what to do instead.
 const LEFTOVERS: [(&str, &str); 9] = [
-    ("todo!(", "build it, or leave out what needs it"),
-    ("unimplemented!(", "build it, or leave out what needs it"),
-    ("#[ignore", "a test runs or goes"),
-    ("FIXME", "mend it, or write down the limit where users read it"),
-    ("dbg!(", "use tracing"),
-    ("unbounded_channel", "give the channel a bound and a reaction to being full"),
-    ("mpsc::channel()", "use sync_channel with a bound"),
-    ("cfg(feature = \"test", "no test-only builds of the product"),
-    ("allow(unsafe_code", "use expect with a reason, in the one module that needs it"),
+    ("todo!(", "implement it, or remove the code that needs it"),
+    ("unimplemented!(", "implement it, or remove the code that needs it"),
+    ("#[ignore", "make the test run, or delete it"),
+    ("FIXME", "fix it, or describe the limitation in the manual"),
+    ("dbg!(", "log with tracing instead"),
+    ("unbounded_channel", "use a bounded channel, and handle the case that it is full"),
+    ("mpsc::channel()", "use the bounded sync_channel instead"),
+    ("cfg(feature = \"test", "remove the feature; tests must run the same build as users"),
+    ("allow(unsafe_code", "use `expect` with a reason, only in the module that needs it"),
 ];
 
 #[test]
@@ -143,14 +143,18 @@ fn cores_are_pure() {
         if PURE.contains(&name.as_str()) {
             faults.extend(impure(&dependencies_of(&name)).map(|used| {
                 format!(
-                    "{folder}: {name} is pure, yet uses {used}: take what it gives as an argument"
+                    "{folder}: {name} must do no I/O, but depends on {used}; pass the data in as an \
+                     argument"
                 )
             }));
         }
         if PURE.contains(&name.as_str())
             && read(&folder, "clippy.toml") != read("raft/core", "clippy.toml")
         {
-            faults.push(format!("{folder}/clippy.toml: link it to raft/core/clippy.toml"));
+            faults.push(format!(
+                "{folder}/clippy.toml: differs from raft/core/clippy.toml; make it a symlink to \
+                 that file"
+            ));
         }
     }
     report(&faults);
@@ -192,14 +196,16 @@ fn the_unit_leaves_the_guard_alone_and_waits_for_it() {
     let unit = read("node/systemd", "leasehold.service");
     let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key));
     assert_eq!(value("KillMode="), Some("process"));
-    let after = value("ExecStopPost=").expect("a command after the daemon's end");
+    let after = value("ExecStopPost=").expect("the unit has an ExecStopPost");
     assert!(after.ends_with("leasehold close"), "{after}");
 }
 
 fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
     let name = name_of(manifest);
     let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
-        return vec![format!("{folder}/Cargo.toml: {name} has no rank: give it one in tidy.rs")];
+        return vec![format!(
+            "{folder}/Cargo.toml: {name} has no rank; add it to `LAYERS` in tidy.rs"
+        )];
     };
     let used = ["dependencies", "dev-dependencies", "build-dependencies"]
         .into_iter()
@@ -210,7 +216,11 @@ fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
             let lower = LAYERS.iter().any(|other| other.name == used && other.rank < layer.rank);
             let allowed = layer.only.is_none_or(|only| only.contains(&used.as_str()));
             (!(lower && allowed)).then(|| {
-                format!("{folder}/Cargo.toml: {name} (rank {}) may not use {used}", layer.rank)
+                format!(
+                    "{folder}/Cargo.toml: {name} (rank {}) may not depend on {used}; see `LAYERS` \
+                     in tidy.rs",
+                    layer.rank
+                )
             })
         })
         .collect()
@@ -231,7 +241,8 @@ fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     });
     used.map(first_word)
         .filter(|used| *used != own && depth(used).is_some() && depth(used) <= depth(own))
-        .map(|used| format!("{path}: {own} may not use {used}: see the ranks in node/src"))
+        .map(|used| format!("{path}: module {own} may not use {used}, whose rank is not lower; see the order of \
+                 the `mod` declarations in node/src"))
         .collect()
 }
 
@@ -246,12 +257,13 @@ fn impure(used: &[String]) -> impl Iterator<Item = &String> {
 fn source_faults(path: &str, text: &str) -> Vec<String> {
     let mut faults = Vec::new();
     if !text.starts_with("//!") {
-        faults.push(format!("{path}:1: begin with `//!` and the file's one idea"));
+        faults.push(format!("{path}:1: start the file with a `//!` comment on its purpose"));
     }
     let length = text.lines().count();
     if length > LINES_MAX {
-        faults
-            .push(format!("{path}: {length} lines, more than {LINES_MAX}: it needs a second room"));
+        faults.push(format!(
+            "{path}: has {length} lines, and the limit is {LINES_MAX}; split the file"
+        ));
     }
     let unsafe_belongs_here = path.starts_with("dataplane/fence/") || path.ends_with("/sys.rs");
     let mut in_tests = path.contains("/tests/") || path.ends_with("/tests.rs");
@@ -262,25 +274,31 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
         gated = line == "#[cfg(test)]";
         for (leftover, instead) in LEFTOVERS {
             if line.contains(leftover) {
-                faults.push(format!("{path}:{number}: `{leftover}`: {instead}"));
+                faults.push(format!("{path}:{number}: `{leftover}` is not allowed; {instead}"));
             }
         }
         if let Some(inner) = INNER.iter().find(|inner| line.contains(*inner))
             && !DRIVE_INNER.iter().any(|folder| path.starts_with(folder))
         {
-            faults.push(format!("{path}:{number}: `{inner}`: drive `Leader` or `Member` instead"));
+            faults.push(format!(
+                "{path}:{number}: `{inner}` is not allowed here; use `Leader` or `Member` instead"
+            ));
         }
         if line.contains("expect(unsafe_code") && !unsafe_belongs_here {
-            faults.push(format!("{path}:{number}: unsafe code lives in the fence, or in a sys.rs"));
+            faults.push(format!(
+                "{path}:{number}: unsafe code is only allowed in dataplane/fence or in a sys.rs"
+            ));
         }
         if line.contains("catch_unwind") && !in_tests && !path.starts_with("jepsen/") {
-            faults
-                .push(format!("{path}:{number}: no panic unwinds: see node/src/support/panics.rs"));
+            faults.push(format!(
+                "{path}:{number}: `catch_unwind` has no effect, because panics do not unwind; see \
+                 node/src/support/panics.rs"
+            ));
         }
         if in_tests && line.contains("sleep(") && !explained {
             faults.push(format!(
-                "{path}:{number}: a test that sleeps hopes: await the event itself, or say in a \
-                 comment above, `// Sleeps ...`, what takes this time"
+                "{path}:{number}: a test may not sleep without a reason; wait for the event \
+                 instead, or give the reason in a `// Sleeps ...` comment on the line above"
             ));
         }
         explained = line.trim_start().starts_with("// Sleeps ");
@@ -294,7 +312,7 @@ fn report(faults: &[String]) {
 
 fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    root.expect("this crate lies in the workspace").to_path_buf()
+    root.expect("this crate is in the workspace").to_path_buf()
 }
 
 fn read(folder: &str, file: &str) -> String {
