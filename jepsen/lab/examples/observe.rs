@@ -1,4 +1,4 @@
-//! What the witness costs and how late it is: `observe [ADDRESSES] [SECONDS] [4|6]`.
+//! Measures the observer's CPU use and probe delay: `observe [ADDRESSES] [SECONDS] [4|6]`.
 
 #![expect(clippy::print_stdout, reason = "an example's result is what it prints")]
 

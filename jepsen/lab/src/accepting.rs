@@ -1,4 +1,4 @@
-//! Another program's tcx hook that accepts every packet, as those of Cilium and tracing agents can.
+//! A third-party tcx program that accepts every packet, as Cilium and tracing agents can.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -7,21 +7,21 @@ use nix::net::if_::if_nametoindex;
 use crate::sys::{TcxSide, attach_first, load_accepting_program};
 use crate::{Host, LabError, Result};
 
-/// An accepting program on both sides of an interface. Dropping it detaches it.
+/// An accept-all program on the ingress and egress of an interface, detached on drop.
 #[derive(Debug)]
 pub struct AcceptingProgram {
     _links: [OwnedFd; 2],
 }
 
 impl AcceptingProgram {
-    /// Whether the kernel has tcx, as Linux has since 6.6.
+    /// Whether the kernel supports tcx (Linux 6.6 or later).
     pub fn is_supported() -> bool {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let numbers = release.split(['.', '-']).map_while(|word| word.trim().parse().ok());
         numbers.collect::<Vec<u32>>() >= vec![6, 6]
     }
 
-    /// Attaches it ahead of all programs of `interface`, so that none of them sees a packet.
+    /// Attaches the program ahead of all others on `interface`, so that they see no packets.
     pub fn attach_first(host: &Host, interface: &str) -> Result<AcceptingProgram> {
         let attached = host.enter(|| -> std::io::Result<_> {
             let (index, program) = (if_nametoindex(interface)?, load_accepting_program()?);

@@ -1,4 +1,4 @@
-//! The program under test: named by `LEASEHOLD_BIN`, or built once.
+//! Finds the binary under test: the path in `LEASEHOLD_BIN`, or else a build made on first use.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -26,7 +26,7 @@ fn build() -> std::result::Result<PathBuf, String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
         .args(["build", "--workspace", "--bin", "leasehold", "--message-format=json"])
-        // The profile of the tests, so that a release run measures a release build.
+        // Build with the tests' profile, so that a release run measures a release build.
         .args((!cfg!(debug_assertions)).then_some("--release"))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stdin(Stdio::null())
@@ -45,7 +45,7 @@ fn build() -> std::result::Result<PathBuf, String> {
         .ok_or_else(|| format!("`{command}` named no executable; set LEASEHOLD_BIN"))
 }
 
-/// Writes a script to `path` that runs these lines of bash and then executes the product.
+/// Writes a bash script to `path` that runs `lines` and then executes `leasehold`.
 pub fn wrap_binary(path: &Path, lines: &str) -> Result<PathBuf> {
     let script = format!("#!/bin/bash\n{lines}\nexec '{}' \"$@\"\n", find_binary()?.display());
     fs::write(path, script)

@@ -1,4 +1,4 @@
-//! What a program wrote: kept in a bounded ring, and awaited line by line.
+//! Keeps a program's output in a ring buffer, and lets tests wait for a line.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Lines kept; older ones are counted and dropped.
+/// The number of lines to keep. Older lines are dropped.
 const LINES_MAX: usize = 10_000;
 
 /// A program's output.
@@ -27,7 +27,7 @@ struct Ring {
 }
 
 impl Capture {
-    /// Reads `pipe` on a thread of its own until its last writer is gone; copies it to `file`.
+    /// Reads `pipe` on a new thread until end of file, and copies the data to `file`.
     pub(crate) fn follow(&self, pipe: impl Read + Send + 'static, mut file: Option<File>) {
         let capture = self.clone();
         std::thread::spawn(move || {
@@ -35,7 +35,7 @@ impl Capture {
             let mut line = Vec::new();
             while reader.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
                 if let Some(file) = &mut file {
-                    // Write errors are ignored: the ring is the record, and the file only a copy.
+                    // Ignore write errors: tests read the ring buffer, and the file is only a copy.
                     let _ = file.write_all(&line);
                 }
                 capture.push(String::from_utf8_lossy(&line).trim_end().to_owned());
@@ -50,12 +50,12 @@ impl Capture {
         ring.first + ring.lines.len()
     }
 
-    /// Every line that is still kept.
+    /// All lines in the ring buffer.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.ring().lines.iter().cloned().collect()
     }
 
-    /// The first line from number `from` on that `wanted` accepts.
+    /// Waits up to `limit` for a line that matches `wanted`, starting at line number `from`.
     pub(crate) fn wait(
         &self,
         from: usize,

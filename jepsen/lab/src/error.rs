@@ -1,9 +1,9 @@
-//! What can go wrong in the testbed, said with what to do about it.
+//! The testbed's error type.
 
 use std::io;
 use std::time::Duration;
 
-/// A failure of the testbed itself, never of what is tested.
+/// A failure of the testbed itself, not of the program under test.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
     /// A program that the lab ran failed.
@@ -11,15 +11,15 @@ pub enum LabError {
     Command {
         /// The command line.
         command: String,
-        /// Its standard error.
+        /// The program's standard error.
         stderr: String,
     },
     /// A program that the lab needs is not installed.
     #[error("`{program}` is not installed; {install}")]
     Missing {
-        /// Its name.
+        /// The program's name.
         program: String,
-        /// How to get it.
+        /// How to install the program.
         install: String,
     },
     /// A system call failed.
@@ -27,30 +27,30 @@ pub enum LabError {
     System {
         /// What was attempted.
         what: String,
-        /// The system's answer.
+        /// The error that the call returned.
         source: io::Error,
     },
-    /// Something did not happen within its limit.
+    /// A wait timed out.
     #[error("waited {limit:?} in vain for {what}")]
     Timeout {
         /// What was awaited.
         what: String,
-        /// How long.
+        /// The timeout.
         limit: Duration,
     },
-    /// An argument makes no sense.
+    /// An invalid argument or any other failure, with the complete message.
     #[error("{0}")]
     Argument(String),
 }
 
 impl LabError {
-    /// Wraps a failed system call with what was attempted.
+    /// Returns a function that adds the attempted operation to an I/O error.
     pub(crate) fn system(what: impl Into<String>) -> impl FnOnce(io::Error) -> LabError {
         let what = what.into();
         move |source| LabError::System { what, source }
     }
 
-    /// The same for the errors of `nix`.
+    /// Like [`system`](Self::system), for the errors of `nix`.
     pub(crate) fn errno(what: impl Into<String>) -> impl FnOnce(nix::errno::Errno) -> LabError {
         let what = what.into();
         move |errno| LabError::System { what, source: errno.into() }

@@ -1,11 +1,11 @@
-//! What a bridge refuses to pass: cuts and losses between two ports, as one nftables ruleset.
+//! Builds the nftables ruleset that blocks traffic or drops random frames between bridge ports.
 //!
-//! The whole table is replaced in one transaction on every change, so a partition of many pairs
-//! begins and ends at one instant, and no rule can be left over.
+//! Every change replaces the whole table in one transaction. A partition of many host pairs
+//! therefore starts and ends atomically, and no stale rule remains.
 
 use std::fmt::Write;
 
-/// What a cut stops; everything else of the same pair still passes.
+/// The traffic that a cut blocks. Other traffic between the same hosts still passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Traffic {
     /// Every frame.
@@ -18,7 +18,7 @@ pub enum Traffic {
     Arp,
 }
 
-/// Traffic that is stopped from one bridge port to another.
+/// Traffic that is blocked from one bridge port to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cut {
     pub(crate) from: String,
@@ -26,7 +26,7 @@ pub(crate) struct Cut {
     pub(crate) traffic: Traffic,
 }
 
-/// Frames that are lost at random from one bridge port to another, out of a hundred.
+/// Random loss of a percentage of the frames from one bridge port to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub(crate) from: String,
@@ -34,7 +34,7 @@ pub(crate) struct Loss {
     pub(crate) percent: u8,
 }
 
-/// The ruleset that makes exactly these cuts and losses.
+/// The nftables ruleset that implements exactly these cuts and losses.
 pub(crate) fn ruleset<'a>(
     cuts: impl IntoIterator<Item = &'a Cut>,
     losses: impl IntoIterator<Item = &'a Loss>,

@@ -1,8 +1,7 @@
 //! The testbed: hosts as network namespaces, faults between them, and an observer on the wire.
 //!
-//! A leaf crate. It shares no code with the product, not even an ARP codec, because an observer
-//! that shared code would share the product's bugs. It ends only processes, namespaces and pins
-//! that it made itself.
+//! This crate shares no code with Leasehold, not even an ARP codec, so that the observer cannot
+//! share Leasehold's bugs. It removes only the processes, namespaces and BPF pins that it created.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -79,5 +78,5 @@ pub use scratch::Scratch;
 pub use sweep::{PinDir, Swept, sweep};
 pub use wait::{nanos, now_ns, until};
 
-/// What every fallible call of the lab returns.
+/// The result of a fallible lab function.
 pub type Result<T> = std::result::Result<T, LabError>;

@@ -1,7 +1,7 @@
-//! A LAN: a bridge in a namespace of its own, hosts plugged into it, and the faults between them.
+//! A LAN: a bridge in its own namespace, the hosts attached to it, and the faults between them.
 //!
-//! The bridge never touches the stack of the machine that runs the test, and every interface has
-//! a namespace to itself, so names such as `eth0` never collide.
+//! The bridge does not use the network stack of the machine that runs the test. Every host has its
+//! own namespace, so interface names such as `eth0` never collide.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,7 +15,7 @@ use crate::relay::{Manners, Relay, Route};
 use crate::subnet::{Subnet4, Subnet6};
 use crate::{Host, LabError, Mac, Result, until};
 
-/// The observer's sender addresses. With a probe every 2 ms, each is reused after 128 ms.
+/// How many sender addresses the observer uses. At one probe per 2 ms, each is reused after 128 ms.
 const ASKERS: usize = 64;
 
 /// A switched network.
@@ -38,67 +38,67 @@ struct Wiring {
     down: BTreeSet<(String, End)>,
 }
 
-/// A host's cable.
+/// The veth pair that connects a host to the bridge.
 #[derive(Clone, Debug)]
 struct Plug {
     host: Host,
-    /// The bridge's end.
+    /// The name of the interface at the bridge's end.
     name: String,
     port: Port,
 }
 
-/// A host's place in a LAN.
+/// A host's interface and addresses in a LAN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
     /// The interface's name in the host.
     pub interface: String,
-    /// Its hardware address.
+    /// The interface's MAC address.
     pub mac: Mac,
-    /// Its IPv4 address.
+    /// The interface's IPv4 address.
     pub v4: Option<Ipv4Addr>,
-    /// Its IPv6 address.
+    /// The interface's IPv6 address.
     pub v6: Option<Ipv6Addr>,
 }
 
-/// Chosen properties of a port.
+/// Options for attaching a host.
 #[derive(Clone, Debug, Default)]
 pub struct PortSpec {
-    /// A chosen hardware address; otherwise one made from LAN and number.
+    /// The MAC address. By default it is derived from the LAN's number and the host's number.
     pub mac: Option<Mac>,
-    /// No IPv4 address.
+    /// Assign no IPv4 address.
     pub without_v4: bool,
-    /// No IPv6 address.
+    /// Assign no IPv6 address.
     pub without_v6: bool,
 }
 
 /// Which end of a cable goes down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// The host's interface is set down by its administrator; IPv6 addresses and routes go.
+    /// The host's interface is administratively down, which removes IPv6 addresses and routes.
     Host,
     /// The cable is pulled at the switch: the host sees the loss of carrier.
     Bridge,
 }
 
 impl Lan {
-    /// Makes a bridge. `v4` and `v6` are subnets such as `10.77.0.0/24` and `fd77::/64`.
+    /// Creates a bridge. `v4` and `v6` are subnets such as `10.77.0.0/24` and `fd77::/64`.
     pub fn new(label: &str, v4: &str, v6: Option<&str>) -> Result<Lan> {
         let (v4, v6) = (v4.parse()?, v6.map(str::parse).transpose()?);
         let bridge = Host::new(label)?;
         bridge.sysctl("net.ipv6.conf.default.disable_ipv6", "1")?;
-        // Snooping would hold back the multicast that VRRP and neighbour discovery live on.
+        // Multicast snooping would block the multicast that VRRP and neighbour discovery need.
         bridge.ip("link add br0 type bridge stp_state 0 forward_delay 0 mcast_snooping 0")?;
         bridge.ip("link set br0 up")?;
         let number = (next_number() % 256) as u8;
         Ok(Lan { bridge, number, v4, v6, wiring: Mutex::default() })
     }
 
-    /// Plugs `host` in, with the subnet's `nth` addresses on `interface`.
+    /// Attaches `host`, and assigns the `nth` address of each subnet to `interface`.
     pub fn attach(&self, host: &Host, interface: &str, nth: u16) -> Result<Port> {
         self.attach_with(host, interface, nth, &PortSpec::default())
     }
 
-    /// Plugs `host` in with chosen properties, and returns when frames pass.
+    /// Attaches `host` with the options in `spec`, and waits until the link forwards frames.
     pub fn attach_with(
         &self,
         host: &Host,
@@ -116,7 +116,7 @@ impl Lan {
             v4: (!spec.without_v4).then_some(v4),
             v6: v6.filter(|_| !spec.without_v6),
         };
-        // No other host of the testbed claims these addresses: detection only costs a second.
+        // Skip duplicate address detection: it takes a second, and these addresses are unique.
         host.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
         self.bridge.ip_batch(&[
             format!(
@@ -139,7 +139,7 @@ impl Lan {
         Ok(port)
     }
 
-    /// The place of `host` in this LAN.
+    /// The interface and addresses of `host` in this LAN.
     pub fn port(&self, host: &Host) -> Result<Port> {
         Ok(self.plug(host)?.port)
     }
@@ -149,10 +149,10 @@ impl Lan {
         &self.bridge
     }
 
-    /// Watches `vips` from `host`.
+    /// Starts an observer that probes `vips` from `host`.
     ///
-    /// Give the observer a host of its own: the answers it draws also refresh its kernel's
-    /// neighbour table, and would hide a lost announcement from a client in the same host.
+    /// Give the observer its own host. Replies to its probes refresh the kernel's neighbour table,
+    /// so a client in the same host would not notice a lost announcement.
     pub fn observe(&self, host: &Host, vips: &[IpAddr]) -> Result<Observer> {
         self.observe_delayed(host, vips, Duration::ZERO)
     }
@@ -170,7 +170,7 @@ impl Lan {
         Observer::start(host, Settings { askers: self.unused(ASKERS, vips), interval, ..usual })
     }
 
-    /// Pings `vips` from `host` every few milliseconds: what a client there feels.
+    /// Pings `vips` from `host` every few milliseconds, to measure outages as a client sees them.
     pub fn observe_echo(&self, host: &Host, vips: &[IpAddr]) -> Result<Observer> {
         Observer::start_echo(host, Settings::new(&self.port(host)?.interface, vips))
     }
@@ -195,7 +195,7 @@ impl Lan {
         Ok(())
     }
 
-    /// Takes it up again and returns when frames pass, unless the other end is still down.
+    /// Brings one end of the cable up. If the other end is up, waits until frames are forwarded.
     pub fn link_up(&self, host: &Host, end: End) -> Result<()> {
         let plug = self.plug(host)?;
         plug.set(&self.bridge, end, "up")?;
@@ -207,7 +207,7 @@ impl Lan {
         if other_is_down { Ok(()) } else { self.wait_for_carrier(&plug) }
     }
 
-    /// Stops `traffic` from every host of `from` to every host of `to`: one direction only.
+    /// Blocks `traffic` from every host in `from` to every host in `to`, in that direction only.
     pub fn cut(&self, from: &[&Host], to: &[&Host], traffic: Traffic) -> Result<()> {
         self.change_cuts(from, to, traffic, |cuts, cut| {
             cuts.insert(cut);
@@ -238,8 +238,8 @@ impl Lan {
         self.program(&wiring)
     }
 
-    /// Stops everything between two sets of hosts, both ways, at one instant. Hosts in neither
-    /// set, such as a client, still reach both.
+    /// Atomically blocks all traffic between two sets of hosts, in both directions. Hosts in
+    /// neither set, such as a client, still reach both sets.
     pub fn partition(&self, one: &[&Host], other: &[&Host]) -> Result<()> {
         let mut wiring = self.wiring();
         for (from, to) in [(one, other), (other, one)] {
@@ -302,7 +302,7 @@ impl Lan {
         self.program(&wiring)
     }
 
-    /// Undoes every cut and loss, and takes every link up. Relays go on.
+    /// Removes all cuts and losses, and brings all links up. Relays keep running.
     pub fn heal_all(&self) -> Result<()> {
         let down = {
             let mut wiring = self.wiring();
@@ -352,7 +352,7 @@ impl Lan {
     }
 
     fn wiring(&self) -> MutexGuard<'_, Wiring> {
-        // A test that panicked elsewhere must still be able to heal and clean up.
+        // Ignore poisoning: cleanup must still work after a test has panicked.
         self.wiring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

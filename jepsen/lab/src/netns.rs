@@ -14,13 +14,13 @@ use nix::unistd::Pid;
 use crate::owner::{Owner, next_number};
 use crate::{LabError, Result, sweep};
 
-/// Where `ip netns` keeps its names.
+/// The directory in which `ip netns` keeps named namespaces.
 pub(crate) const NAMES: &str = "/run/netns";
 
 /// The prefix of the lab's namespace names.
 pub(crate) const PREFIX: &str = "lh-";
 
-/// A host of the testbed. Clones share it; the namespace goes with the last of them.
+/// A host of the testbed. Clones share the namespace, which is removed with the last clone.
 #[derive(Clone, Debug)]
 pub struct Host(Arc<Namespace>);
 
@@ -31,8 +31,8 @@ struct Namespace {
 }
 
 impl Host {
-    /// Makes a namespace with its loopback up. What earlier, dead test processes left is removed
-    /// first.
+    /// Creates a namespace and brings its loopback up. The first call also removes the leftovers of
+    /// dead test processes.
     pub fn new(label: &str) -> Result<Host> {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::Argument(
@@ -50,34 +50,34 @@ impl Host {
         Ok(host)
     }
 
-    /// The name it was given.
+    /// The label that was passed to [`new`](Self::new).
     pub fn label(&self) -> &str {
         &self.0.label
     }
 
-    /// The namespace's name, as `ip -n` takes it.
+    /// The namespace's name, for `ip -n`.
     pub fn namespace(&self) -> &str {
         &self.0.name
     }
 
-    /// The namespace's file, as `nsenter --net=` takes it.
+    /// The namespace's path, for `nsenter --net=`.
     pub fn path(&self) -> PathBuf {
         PathBuf::from(NAMES).join(&self.0.name)
     }
 
-    /// Runs one `ip` command, given as its words after `ip`.
+    /// Runs `ip` in this host with these space-separated arguments.
     pub fn ip(&self, words: &str) -> Result<String> {
         let mut arguments = vec!["-n", self.namespace()];
         arguments.extend(words.split_ascii_whitespace());
         run("ip", &arguments)
     }
 
-    /// Runs many `ip` commands in one process: a thousand addresses cost one start.
+    /// Runs many `ip` commands in one process, which is much faster than one process each.
     pub fn ip_batch(&self, lines: &[String]) -> Result<String> {
         feed("ip", &["-n", self.namespace(), "-batch", "-"], &lines.join("\n"))
     }
 
-    /// Adds an address, for IPv6 without duplicate address detection.
+    /// Adds an address. For IPv6, skips duplicate address detection.
     pub fn add_address(&self, interface: &str, address: &str) -> Result<()> {
         let nodad = if address.contains(':') { "nodad" } else { "" };
         self.ip(&format!("addr add {address} dev {interface} {nodad}")).map(drop)
@@ -90,7 +90,7 @@ impl Host {
         self.enter(move || std::fs::write(&path, value).map_err(LabError::system(path)))?
     }
 
-    /// Runs a program to its end in this host and returns what it printed.
+    /// Runs a program in this host, waits for it to exit, and returns its stdout.
     pub fn run(&self, program: &str, arguments: &[&str]) -> Result<String> {
         let network = format!("--net={}", self.path().display());
         let mut all = vec![network.as_str(), "--", program];
@@ -106,7 +106,8 @@ impl Host {
         feed("nsenter", &all, input)
     }
 
-    /// Runs `work` on a thread of its own inside this host: sockets it opens belong to the host.
+    /// Runs `work` on a new thread in this host's namespace, so that its sockets belong to the
+    /// host.
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
         std::thread::scope(|scope| {
             let inside = scope.spawn(|| {
@@ -117,7 +118,7 @@ impl Host {
         })
     }
 
-    /// Moves the calling thread, for good, into this host.
+    /// Moves the calling thread permanently into this host's namespace.
     pub(crate) fn move_this_thread(&self) -> Result<()> {
         let path = self.path();
         let file = File::open(&path).map_err(LabError::system(path.display().to_string()))?;
@@ -138,11 +139,11 @@ impl Drop for Namespace {
     }
 }
 
-/// Removes a namespace's name; its interfaces go with the last process in it.
+/// Kills the processes in a namespace and removes its name. The kernel then deletes its interfaces.
 pub(crate) fn remove_namespace(name: &str) {
     let path = PathBuf::from(NAMES).join(name);
     end_leftovers(&path);
-    // Both fail only if another process removed the namespace first.
+    // Both calls fail only if another process removed the namespace first.
     let _ = umount2(&path, MntFlags::MNT_DETACH);
     let _ = std::fs::remove_file(&path);
 }
@@ -157,19 +158,19 @@ fn end_leftovers(path: &Path) {
         let pid = process.file_name().to_str().and_then(|name| name.parse().ok());
         let Some(pid) = pid.filter(|pid| Some(*pid) != own) else { continue };
         if identity(&process.path().join("ns/net")) == Some(namespace) {
-            // It may have ended by itself meanwhile.
+            // The process may have exited in the meantime.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }
 }
 
-/// Runs a program to its end and returns what it printed.
+/// Runs a program, waits for it to exit, and returns its stdout.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     finish(program, arguments, output)
 }
 
-/// The same with `input` on its standard input.
+/// Like [`run`], with `input` on the program's standard input.
 pub(crate) fn feed(program: &str, arguments: &[&str], input: &str) -> Result<String> {
     let child = Command::new(program)
         .args(arguments)
@@ -218,7 +219,7 @@ mod tests {
         let host = Host::new("left")?;
         let path = host.path();
         let mut left = host.enter(|| {
-            // In its own process group, like a daemon's children.
+            // Start the process in its own process group, like a daemon's children.
             Command::new("/usr/bin/sleep").arg("60").process_group(0).spawn()
         })?;
         let left = left.as_mut().expect("it starts");

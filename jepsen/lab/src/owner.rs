@@ -1,15 +1,15 @@
-//! Identifies the test process that owns a resource, so that a later run can tell if it is alive.
+//! Identifies the test process that owns a resource, so that a later run can check if it is alive.
 //!
-//! A pid alone is reused; with the start time beside it, it names one process for good. The tag is
-//! part of every namespace's name, and of an environment variable that every program started by
-//! the lab hands down to its children, so that also a grandchild whose parent is gone is known.
+//! A pid can be reused, so the owner's tag combines the pid with the process's start time. The tag
+//! is part of every namespace's name. It is also in an environment variable (the cookie) that every
+//! started program and its children inherit, so that orphaned processes can be found too.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The variable that marks a process as the lab's.
+/// The environment variable that marks a process as started by the lab.
 pub(crate) const COOKIE: &str = "LEASEHOLD_LAB";
 
 /// The directory where each test process records its BPF pins.
@@ -23,7 +23,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// This process.
+    /// The current process.
     pub(crate) fn this() -> Owner {
         static THIS: OnceLock<Owner> = OnceLock::new();
         *THIS.get_or_init(|| {
@@ -37,7 +37,7 @@ impl Owner {
         format!("{}-{}", self.pid, self.started)
     }
 
-    /// Reads the tag at the start of `text`, and what follows it.
+    /// Parses the tag at the start of `text`, and also returns the rest of the text.
     pub(crate) fn parse(text: &str) -> Option<(Owner, &str)> {
         let (pid, rest) = text.split_once('-')?;
         let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
@@ -60,11 +60,11 @@ pub(crate) fn next_number() -> u32 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A process as the kernel describes it.
+/// A process and its state, from `/proc/PID/stat`.
 #[derive(Clone, Debug)]
 pub(crate) struct Alive {
     pub(crate) pid: i32,
-    /// The kernel's one-letter state: `T` is stopped, `Z` is dead but not yet collected.
+    /// The kernel's one-letter state: `T` is stopped, `Z` is a zombie.
     pub(crate) state: char,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn marked(prefix: &str) -> Vec<Alive> {
         .collect()
 }
 
-/// The cookie that a process carries.
+/// The value of [`COOKIE`] in a process's environment.
 pub(crate) fn cookie(pid: i32) -> Option<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     environment.split(|byte| *byte == 0).find_map(|entry| {
@@ -99,7 +99,7 @@ fn start_time(pid: u32) -> Option<u64> {
     stat_fields(pid)?.split_ascii_whitespace().nth(19)?.parse().ok()
 }
 
-/// The fields after the program's name, which may itself hold spaces and brackets.
+/// The fields of `/proc/PID/stat` after the program's name, which may contain spaces and brackets.
 fn stat_fields(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(')')?.1.to_owned())

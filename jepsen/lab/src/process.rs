@@ -1,8 +1,8 @@
-//! A program running in a host, with its children: watched, signalled, and ended on drop.
+//! Runs a program in a host. The program and its children can be signalled, and are killed on drop.
 //!
-//! Every program carries a cookie in its environment that its children inherit. The tree is found
-//! by that cookie, not by parentage, so a child that outlived its parent still belongs to it, and
-//! nothing that the lab did not start can ever be signalled.
+//! Every program has a cookie in its environment, which its children inherit. The process tree is
+//! found by this cookie, not by parent pids. Orphaned children are therefore included, and a
+//! process that the lab did not start is never signalled.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -21,7 +21,7 @@ use crate::owner::{Alive, COOKIE, Owner, alive, marked, next_number};
 use crate::wait::patience;
 use crate::{Host, LabError, Result, until};
 
-/// How long a killed process may take to be gone.
+/// How long a killed process may take to exit.
 const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// A program to be started.
@@ -36,7 +36,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Names the program; `label` is what errors call it.
+    /// Creates a command for `program`. `label` is its name in error messages.
     pub fn new(label: &str, program: impl AsRef<OsStr>) -> Program {
         Program {
             label: label.to_owned(),
@@ -72,17 +72,17 @@ impl Program {
         self
     }
 
-    /// Also writes what it prints to a file.
+    /// Also writes the program's output to a file.
     pub fn log_to(mut self, path: impl Into<PathBuf>) -> Program {
         self.log = Some(path.into());
         self
     }
 
-    /// Starts it in `host`, in a process group of its own.
+    /// Starts the program in `host`, in its own process group.
     pub fn start(&self, host: &Host) -> Result<Process> {
         let cookie = format!("{}-{}", Owner::this().tag(), next_number());
-        // nsenter changes the namespace and becomes the program, so the pid is the program's;
-        // `ip netns exec` would hide the BPF file system.
+        // nsenter enters the namespace and execs the program, so the pid is the program's. `ip
+        // netns exec` is not used because it would hide the BPF file system.
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net={}", host.path().display()))
@@ -119,7 +119,7 @@ impl Program {
     }
 }
 
-/// A started program. Dropping it ends it and its children.
+/// A started program. Dropping it kills the program and its children.
 #[derive(Debug)]
 pub struct Process {
     label: String,
@@ -142,22 +142,22 @@ impl Process {
         self.pid
     }
 
-    /// The host it runs in.
+    /// The host in which the program runs.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// The program and all its descendants that live.
+    /// The pids of the program and its descendants, as far as they are still running.
     pub fn tree(&self) -> Vec<i32> {
         marked(&self.cookie).iter().map(|process| process.pid).collect()
     }
 
-    /// Its descendants that live.
+    /// The pids of the program's running descendants.
     pub fn children(&self) -> Vec<i32> {
         self.tree().into_iter().filter(|pid| *pid != self.pid).collect()
     }
 
-    /// Its descendants that live and have this word on their command line.
+    /// The pids of the running descendants that have `word` as a command-line argument.
     pub fn children_running(&self, word: &str) -> Vec<i32> {
         let runs = |pid: &i32| {
             let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -166,7 +166,7 @@ impl Process {
         self.children().into_iter().filter(runs).collect()
     }
 
-    /// Signals those of `pids` that are alive and in this program's tree, and returns them.
+    /// Signals each of `pids` that is alive and in this program's tree. Returns the signalled pids.
     pub fn signal_some(&self, pids: &[i32], signal: Signal) -> Vec<i32> {
         let mut own = self.tree();
         own.retain(|pid| pids.contains(pid));
@@ -176,7 +176,7 @@ impl Process {
 
     /// Sends a signal to the program alone.
     pub fn kill(&self, signal: Signal) -> Result<()> {
-        // While the status is locked the pid can't be collected, hence not be reused.
+        // The process cannot be reaped while the status is locked, so its pid cannot be reused.
         let status = self.exit.status();
         if status.is_some() {
             return Err(LabError::Argument(format!("{} has ended already", self.label)));
@@ -185,8 +185,8 @@ impl Process {
             .map_err(LabError::errno(format!("{signal} to {}", self.label)))
     }
 
-    /// Sends a signal to the program and its descendants: microseconds apart and the program
-    /// last, so that no child can react to its death.
+    /// Sends a signal to the program and its descendants, microseconds apart. The program is
+    /// signalled last, so that no child can react to its death.
     pub fn signal_tree(&self, signal: Signal) -> Vec<i32> {
         let mut tree = marked(&self.cookie);
         tree.sort_by_key(|process| process.pid == self.pid);
@@ -218,7 +218,7 @@ impl Process {
         })
     }
 
-    /// Stops those of `pids` that are in its tree, and returns them once none can run.
+    /// Sends SIGSTOP to each of `pids` in this program's tree. Returns those pids once they stop.
     pub fn freeze_some(&self, pids: &[i32]) -> Result<Vec<i32>> {
         let own = self.signal_some(pids, Signal::SIGSTOP);
         until(&format!("processes of {} to stop", self.label), END_LIMIT, || {
@@ -232,12 +232,12 @@ impl Process {
         self.signal_tree(Signal::SIGCONT);
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the program has exited.
     pub fn ended(&self) -> Option<ExitStatus> {
         *self.exit.status()
     }
 
-    /// Waits for the program's end.
+    /// Waits up to `limit` for the program to exit.
     pub fn wait(&self, limit: Duration) -> Result<ExitStatus> {
         let limit = patience(limit);
         let deadline = Instant::now() + limit;
@@ -256,22 +256,22 @@ impl Process {
         }
     }
 
-    /// The last lines it printed, on either stream.
+    /// The most recent lines of the program's stdout and stderr.
     pub fn output(&self) -> Vec<String> {
         self.output.lines()
     }
 
-    /// Its output, to be read after the process is dropped.
+    /// A handle on the program's output that stays valid after the process is dropped.
     pub(crate) fn capture(&self) -> Capture {
         self.output.clone()
     }
 
-    /// A mark in its output, for `wait_for_line_after`.
+    /// The current position in the program's output, for `wait_for_line_after`.
     pub fn mark(&self) -> usize {
         self.output.mark()
     }
 
-    /// Waits for a line that contains `text`, printed earlier or not.
+    /// Waits for a line that contains `text`. Lines that were already printed count too.
     pub fn wait_for_line(&self, text: &str, limit: Duration) -> Result<String> {
         self.wait_for_line_after(0, text, limit)
     }
@@ -288,23 +288,23 @@ impl Process {
     }
 }
 
-/// Whether the process can't run. Uninterruptible sleep (`D`) counts: the stop takes effect before
-/// the process runs its own code again, and a vfork parent of a stopped child never leaves `D`.
+/// Whether the process is stopped or dead. Uninterruptible sleep (`D`) counts as stopped, because
+/// SIGSTOP takes effect before the process runs its own code again. Waiting longer could hang: the
+/// vfork parent of a stopped child never leaves `D`.
 fn rests(now: Alive) -> bool {
     matches!(now.state, 'T' | 't' | 'D' | 'Z' | 'X')
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Nothing more can be done about a process that SIGKILL does not end; the sweep tries
-        // again.
+        // If a process survives SIGKILL, the next run's sweep tries again.
         let _ = self.kill_tree();
     }
 }
 
 impl Exit {
     fn watch(&self, mut child: Child) {
-        // First wait without collecting: the pid stays taken until the status is locked.
+        // Wait without reaping first, so that the pid cannot be reused before the status is locked.
         let pid = Pid::from_raw(child.id() as i32);
         while let Err(nix::errno::Errno::EINTR) =
             waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)

@@ -1,9 +1,9 @@
 //! A relay that delays, duplicates, reorders and drops frames between two ports of a bridge.
 //!
-//! netem does the same in the kernel, where the kernel has it. Here a thread reads what enters at
-//! one port, which the bridge itself then refuses to pass, and sends it out at another, each frame
-//! at its own time. Frames keep the sender's checksum and segmentation offload header, so that the
-//! receiver sees them as it would without the relay.
+//! This does the job of netem, which not every kernel has. The bridge blocks the frames that enter
+//! at one port. A thread reads them there, and sends each out of another port after its delay.
+//! Frames keep the sender's checksum and segmentation offload header, so the receiver sees them as
+//! it would without the relay.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,14 +28,14 @@ use crate::{Host, LabError, Mac, Result, now_ns};
 pub struct Manners {
     /// The minimum delay.
     pub delay: Duration,
-    /// The maximum extra delay, random per frame. More than the time between two frames
-    /// reorders them.
+    /// The maximum extra delay, random per frame. Frames are reordered if this exceeds the time
+    /// between them.
     pub jitter: Duration,
     /// The percentage of frames that are sent twice.
     pub repeated_percent: u8,
     /// The rate limit; frames that would queue for too long are dropped. 0: no limit.
     pub bytes_per_s: u64,
-    /// So many of a thousand frames begin a burst of losses.
+    /// The chance, per thousand, that a frame starts a burst of losses.
     pub burst_permille: u16,
     /// The mean number of frames lost in a burst, including the first.
     pub burst_frames: u16,
@@ -74,16 +74,15 @@ struct Line {
 
 impl Line {
     fn new(manners: Manners, seed: u64) -> Line {
-        // An odd number, as xorshift stays at zero for ever.
         Line { manners, random: Random::new(seed), free_ns: 0, losing: false }
     }
 
-    /// How often a frame is sent.
+    /// How many copies of the next frame to send: 1 or 2.
     fn copies(&mut self) -> usize {
         1 + usize::from(self.random.in_range(0, 100) < self.manners.repeated_percent.into())
     }
 
-    /// When a frame of this length arrives; `None` where it is lost.
+    /// The arrival time of a frame of this length, or `None` if the frame is lost.
     fn pass(&mut self, now_ns: u64, bytes: usize) -> Option<u64> {
         if self.loses() {
             return None;
@@ -127,7 +126,7 @@ pub(crate) struct Route {
     pub(crate) mac: Mac,
 }
 
-/// A relay at work, between two ports. Dropping it ends it; what is under way is lost.
+/// A running relay. Dropping it stops the relay and discards the queued frames.
 #[derive(Debug)]
 pub struct Relay {
     cuts: Vec<Cut>,
@@ -142,19 +141,19 @@ struct Shared {
     refused: AtomicU64,
 }
 
-/// Every frame.
+/// `ETH_P_ALL`: receive frames of every protocol.
 const ETHERTYPE_ALL: u16 = 0x0003;
 
 /// The length of the offload header (`virtio_net_hdr`) before each frame.
 const NOTES: usize = 10;
 
-/// Room for an unsegmented (GSO) frame and its offload header.
+/// A buffer size that fits an unsegmented (GSO) frame and its offload header.
 const FRAME_MAX: usize = 66 << 10;
 
-/// Frames that wait; one more is lost, as in a queue of a switch.
+/// The most frames to queue. Further frames are dropped, as in a switch.
 const WAITING_MAX: usize = 4096;
 
-/// The longest queueing delay at the rate limit, like a switch that is not tuned for voice.
+/// The longest queueing delay under the rate limit, typical of a switch with deep buffers.
 const QUEUE_NS: u64 = 200_000_000;
 
 /// How often the thread checks whether to stop.
@@ -196,7 +195,7 @@ impl Relay {
         &self.cuts
     }
 
-    /// Frames that were sent on, repeats included.
+    /// The number of forwarded frames, including duplicates.
     pub fn passed(&self) -> u64 {
         self.shared.passed.load(Ordering::Relaxed)
     }
@@ -217,14 +216,14 @@ impl Drop for Relay {
     }
 }
 
-/// When to send it, in which order it came, at which port, and the frame.
+/// A queued frame: its send time, its sequence number, its output port's index, and its bytes.
 type Waiting = (u64, u64, usize, Vec<u8>);
 
 struct Passing {
     source: OwnedFd,
     targets: Vec<(Mac, OwnedFd)>,
     line: Line,
-    /// By the time to send it, then by arrival.
+    /// The queued frames, ordered by send time and then by arrival.
     waiting: BinaryHeap<Reverse<Waiting>>,
     arrived: u64,
 }
@@ -245,10 +244,10 @@ impl Passing {
             let now = now_ns();
             let next = self.waiting.peek().map(|Reverse((at, ..))| at.saturating_sub(now));
             let wait = next.map_or(LOOK_EVERY, Duration::from_nanos).min(LOOK_EVERY);
-            // Rounded up: a wait of zero would be a busy one.
+            // Round to the nearest millisecond: truncating would make short waits spin more.
             let wait = PollTimeout::try_from(wait + Duration::from_micros(500));
             let mut fds = [PollFd::new(self.source.as_fd(), PollFlags::POLLIN)];
-            // An interruption or an error shows in the next call.
+            // Ignore errors and interruptions: the loop polls again.
             let _ = poll(&mut fds, wait.unwrap_or(PollTimeout::ZERO));
             while let Ok(length) =
                 recv(self.source.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT)
@@ -310,7 +309,7 @@ mod tests {
     #[test]
     fn a_narrow_line_passes_its_rate_and_loses_what_does_not_fit_into_its_queue() {
         let mut line = Line::new(Manners { bytes_per_s: 10_000, ..Manners::default() }, 7);
-        // A hundred frames of 1000 bytes in a second: ten times what fits.
+        // Send 100 frames of 1,000 bytes in one second, which is ten times the rate limit.
         let all = (0..100).map(|nth| line.pass(nth * SECOND_NS / 100, 1000));
         let passed: Vec<u64> = all.flatten().collect();
         assert_eq!(passed[..3], [SECOND_NS / 10, SECOND_NS / 5, 3 * SECOND_NS / 10]);

@@ -7,10 +7,10 @@ use crate::peers::nginx::Nginx;
 use crate::vm::inside;
 use crate::{Host, LabError, Lan, Result, find_binary, until};
 
-/// Enough for every retry of every check.
+/// A timeout long enough for all retries of all health checks.
 pub const LATER: Duration = Duration::from_secs(120);
 
-/// How a real server takes packets in.
+/// How a real server receives packets from the directors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Direct,
@@ -27,7 +27,8 @@ pub struct RealServer {
 }
 
 impl RealServer {
-    /// Joins `lan` as its `nth` host, and takes packets to the VIP in.
+    /// Creates the `nth` host of `lan`, configures it to receive the VIP's traffic, and starts
+    /// nginx.
     pub fn start(lan: &Lan, name: &str, nth: u16, vip: &str, mode: Mode) -> Result<RealServer> {
         let host = Host::new(name)?;
         lan.attach(&host, "eth1", nth)?;
@@ -62,15 +63,15 @@ fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
     made.map(drop)
 }
 
-/// The plan of three directors in this network. The machine with another kernel has one slow
-/// processor for all three: it is given longer leases, or the VIP would move in the midst of what
-/// is tested.
+/// A plan for three directors on this subnet. In the virtual machine, all three share one slow CPU.
+/// They get longer leases there, or the VIP would move in the middle of a test.
 pub fn plan(subnet: &'static str, interface: &'static str) -> Result<Plan> {
     let profile = if inside() { "wan" } else { "relaxed" };
     Ok(Plan { subnet, interface, profile, ..Plan::new(find_binary()?) })
 }
 
-/// What the client gets from the VIP: the name of a real server, if anybody answers.
+/// Sends an HTTP request from `client` to the VIP. Returns the name of the real server that
+/// replied.
 pub fn ask(client: &Host, vip: &str) -> Option<String> {
     let url = format!("http://{vip}/");
     client.run("curl", &["-s", "--max-time", "5", &url]).ok().filter(|name| !name.is_empty())
@@ -84,10 +85,10 @@ pub fn ask_often(client: &Host, vip: &str, times: usize) -> Result<Vec<String>> 
     (1..=times).map(one).collect()
 }
 
-/// A line of `ipvsadm -Ln` without the counts: what a document would show.
+/// A line of `ipvsadm -Ln` without the connection counts.
 pub type Row = (String, String, String);
 
-/// The services of a director as `ipvsadm` shows them: each line's first three words.
+/// A director's IPVS services and real servers, parsed from `ipvsadm -Ln` and sorted.
 pub fn table(cluster: &Cluster, director: usize) -> Result<Vec<Row>> {
     let text = cluster.nodes()[director].host.run("ipvsadm", &["-Ln"])?;
     let mut rows = Vec::new();
@@ -104,7 +105,7 @@ pub fn table(cluster: &Cluster, director: usize) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// A table in the words of `ipvsadm`.
+/// Builds an expected table, sorted like the result of [`table`].
 pub fn rows(lines: &[(&str, &str, &str)]) -> Vec<Row> {
     let mut rows: Vec<Row> =
         lines.iter().map(|(a, b, c)| ((*a).to_owned(), (*b).to_owned(), (*c).to_owned())).collect();
@@ -132,8 +133,8 @@ pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row])
     })
 }
 
-/// Directors with a second network behind them, and three real servers there that are reached by
-/// NAT. The gateway of that network moves with the VIP.
+/// Directors with a second network, which has three real servers behind NAT. That network's gateway
+/// address moves with the VIP.
 #[derive(Debug)]
 pub struct NatSite {
     pub cluster: Cluster,
@@ -147,12 +148,13 @@ impl NatSite {
     pub const SUBNET: &'static str = "192.168.1.0/24";
     const GATEWAY: &'static str = "10.9.0.254";
 
-    /// Nothing is configured yet.
+    /// Starts the cluster and the real servers, without applying a configuration.
     pub fn start() -> Result<NatSite> {
         NatSite::of(&plan(Self::SUBNET, "eth0")?)
     }
 
-    /// With these directors, whose network must be [`SUBNET`](Self::SUBNET).
+    /// Like [`start`](Self::start), with a custom plan. Its subnet must be
+    /// [`SUBNET`](Self::SUBNET).
     pub fn of(plan: &Plan) -> Result<NatSite> {
         let cluster = Cluster::start(plan)?;
         let back = Lan::new("back", "10.9.0.0/24", None)?;

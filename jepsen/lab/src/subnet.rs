@@ -1,4 +1,4 @@
-//! Address plans of a LAN: the n-th address of a subnet, and addresses nobody uses.
+//! Parses subnets and enumerates their addresses.
 
 use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -21,7 +21,7 @@ pub(crate) struct Subnet6 {
 }
 
 impl Subnet4 {
-    /// The n-th address, counted from the subnet's own.
+    /// The network address plus `n`.
     pub(crate) fn nth(self, n: u32) -> Ipv4Addr {
         Ipv4Addr::from(u32::from(self.base) + n)
     }

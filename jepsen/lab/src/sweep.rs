@@ -18,13 +18,13 @@ use crate::{LabError, Result};
 const PINS: &str = "/sys/fs/bpf/leasehold";
 const BPFFS: &str = "/sys/fs/bpf";
 
-/// Keeps threads from overwriting each other's notes.
+/// Serialises changes to the file in which this process records its pins.
 static NOTE: Mutex<()> = Mutex::new(());
 
 /// What a sweep removed.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Processes that were ended.
+    /// Processes that were killed.
     pub processes: Vec<i32>,
     /// Namespaces that were removed.
     pub namespaces: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Swept {
     pub disks: Vec<PathBuf>,
 }
 
-/// Ends processes, then removes namespaces and pins, of owners that no longer live.
+/// Kills the processes, and removes the disks, namespaces and pins, of dead test processes.
 pub fn sweep() -> Swept {
     let mut swept = Swept::default();
     for process in marked("") {
@@ -72,7 +72,7 @@ fn names(directory: &str) -> Vec<String> {
     entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
-/// What systemd does at boot, for machines without it. The product mounts nothing.
+/// Mounts the BPF file system if systemd has not done so. Leasehold itself never mounts it.
 fn mount_bpffs() -> Result<()> {
     let root = Path::new(BPFFS);
     if statfs(root).is_ok_and(|fs| fs.filesystem_type() == BPF_FS_MAGIC) {
@@ -82,12 +82,12 @@ fn mount_bpffs() -> Result<()> {
         .map_err(LabError::errno(format!("mount {BPFFS}")))
 }
 
-/// A directory of BPF pins that belongs to a test: gone on drop, or swept if the test died.
+/// A test's directory of BPF pins. It is removed on drop, or by a later sweep if the test dies.
 #[derive(Debug)]
 pub struct PinDir(PathBuf);
 
 impl PinDir {
-    /// Takes charge of `path`, which must lie below /sys/fs/bpf/leasehold and need not exist yet.
+    /// Takes ownership of `path`, which must be below /sys/fs/bpf/leasehold and need not exist yet.
     pub fn new(path: impl Into<PathBuf>) -> Result<PinDir> {
         let path = path.into();
         if !is_ours(&path) {

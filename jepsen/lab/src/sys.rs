@@ -1,4 +1,4 @@
-//! The calls to the kernel that have no safe wrapper: options of packet sockets, and `bpf`.
+//! System calls that have no safe wrapper: packet socket options and `bpf`.
 #![expect(unsafe_code, reason = "no safe crate of the lab makes these calls")]
 
 use std::io;
@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use nix::libc;
 
-/// What a packet socket can be asked to do.
+/// An option of a packet socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PacketOption {
     /// Each frame is preceded by the kernel's checksum and segmentation offload header.
@@ -55,7 +55,7 @@ struct ProgramLoad {
     license: u64,
 }
 
-/// The same for `BPF_LINK_CREATE`.
+/// The head of `union bpf_attr` for `BPF_LINK_CREATE`.
 #[repr(C)]
 struct LinkCreate {
     program: RawFd,
@@ -81,7 +81,7 @@ pub(crate) fn load_accepting_program() -> io::Result<OwnedFd> {
         instructions: instructions.as_ptr() as u64,
         license: c"Apache-2.0".as_ptr() as u64,
     };
-    // SAFETY: the attributes are those of the command, and what they point to outlives the call.
+    // SAFETY: the attributes have the layout for this command, and their pointers outlive the call.
     unsafe { bpf(PROG_LOAD, &attributes) }
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn attach_first(
     const BEFORE: u32 = 8;
     let program = program.as_raw_fd();
     let attributes = LinkCreate { program, interface, attach_type: side as u32, flags: BEFORE };
-    // SAFETY: the attributes are those of the command, and have no pointers.
+    // SAFETY: the attributes have the layout for this command, and contain no pointers.
     unsafe { bpf(LINK_CREATE, &attributes) }
 }
 
@@ -103,7 +103,8 @@ pub(crate) fn attach_first(
 /// `command` must return a descriptor and only read `attributes`, whose pointers must be valid.
 unsafe fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<OwnedFd> {
     let pointer = std::ptr::from_ref(attributes);
-    // SAFETY: the kernel reads so many bytes, and takes the rest of `bpf_attr` to be zero.
+    // SAFETY: the kernel reads only `size_of::<T>()` bytes, and treats the rest of `bpf_attr` as
+    // zero.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, pointer, size_of::<T>()) };
     if result < 0 {
         return Err(io::Error::last_os_error());

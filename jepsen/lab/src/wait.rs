@@ -1,4 +1,4 @@
-//! The lab's clock, and waiting for a condition with a limit instead of sleeping and hoping.
+//! The lab's clock, and polling for a condition with a timeout.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,13 @@ use crate::{LabError, Result};
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Now, in nanoseconds of CLOCK_BOOTTIME: the scale of every instant that the lab reports.
+/// The current time in nanoseconds of CLOCK_BOOTTIME. All times that the lab reports use this
+/// clock.
 pub fn now_ns() -> u64 {
     clock_ns(ClockId::CLOCK_BOOTTIME)
 }
 
-/// A span on the scale of [`now_ns`].
+/// A duration in nanoseconds, for arithmetic with [`now_ns`].
 pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -36,7 +37,7 @@ pub(crate) fn patience(limit: Duration) -> Duration {
     if std::env::var_os(INSIDE).is_some() { limit * SLOWER_INSIDE } else { limit }
 }
 
-/// Polls until `condition` returns a value; fails after `limit`, naming `what` was awaited.
+/// Polls until `condition` returns a value. Fails after `limit`, with `what` in the error.
 pub fn until<T>(
     what: &str,
     limit: Duration,
@@ -51,8 +52,8 @@ pub fn until<T>(
         if start.elapsed() >= limit {
             return Err(LabError::Timeout { what: what.to_owned(), limit });
         }
-        // A poll that runs programs would keep a processor busy. The pause stays short beside the
-        // whole wait, which callers measure.
+        // Pause in proportion to the cost of a poll, so that slow polls do not saturate a CPU. Keep
+        // the pause small relative to the time waited so far, because callers measure that time.
         let pause = (polled.elapsed() * 4).min(start.elapsed() / 8);
         std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
     }

@@ -1,4 +1,4 @@
-//! What the model's states are made of, and what must be true of each.
+//! The model's state, and the properties that every state must satisfy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,23 +14,23 @@ use leasehold_raft_core::state::{Cause, Command, Entry, FIRST, Member, Retiring,
 use super::{Fault, Lease, Scope};
 
 pub(super) const TTL: u64 = 2;
-/// The slow clock loses one tick in every three: 2 ticks on it are 3 on the others.
+/// The slow clock loses one tick in three: 2 of its ticks take 3 ticks of the other clocks.
 const SLOW_EVERY: u64 = 3;
-/// Where clocks stand when the model begins, so that "a ttl ago" exists.
+/// The clocks' initial value, large enough that subtracting a ttl does not underflow.
 const BEGIN: u64 = 16;
 
-// In the order of their names.
+// Group ids are assigned in the alphabetical order of the groups' names.
 pub(super) const MAIL: GroupId = GroupId(1);
 pub(super) const WEB: GroupId = GroupId(2);
 pub(super) const NODES: usize = 3;
-/// Director; holds web in the beginning. Its clock is the slow one.
+/// A director that initially holds the group `web`. It has the slow clock.
 pub(super) const A: usize = 0;
-/// Director; holds mail where that matters.
+/// A director that initially holds the group `mail` in the scopes `Moves` and `Returns`.
 pub(super) const B: usize = 1;
 /// A witness, and the first leader.
 pub(super) const C: usize = 2;
 
-/// An entry of the log, small enough to be hashed a million times.
+/// A log entry in a compact form, because the checker hashes it millions of times.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Item {
     Grant {
@@ -67,9 +67,9 @@ pub(super) enum Message {
 /// The state of the whole cluster at one instant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Cluster {
-    /// True time.
+    /// The true time, in ticks.
     pub(super) time: u64,
-    /// Everything committed.
+    /// The committed log entries.
     pub(super) log: Vec<Item>,
     pub(super) nodes: Vec<Node>,
     pub(super) network: BTreeSet<Message>,
@@ -88,16 +88,16 @@ pub struct Cluster {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Node {
-    /// The greatest term it voted in or acknowledged: on disk.
+    /// The highest term that the node has voted in or acknowledged. Survives a restart.
     pub(super) promise: u64,
     pub(super) incarnation: u64,
-    /// How many log entries its state machines have applied.
+    /// How many log entries the node's state machines have applied.
     pub(super) applied: usize,
-    /// How many log entries are programmed into its kernel.
+    /// How many log entries are programmed into the node's kernel.
     pub(super) programmed: usize,
     pub(super) fence: BTreeMap<GroupId, BootNanos>,
     pub(super) process: Option<Process>,
-    /// What the dead process held, until its guard has dealt with it.
+    /// The leases that the dead daemon held, until its guard releases them.
     pub(super) orphans: Vec<(GroupId, Epoch)>,
 }
 
@@ -194,8 +194,9 @@ fn command(item: &Item) -> Command {
 }
 
 impl Lease {
-    /// A holds web, C was just elected, and no fence is open. In `Returns`, A has not yet learned
-    /// that B held web meanwhile, and that one address of web has moved to B.
+    /// The initial state: A holds `web`, C has just been elected, and no fence is open. In
+    /// `Returns`, A has not yet learned that B held `web` in between, or that one address of `web`
+    /// has moved to B.
     pub(super) fn initial(&self) -> Cluster {
         let grant = |group, to, replaces| Item::Grant { group, to, replaces: Epoch(replaces) };
         let mut log = vec![grant(WEB, A, 0)];
@@ -256,7 +257,8 @@ impl Lease {
         self.answers(cluster, A).is_disjoint(&self.answers(cluster, B))
     }
 
-    /// A ttl of the slowest clock after a quorum last confirmed anybody, nobody answers.
+    /// No director answers once a ttl (on the slowest clock) has passed since a quorum last
+    /// confirmed a leader.
     pub(super) fn no_lease_without_quorum(&self, cluster: &Cluster) -> bool {
         let silent = cluster.time > cluster.last_quorum + TTL;
         !silent || [A, B].iter().all(|node| self.answers(cluster, *node).is_empty())

@@ -1,15 +1,17 @@
-//! The lease protocol in every order of events.
+//! A model checker that explores the lease protocol in every order of events.
 //!
-//! The machines are the real ones: `Holder`, `Grantor`, `State`, `Acknowledgements` and `takeover`
-//! of `leasehold-raft-core`, with a ttl of a few instants. Consensus is abstract: votes are
-//! promises, an entry is committed in one step by a leader and one more voter, and an entry that a
-//! deposed leader left behind may or may not be found by the next. The network delivers any
-//! message at any time, to any node that believes it leads, or never; a budget allows copies. One
-//! clock is slower than the others by all that the drift allows.
+//! The model runs the real state machines of `leasehold-raft-core` (`Holder`, `Grantor`, `State`,
+//! `Acknowledgements` and `takeover`), with a ttl of a few ticks. Consensus is abstract: a vote is
+//! a promise, and a leader and one other voter commit an entry in one step. The next leader may or
+//! may not have a deposed leader's uncommitted entry.
 //!
-//! One space with everything in it is too large, so there are [`Scope`]s: each has the budget for
-//! some kinds of events, and is explored to its end. The simulation in `jepsen/sim` mixes
-//! all kinds, at random.
+//! The network can lose any message, or deliver it at any time to any node that believes it is the
+//! leader. It can also duplicate a limited number of messages. One clock is slower than the others
+//! by the maximum allowed drift.
+//!
+//! A state space with every kind of event is too large. Each [`Scope`] therefore allows a few
+//! events of some kinds, and is explored exhaustively. The simulation in `jepsen/sim` mixes all
+//! kinds at random.
 
 mod cluster;
 mod planted;
@@ -33,16 +35,16 @@ pub use planted::{Found, REMOVED, Removed, look};
 pub use scope::{Fault, Scope};
 pub use steps::Action;
 
-/// The protocol within one scope, perhaps with a mistake planted in the shell around it.
+/// The lease protocol in one scope, optionally with a bug planted in the code that drives it.
 pub struct Lease {
     scope: Scope,
     horizon: u64,
     fault: Fault,
-    /// States by the log that makes them: they are needed often and cost time to make.
+    /// A cache of the state that each log produces, because replaying a log is slow.
     states: Mutex<HashMap<Vec<Item>, Arc<State>>>,
 }
 
-/// What came of one check.
+/// The result of one check.
 #[derive(Debug)]
 pub struct Report {
     scope: Scope,
@@ -56,7 +58,7 @@ pub struct Report {
 struct Verdict {
     property: &'static str,
     always: bool,
-    /// A counterexample to what should always hold, or an example of what should happen.
+    /// A counterexample to an "always" property, or an example of a "sometimes" property.
     path: Option<Vec<String>>,
 }
 
@@ -66,7 +68,7 @@ impl Lease {
         Self { scope, horizon, fault, states: Mutex::new(HashMap::new()) }
     }
 
-    /// The state that `log` makes.
+    /// The state after applying `log`.
     fn state(&self, log: &[Item]) -> Arc<State> {
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = states.get(log) {
@@ -93,7 +95,7 @@ impl Model for Lease {
     fn next_state(&self, before: &Cluster, action: Action) -> Option<Cluster> {
         let mut cluster = before.clone();
         self.step(&mut cluster, action);
-        // What changes nothing is no step.
+        // Skip actions that do not change the state.
         (cluster != *before).then_some(cluster)
     }
 
@@ -121,7 +123,7 @@ impl Model for Lease {
 /// Explores the whole scope.
 #[must_use]
 pub fn check(scope: Scope, horizon: u64) -> Report {
-    // Depth first: what is yet to be visited would not fit into memory otherwise.
+    // Search depth first: the queue of a breadth-first search would not fit in memory.
     run(Lease::new(scope, horizon, Fault::None), |checker| checker.spawn_dfs().join())
 }
 

@@ -7,7 +7,7 @@ use stateright::{Checker, HasDiscoveries};
 
 use super::{Fault, Lease, Report, Scope, run};
 
-/// A rule that is taken away, and where that shows.
+/// A protocol rule to remove, and the scope and horizon in which the model finds a violation.
 #[derive(Clone, Copy, Debug)]
 pub struct Removed {
     pub fault: Fault,
@@ -45,7 +45,7 @@ pub struct Found {
     report: Report,
 }
 
-/// Breadth first, so that what is found is about as short as can be.
+/// Searches for a counterexample breadth first, so that the result is close to the shortest.
 #[must_use]
 pub fn look(removed: Removed) -> Found {
     let lease = Lease::new(removed.scope, removed.horizon, removed.fault);
@@ -58,7 +58,7 @@ impl Found {
     pub const HEAD: &str = "| rule taken away | scope | to instant | found | steps | states | s |\n\
                             | --- | --- | --- | --- | --- | --- | --- |";
 
-    /// The steps of the counterexample.
+    /// The number of steps in the counterexample, if one was found.
     #[must_use]
     pub fn steps(&self) -> Option<usize> {
         let broken = self.report.verdicts.iter().find(|one| one.always && !one.is_good())?;

@@ -1,4 +1,4 @@
-//! What may happen next.
+//! Lists the actions that are enabled in a state.
 
 use leasehold_raft_core::model::BootNanos;
 use leasehold_raft_core::state::{Retiring, State};
@@ -7,9 +7,9 @@ use super::cluster::{A, B, Cluster, Item, Message, NODES, Process, WEB, clock, i
 use super::steps::Action;
 use super::{Fault, Lease, Scope};
 
-/// No grant is proposed once the log is this long: more grants back and forth show nothing new.
+/// No grant is proposed once the log is this long, because further grants add no coverage.
 const LOG_MAX: usize = 4;
-/// The same limit for `Returns`, whose initial log is longer.
+/// Replaces `LOG_MAX` in the scope `Returns`, whose initial log is longer.
 const LOG_MAX_OF_RETURNS: usize = 6;
 
 impl Lease {
@@ -78,7 +78,7 @@ impl Lease {
         }
         let voters = (0..NODES).filter(|voter| *voter != node);
         let alive = voters.filter(|voter| cluster.nodes[*voter].process.is_some());
-        // Which voter it is matters to later elections only.
+        // The choice of voter affects only later elections. Without elections, try just one voter.
         let choice = if budget.elections == 0 { 1 } else { NODES };
         for voter in alive.take(choice) {
             // Electing the holder as leader would add many states and little coverage.
@@ -173,7 +173,7 @@ impl Lease {
 }
 
 impl Cluster {
-    /// An entry that was not committed, and may yet be in the log of the next leader.
+    /// An uncommitted entry that the next leader may have in its log.
     pub(super) fn left_behind(&self) -> Option<Item> {
         let leaders = self.nodes.iter().filter_map(|one| one.process.as_ref());
         let mut alive = leaders.filter(|one| one.leads.is_some_and(|term| term >= self.settled));

@@ -1,30 +1,31 @@
-//! What may happen in one check, how often, and which mistake is planted.
+//! The scopes, which limit the events in one check, and the bugs that can be planted.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Kinds of events, each with a small budget.
+/// A set of event kinds to explore, each limited to a few occurrences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Nothing but loss, delay, reordering and silence.
+    /// Only network faults: messages are lost, delayed, reordered or duplicated.
     Silence,
-    /// One election, and the whole of the wait after it.
+    /// One election, and the new leader's full wait before it may reassign leases.
     Election,
-    /// Two elections, perhaps of a former leader, and the wait that the voters' replies shorten.
+    /// Two elections, possibly re-electing a former leader. Voters' replies can shorten the new
+    /// leader's wait.
     Elections,
     /// The holder's daemon is killed, its guard releases the leases, and the daemon restarts.
     Crashes,
     /// A leader or a voter is killed and starts again, and there is an election.
     Restarts,
-    /// The holder is asked to give the lease to another.
+    /// The holder is asked to hand the lease over to another director.
     Handover,
-    /// An address moves from a group to another, which another node holds.
+    /// An address moves to another group, which a different director holds.
     Moves,
     /// A node whose kernel state is stale is granted a group that it held before.
     Returns,
 }
 
-/// How many of each there may be.
+/// The maximum number of events of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Budget {
     pub(super) elections: u8,
@@ -36,39 +37,40 @@ pub(super) struct Budget {
     pub(super) renewals: u8,
 }
 
-/// A mistake in the shell around the machines. The machines themselves are never altered.
+/// A bug planted in the code that drives the state machines. The state machines are never altered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     None,
-    /// The deadline counts from the answer's arrival.
+    /// The holder counts its deadline from the reply's arrival, not from sending the renewal.
     DeadlineFromReceipt,
-    /// A new leader believes that nobody was approved before it.
+    /// A new leader does not wait for the leases that earlier leaders renewed.
     NoElectedWait,
-    /// Nothing is blocked while a grant is on its way.
+    /// The leader keeps renewing a lease while a grant or release of its group is uncommitted.
     NoBlock,
     /// Renewals are confirmed without asking a quorum.
     NoQuorum,
-    /// The leader takes all clocks for equal.
+    /// The leader does not allow for clock drift.
     NoDrift,
     /// The guard releases the leases before it closes the fence.
     GuardSpeaksFirst,
     /// The guard closes the fence and releases the leases, but does not kill the hung daemon.
     GuardLetsLive,
-    /// The kernel knows no deadline: what was opened stays open until somebody closes it.
+    /// The kernel ignores deadlines: the fence stays open until it is closed explicitly.
     NoFence,
-    /// A holder says that it released before it closed.
+    /// A holder reports a release before it has closed its fence.
     ReleaseBeforeClose,
-    /// A voter that restarted says that it never acknowledged anybody.
+    /// A restarted voter reports that it never acknowledged a leader.
     ForgetfulVoter,
-    /// A node that led does not count itself among those who acknowledged it.
+    /// A former leader does not count its own acknowledgement of its term.
     NoSelfAcknowledgement,
-    /// An address retires when its holder has been silent for long enough.
+    /// A moved address is freed as soon as its old holder has not renewed for long enough.
     RetireBySilence,
-    /// Retired addresses are not waited for.
+    /// A moved address is freed at once, without waiting for its old holder to drop it.
     NoRetiring,
-    /// A lease opens before the kernel follows the log to its grant.
+    /// The fence opens before the kernel is programmed up to the grant's log index.
     OpenUnprogrammed,
-    /// A restarted node uses the leases of its earlier start, which its guard may yet release.
+    /// A restarted node uses the leases of its previous incarnation, which its guard may still
+    /// release.
     NoStarted,
     /// A renewal reports the applied log index, though the kernel is still behind it.
     ReportApplied,

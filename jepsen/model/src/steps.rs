@@ -1,4 +1,4 @@
-//! What comes of each event.
+//! Applies each action to the model's state.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::{Fault, Lease, Scope};
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// True time goes on.
+    /// The true time advances by one tick.
     Tick,
     /// A holder's timer is handled, on time or late.
     Timer(usize),
@@ -22,7 +22,7 @@ pub enum Action {
         message: usize,
         to: usize,
     },
-    /// Deliver it, and keep it for another time.
+    /// Delivers a message and keeps a copy in the network.
     Copy {
         message: usize,
         to: usize,
@@ -34,14 +34,14 @@ pub enum Action {
     },
     /// The leader learns that its round was confirmed.
     Finish(usize),
-    /// `node` is elected with the vote of `voter`. `found`: its log has the previous leader's
-    /// uncommitted entry.
+    /// `node` is elected with the vote of `voter`. If `found` is set, the node's log has the
+    /// previous leader's uncommitted entry.
     Elect {
         node: usize,
         voter: usize,
         found: bool,
     },
-    /// A new leader hears when `voter` last acknowledged an older one.
+    /// A new leader learns when `voter` last acknowledged an earlier leader.
     Ask {
         leader: usize,
         voter: usize,
@@ -63,7 +63,7 @@ pub enum Action {
         leader: usize,
         voter: usize,
     },
-    /// A node's machines follow the log by one entry.
+    /// A node's state machines apply the next log entry.
     Apply(usize),
     /// A node's kernel catches up with the entries that the node has applied.
     Program(usize),
@@ -150,10 +150,11 @@ impl Lease {
         });
     }
 
-    /// A process starts: it closes the fence before anything else.
+    /// Starts a node's daemon, which first closes the fence.
     pub(super) fn boot(&self, cluster: &mut Cluster, node: usize) {
         let now = clock(node, cluster.time);
-        // The first processes have run for long; a later one knows nothing of those before it.
+        // The first incarnation counts as long-running. A later one does not know what its
+        // predecessors acknowledged.
         let first = cluster.nodes[node].incarnation == 0;
         let long_ago = first || self.fault == Fault::ForgetfulVoter;
         cluster.nodes[node].fence.clear();
@@ -341,7 +342,7 @@ impl Lease {
             || self.fault == Fault::NoStarted;
         let held = if known { state.held_by(id(node)) } else { Vec::new() };
         let names: Vec<(GroupId, Epoch)> = held.iter().map(|one| (one.group, one.epoch)).collect();
-        // A lagging kernel multiplies the states, so it lags only where an address leaves it.
+        // A lagging kernel multiplies the number of states, so model it only when an address moves.
         let lags = self.scope == Scope::Returns || (self.scope == Scope::Moves && node == A);
         if !lags {
             Self::program(cluster, node);
@@ -408,7 +409,7 @@ impl Lease {
                 GrantorCommand::Confirm { round } => process.round = Some((round, false)),
                 GrantorCommand::Answer { request, good } => {
                     let asker = process.requests.remove(&request);
-                    // An answer without a good lease is as good as one that was lost.
+                    // Drop a reply that confirms no lease: it has the same effect as a lost reply.
                     if let Some((to, sent)) = asker.filter(|_| !good.is_empty()) {
                         cluster.network.insert(Message::Renewed { to, sent, good });
                     }
@@ -443,7 +444,7 @@ impl Lease {
     }
 }
 
-/// The index of the last of so many entries: the first is that of the configuration.
+/// The log index after `entries` model entries. Index 1 is the initial configuration.
 fn index(entries: usize) -> u64 {
     entries as u64 + 1
 }

@@ -1,4 +1,4 @@
-//! The protocol passes at small bounds, and each planted mistake is found.
+//! Tests that the protocol passes at small bounds, and that each planted bug is found.
 
 use stateright::{Checker, HasDiscoveries};
 

@@ -1,9 +1,9 @@
-//! The random generator of all tests. A seed gives the same numbers in every version, which no
-//! library promises, so a failed run can be repeated from its seed.
+//! The random number generator of all tests. A seed gives the same numbers in every version, so a
+//! failed run can be repeated from its seed. Library generators do not guarantee that.
 
 use std::time::Duration;
 
-/// SplitMix64: every seed is a good one, zero included.
+/// A SplitMix64 generator. Every seed works, including zero.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random(u64);
 
@@ -29,23 +29,23 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// From `low` up to but not including `high`; `low` if that range is empty.
+    /// A number in `low..high`, or `low` if that range is empty.
     pub fn in_range(&mut self, low: u64, high: u64) -> u64 {
-        // The bias of the remainder is negligible beside 2^64.
+        // The modulo bias is negligible, because ranges are far smaller than 2^64.
         low + self.word() % high.saturating_sub(low).max(1)
     }
 
-    /// Below `bound`; zero if `bound` is zero.
+    /// A number in `0..bound`, or zero if `bound` is zero.
     pub fn below(&mut self, bound: usize) -> usize {
         self.in_range(0, bound as u64) as usize
     }
 
-    /// True once in `cases` times.
+    /// True with a probability of 1 in `cases`.
     pub fn one_in(&mut self, cases: u64) -> bool {
         self.in_range(0, cases) == 0
     }
 
-    /// From `least` to `most`, in microseconds.
+    /// A duration from `least` to `most` inclusive, in steps of one microsecond.
     pub fn between(&mut self, least: Duration, most: Duration) -> Duration {
         let span = most.saturating_sub(least).as_micros();
         let span = usize::try_from(span).unwrap_or(usize::MAX - 1);
@@ -57,12 +57,12 @@ impl Random {
         self.below(100) < percent
     }
 
-    /// One of several. There must be one.
+    /// A random element of `all`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())]
     }
 
-    /// In another order.
+    /// Puts `all` in a random order.
     pub fn shuffle<T>(&mut self, all: &mut [T]) {
         for last in (1..all.len()).rev() {
             all.swap(last, self.below(last + 1));

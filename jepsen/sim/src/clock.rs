@@ -1,18 +1,18 @@
-//! A host's clock: what it shows at an instant of the simulation, and when it will show something.
+//! A host's simulated clock, which converts between simulation time and the host's time.
 
 const BILLION: i128 = 1_000_000_000;
 
-/// Runs at a rate of its own, which may change, and never goes back.
+/// A monotonic clock with its own rate, which can be changed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// An instant of the simulation, in nanoseconds, and what the clock showed then.
+    /// A reference point: a simulation time and this clock's reading at that time, in nanoseconds.
     known: (u64, u64),
-    /// How much faster than the simulation's clock, in billionths.
+    /// How much faster this clock runs than simulation time, in parts per billion.
     faster: i64,
 }
 
 impl Clock {
-    /// `shows` at the beginning of the simulation.
+    /// A clock that reads `shows` at the start of the simulation.
     pub(crate) fn new(shows: u64) -> Self {
         Self { known: (0, shows), faster: 0 }
     }
@@ -23,14 +23,14 @@ impl Clock {
         self.known.1 + u64::try_from(shown).unwrap_or(0)
     }
 
-    /// The instant at which this clock shows `shown`, if its rate stays.
+    /// The simulation time at which this clock will read `shown`, at its current rate.
     pub(crate) fn when(&self, shown: u64) -> u64 {
         let left = i128::from(shown.saturating_sub(self.known.1));
         let passes = left * BILLION / (BILLION + i128::from(self.faster));
         self.known.0.saturating_add(u64::try_from(passes).unwrap_or(u64::MAX))
     }
 
-    /// The machine boots, and its clock shows `shows`.
+    /// Resets the clock to `shows` at simulation time `instant`, as a reboot does.
     pub(crate) fn restart(&mut self, instant: u64, shows: u64) {
         self.known = (instant, shows);
     }

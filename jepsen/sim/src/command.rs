@@ -1,7 +1,8 @@
-//! The command: one seed in this process, or many, each in a process of its own.
+//! The simulation's command line. It runs one seed in this process, or many seeds in one child
+//! process each.
 //!
-//! tokio and the standard library count some things by the process. A seed that has a process to
-//! itself meets those counts as they are at its replay.
+//! tokio and the standard library keep some per-process counters. With one process per seed, these
+//! counters have the same values when the seed is replayed.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -14,29 +15,29 @@ use crate::panics;
 use crate::plant::Plant;
 use crate::simulation::{Outcome, Settings, run};
 
-/// What it takes.
+/// Simulates a Leasehold cluster under random faults.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Everything that happens follows from it.
+    /// Random seed; the same seed always gives the same run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// So many seeds, from that one on.
+    /// Number of consecutive seeds to run, starting at --seed.
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// How long each runs, in hours of the simulation.
+    /// Simulated hours to run each seed for.
     #[arg(long, default_value_t = 0.1)]
     hours: f64,
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     directors: u8,
     #[arg(long, default_value = "default")]
     profile: Profile,
-    /// A fault to put in, which must be found.
+    /// Bug to plant on purpose, to test that the simulation detects it.
     #[arg(long)]
     plant: Option<Plant>,
-    /// Where the trace of a seed that fails goes.
+    /// Directory for the traces of failed seeds.
     #[arg(long, default_value = "simulation")]
     keep: PathBuf,
-    /// Keep the trace also where nothing is found.
+    /// Write the trace even if no violation is found.
     #[arg(long)]
     trace: bool,
 }
@@ -46,7 +47,7 @@ const HOUR: f64 = 3.6e12;
 /// Runs the command.
 ///
 /// # Panics
-/// Where the operating system gives no thread.
+/// If the operating system cannot create a thread.
 #[must_use]
 pub fn main(args: &Args) -> ExitCode {
     if args.seeds != 1 {
@@ -62,7 +63,7 @@ pub fn main(args: &Args) -> ExitCode {
     };
     let begun = Instant::now();
     panics::watch();
-    // A thread that has hashed nothing and drawn no randomness yet.
+    // Use a new thread, whose hash keys and random state are not initialised yet.
     let outcome = std::thread::spawn(move || run(settings)).join();
     let Ok(outcome) = outcome else {
         say(&format!("seed {}: the simulation panicked", args.seed));

@@ -1,4 +1,4 @@
-//! A host's disk under the store's log: what was written and not made durable goes with the power.
+//! A simulated disk for the Raft log. A power cut loses all writes that are not durable.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,10 +22,10 @@ struct Inner {
     written: Content,
     /// What survives a power cut.
     durable: Content,
-    /// The planted fault: so many batches are called durable and are not.
+    /// For the planted bug: the most batches that are reported as synced without being durable.
     pretends: Option<u64>,
     unsynced: u64,
-    /// How long one batch takes, in milliseconds.
+    /// The minimum and maximum time to write one batch, in milliseconds.
     takes: (u64, u64),
     fails: bool,
     hangs: bool,
@@ -36,7 +36,7 @@ struct Inner {
 #[derive(Clone, Debug)]
 pub(crate) struct Disk(Arc<Mutex<Inner>>);
 
-/// A quick disk's barrier.
+/// The minimum and maximum sync time of a healthy disk, in milliseconds.
 const QUICK: (u64, u64) = (0, 3);
 
 impl Disk {
@@ -57,19 +57,19 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The power is gone.
+    /// Simulates a power cut: discards all writes that are not durable.
     pub(crate) fn cut_power(&self) {
         let mut inner = self.lock();
         inner.written = inner.durable.clone();
         inner.unsynced = 0;
     }
 
-    /// From now on each batch takes this many milliseconds.
+    /// Sets the minimum and maximum time to write one batch, in milliseconds.
     pub(crate) fn slow(&self, takes: (u64, u64)) {
         self.lock().takes = takes;
     }
 
-    /// No batch ends until the disk is healed.
+    /// Blocks all writes until the disk is healed.
     pub(crate) fn hang(&self) {
         self.lock().hangs = true;
     }
@@ -153,8 +153,8 @@ impl Engine for Disk {
     }
 }
 
-/// Polls the store's writer when the disk has had its time: what it writes then, and
-/// acknowledges, was asked of the disk that much earlier.
+/// Wraps the store's writer task, and waits for the disk's delay before each poll. Writes and their
+/// acknowledgements are thus delayed as on a real disk.
 pub(crate) struct Paced<F> {
     writer: Pin<Box<F>>,
     disk: Disk,

@@ -20,11 +20,11 @@ use crate::plant::Plant;
 use crate::sys::set_now;
 use crate::world::Shared;
 
-/// How often a daemon's tasks get their turn in one tick. What is left over runs in the next.
+/// How many times a daemon's tasks are scheduled per tick. Remaining work runs in the next tick.
 const TURNS: usize = 6;
 const ERRANDS: usize = 64;
 
-/// What all hosts share.
+/// The settings and state that all hosts share.
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) hosts: usize,
@@ -49,13 +49,13 @@ pub(crate) struct Host {
     dir: PathBuf,
     lives: u64,
     daemon: Option<Daemon>,
-    /// Its processes are stopped until this instant of the simulation.
+    /// The simulation time until which the host's processes are stopped.
     pub(crate) frozen_until: Option<u64>,
-    /// It starts again at this instant.
+    /// The simulation time at which the daemon restarts.
     pub(crate) starts_at: Option<u64>,
-    /// No power: not even a kernel that refuses connections.
+    /// Whether the host is powered off. Calls are then dropped instead of refused.
     pub(crate) dark: bool,
-    /// Calls that arrived while its processes were stopped.
+    /// Received calls that are not served yet, for example because the daemon is stopped.
     held_up: Vec<Call>,
 }
 
@@ -88,7 +88,7 @@ impl Host {
         ledger.nodes.get(&self.index).copied()
     }
 
-    /// Points the clock of the thread at this host's.
+    /// Sets the thread's simulated clock to this host's time.
     pub(crate) fn take_turn(&self) {
         let world = self.site.world.lock();
         set_now(world.kernels[self.index].clock.at(world.now));
@@ -119,7 +119,7 @@ impl Host {
         {
             let mut world = self.site.world.lock();
             world.note(self.index, "starts", &json!({"node": node, "life": self.lives}));
-            // A start closes the fence that it finds, before anything else.
+            // A starting daemon first closes any fence left by its predecessor.
             world.close_all(self.index, "start");
         }
         let (services, ended) = (Arc::clone(&parts.services), Arc::clone(&parts.ended));
@@ -127,7 +127,7 @@ impl Host {
         self.daemon = Some(Daemon { runtime, errands, services, ended });
     }
 
-    /// The daemon is gone, in the middle of whatever it was doing.
+    /// Kills the daemon immediately, without letting its tasks finish.
     pub(crate) fn kill(&mut self) {
         self.take_turn();
         self.daemon = None;
@@ -140,7 +140,7 @@ impl Host {
         self.frozen_until.is_some_and(|until| until > now)
     }
 
-    /// Whether this host's daemon leads, as far as it knows.
+    /// Whether this host's daemon believes that it is the leader.
     pub(crate) fn site_leads(&self) -> bool {
         self.site.world.lock().kernels[self.index].leads
     }
@@ -152,12 +152,12 @@ impl Host {
         }
     }
 
-    /// Why the daemon ended by itself, if it did.
+    /// The reason why the daemon exited by itself, if it did.
     pub(crate) fn ended(&self) -> Option<String> {
         self.daemon.as_ref()?.ended.lock().ok()?.clone()
     }
 
-    /// Lets the daemon do what there is to do at this instant.
+    /// Runs the daemon's ready tasks for the current tick.
     pub(crate) fn step(&mut self) {
         let Some(daemon) = &self.daemon else { return };
         self.take_turn();
@@ -172,7 +172,7 @@ impl Host {
         });
     }
 
-    /// A call has come in.
+    /// Handles an incoming call: queues it, or refuses it if the daemon is down.
     pub(crate) fn receive(&mut self, call: Call) {
         if self.dark {
             return;
@@ -204,7 +204,7 @@ impl Host {
     }
 }
 
-/// Hands a call to the product's service that it is for.
+/// Dispatches a call to the Raft service or the lease service.
 async fn answer(mut services: Services, caller: Caller, call: Call) -> Option<Answer> {
     let mut request = http::Request::new(Body::new(Full::new(call.body)));
     *request.uri_mut() = call.path.parse().ok()?;

@@ -1,5 +1,5 @@
-//! A whole cluster in one process: the product's consensus, store and lease protocol on a
-//! simulated clock, network, disk and kernel, all drawn from one seed.
+//! A whole cluster in one process. Leasehold's real consensus, store and lease protocol run on a
+//! simulated clock, network, disk and kernel. One seed determines the whole run.
 
 mod clock;
 mod command;

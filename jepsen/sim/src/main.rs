@@ -1,4 +1,4 @@
-//! `leasehold-simulate`: the simulation by itself.
+//! `leasehold-simulate`: the simulation as a standalone binary.
 
 use std::process::ExitCode;
 

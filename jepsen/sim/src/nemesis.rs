@@ -1,13 +1,14 @@
-//! What goes wrong, drawn from the seed.
+//! Generates random faults from the seed.
 
 use leasehold_model::GroupId;
 use leasehold_raft::lease::Profile;
 use leasehold_random::Random;
 
-/// One fault, or one thing that an operator does. Hosts are indices, spans are milliseconds.
+/// A fault or an operator's action. Hosts are indices. Durations are in milliseconds, except
+/// `late`, which is in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
-    /// The daemon is killed, and its guard finishes its work.
+    /// The daemon is killed, and its guard closes the fence and releases the leases.
     KillDaemon {
         host: usize,
         down: u64,
@@ -21,25 +22,25 @@ pub(crate) enum Fault {
         host: usize,
         down: u64,
     },
-    /// SIGSTOP, then SIGCONT; with the guard or without it.
+    /// SIGSTOP of the daemon, then SIGCONT. If `guard_too` is set, the guard is stopped as well.
     Stop {
         host: usize,
         span: u64,
         guard_too: bool,
     },
-    /// Nothing passes from the first to the second, and back where `both`.
+    /// Blocks messages from `from` to `to`, and in the other direction too if `both` is set.
     Cut {
         from: usize,
         to: usize,
         both: bool,
     },
-    /// The host hears nobody, or nobody hears it, or both.
+    /// Blocks all messages to the host (`inward`), from the host (`outward`), or both.
     Isolate {
         host: usize,
         inward: bool,
         outward: bool,
     },
-    /// The first `size` hosts against the rest.
+    /// Partitions the first `size` hosts from the rest.
     Halves {
         size: usize,
     },
@@ -57,7 +58,7 @@ pub(crate) enum Fault {
         late: u64,
     },
     HealNetwork,
-    /// The host's clock runs so many billionths faster.
+    /// The host's clock runs faster by `faster` parts per billion.
     Rate {
         host: usize,
         faster: i64,
@@ -66,7 +67,7 @@ pub(crate) enum Fault {
         host: usize,
         takes: u64,
     },
-    /// Binding and unbinding take so long.
+    /// Binding or unbinding addresses takes `takes` milliseconds.
     SlowKernel {
         host: usize,
         takes: u64,
@@ -95,12 +96,12 @@ pub(crate) enum Fault {
     },
 }
 
-/// What a run's faults are drawn within.
+/// The limits for a run's random faults.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) hosts: usize,
     pub(crate) ttl_ms: u64,
-    /// In billionths, either way: two clocks may be twice that apart.
+    /// The largest clock rate error in parts per billion. Two clocks can differ by twice this.
     pub(crate) rate: i64,
 }
 

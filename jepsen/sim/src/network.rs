@@ -1,8 +1,8 @@
-//! The network: calls between hosts as messages that are late, lost, doubled and out of order.
+//! The simulated network, which delays, loses, duplicates and reorders messages between hosts.
 //!
-//! A call is carried as the gRPC request that the product's client made, and handed to the
-//! product's service at the other end; sockets, HTTP/2 and TLS are what is left out. Messages are
-//! lost and doubled one by one, which is worse than what TCP does.
+//! A call carries the gRPC request from Leasehold's real client to its real service. Sockets,
+//! HTTP/2 and TLS are left out. Messages are lost and duplicated individually, which is harsher
+//! than TCP.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,20 +24,20 @@ use tower::Service;
 
 use crate::world::Shared;
 
-/// Heartbeats, votes and renewals fit, and a configuration does not.
+/// A message size in bytes that fits heartbeats, votes and renewals, but not a configuration.
 const SMALL: usize = 600;
 
-/// How one direction between two hosts treats messages.
+/// The faults and the delay in one direction between two hosts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
     pub(crate) cut: bool,
-    /// Calls are lost and answers pass, as at a firewall that lets nobody in.
+    /// Drops requests but passes replies, like a firewall that blocks incoming connections.
     pub(crate) shut: bool,
     /// Messages of more than [`SMALL`] bytes are lost.
     pub(crate) small_packets: bool,
-    /// In microseconds, the least and the most.
+    /// The minimum and maximum delay, in microseconds.
     pub(crate) delay: (u64, u64),
-    /// In millionths.
+    /// The probability that a message is lost, in parts per million.
     pub(crate) lost: u64,
     pub(crate) doubled: u64,
 }
@@ -55,7 +55,7 @@ impl Default for Link {
     }
 }
 
-/// One run of a host's daemon.
+/// One run of a host's daemon: the host's index and the daemon's incarnation.
 pub(crate) type Life = (usize, u64);
 
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ pub(crate) struct Call {
     pub(crate) body: Bytes,
 }
 
-/// An answer, with the head and the trailers that gRPC's status is in.
+/// A reply's headers, body and trailers. The gRPC status is in the headers or the trailers.
 pub(crate) type Answer = (http::HeaderMap, Bytes, Option<http::HeaderMap>);
 
 #[derive(Clone, Debug)]
@@ -78,7 +78,7 @@ pub(crate) enum Packet {
 
 struct Inner {
     links: BTreeMap<(usize, usize), Link>,
-    /// By the instant of arrival, then in the order of sending.
+    /// The packets in flight, ordered by arrival time and then by send order.
     under_way: BTreeMap<(u64, u64), Packet>,
     waiting: BTreeMap<u64, (Life, oneshot::Sender<Answer>)>,
     next: u64,
@@ -113,7 +113,7 @@ impl Network {
         self.lock().links.clear();
     }
 
-    /// Sends a call that nobody waits for.
+    /// Sends a call and ignores its reply.
     pub(crate) fn tell(&self, from: Life, to: usize, path: &str, body: Bytes) {
         drop(self.call(from, to, path.to_owned(), body));
     }
@@ -131,7 +131,7 @@ impl Network {
         self.lock().send(Packet::Answer { from, to, id, answer });
     }
 
-    /// Takes out what has arrived by `now`, in order.
+    /// Removes and returns the packets that have arrived by `now`, in order.
     pub(crate) fn arrived(&self, now: u64) -> Vec<Packet> {
         let mut inner = self.lock();
         let later = inner.under_way.split_off(&(now + 1, 0));
@@ -153,7 +153,7 @@ impl Network {
         self.lock().waiting.retain(|_, (of, _)| *of != life);
     }
 
-    /// Forgets callers that gave up.
+    /// Removes the pending calls whose callers have stopped waiting.
     pub(crate) fn sweep(&self) {
         self.lock().waiting.retain(|_, (_, waiter)| !waiter.is_closed());
     }
@@ -251,7 +251,7 @@ impl Service<http::Request<Body>> for Wire {
     }
 }
 
-/// `message` as a gRPC body has it: not compressed, and after its length.
+/// Encodes `message` as a gRPC frame: an "uncompressed" flag, the length, and the message.
 pub(crate) fn framed(message: &impl Message) -> Bytes {
     let mut body = BytesMut::with_capacity(message.encoded_len() + 5);
     body.put_u8(0);

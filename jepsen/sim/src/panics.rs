@@ -1,13 +1,14 @@
-//! A panic anywhere in the cluster: no fault that is injected excuses one.
+//! Records panics in the simulated cluster. A panic is a violation, whatever fault was injected.
 //!
-//! tokio catches what a task panics with, and the daemon is told at best that something ended.
+//! A panic hook is needed because tokio catches a task's panic, and the daemon at most learns that
+//! the task ended.
 
 use std::sync::{Mutex, PoisonError};
 
-/// The first panic's message. Every seed has a process to itself.
+/// The first panic's message. A global is safe because each seed runs in its own process.
 static FIRST: Mutex<Option<String>> = Mutex::new(None);
 
-/// From here on panics are kept, and printed as before.
+/// Installs a panic hook that records the first panic and then calls the previous hook.
 pub(crate) fn watch() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

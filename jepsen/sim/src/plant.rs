@@ -1,24 +1,24 @@
-//! Faults put in on purpose: each must be found.
+//! Bugs that can be planted on purpose, to test that the simulation detects them.
 
 use clap::ValueEnum;
 
-/// A rule of the protocol that one run breaks, in what is simulated around the product's code.
+/// A protocol rule that a run breaks. The bug is in the simulated environment, not in Leasehold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Plant {
-    /// The kernel lets a VIP's traffic pass after its deadline too.
+    /// The kernel keeps passing a VIP's traffic after its deadline.
     FenceSkipped,
-    /// A holder counts its deadline from the answer's arrival instead of from sending.
+    /// A holder counts its deadline from the reply's arrival, not from sending the renewal.
     DeadlineFromReceipt,
-    /// A new leader grants what nobody renewed with it, without waiting for older promises.
+    /// A new leader grants leases without waiting for those of earlier leaders to expire.
     NoWaitAfterElection,
-    /// The disk calls writes durable that a power cut takes back.
+    /// The disk reports writes as durable, but loses them in a power cut.
     FsyncDropped,
-    /// Clocks run apart by twelve times the bound that the lease allows for.
+    /// Clocks drift apart by twelve times the maximum that the lease allows for.
     ClockBeyondBound,
-    /// The guard releases its daemon's leases and neither ends the daemon nor closes its fence.
+    /// The guard releases a hung daemon's leases without killing it or closing its fence.
     GuardKillsNobody,
-    /// An address that comes to a group is served before the holder it left has dropped it.
+    /// An address that moves to another group is served before its old holder has dropped it.
     MovedAddressEarly,
-    /// A leader that nobody reaches stays in office.
+    /// A leader that no other member can reach does not step down.
     LeaderUnreached,
 }

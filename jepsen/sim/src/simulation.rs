@@ -1,4 +1,5 @@
-//! One run: hosts take their turns by the millisecond, faults come, and all of it is judged.
+//! One simulation run: steps all hosts every millisecond, injects faults, and checks the
+//! invariants.
 
 mod healing;
 
@@ -29,16 +30,16 @@ const TICK: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 /// Long enough for a cluster to form.
 const FORMS_WITHIN: u64 = 60 * SECOND;
-/// Batches that the planted disk loses at most.
+/// The most batches that a disk loses with `Plant::FsyncDropped`.
 const PRETENDED: u64 = 40;
 
-/// What to run.
+/// The settings of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub seed: u64,
     pub directors: usize,
     pub profile: Profile,
-    /// Nanoseconds of the simulation.
+    /// The length of the run, in nanoseconds of simulation time.
     pub span: u64,
     pub plant: Option<Plant>,
 }
@@ -49,10 +50,10 @@ pub struct Outcome {
     pub violation: Option<Violation>,
     pub hash: String,
     pub messages: u64,
-    /// Changes of simulated kernels that were judged.
+    /// The number of kernel changes after which the invariants were checked.
     pub judged: u64,
     pub faults: u64,
-    /// The longest that healing took until every address was answered for again.
+    /// The longest time from healing the faults until every address was served, in nanoseconds.
     pub longest_heal: u64,
     pub heals: u64,
     pub acknowledged: u64,
@@ -60,15 +61,15 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Writes the trace down.
+    /// Writes the trace to `path`.
     ///
     /// # Errors
-    /// Where the file can't be written.
+    /// If the file cannot be written.
     pub fn write_trace(&self, path: &std::path::Path) -> std::io::Result<()> {
         self.world.lock().trace.write(path)
     }
 
-    /// How often what happened.
+    /// How often each kind of event occurred.
     #[must_use]
     pub fn tally(&self) -> Vec<(&'static str, u64)> {
         self.world.lock().tally.iter().map(|(what, times)| (*what, *times)).collect()
@@ -83,9 +84,9 @@ enum Phase {
 
 /// A deferred action on a host, valid only for the same run of its daemon.
 enum Later {
-    /// The guard of a dead daemon does its work.
+    /// The guard of a dead daemon closes the fence and releases the leases.
     Guard { host: usize, leads: bool },
-    /// The guard finds a stopped daemon hung.
+    /// The guard detects that a stopped daemon is hung.
     Hung { host: usize, life: u64 },
 }
 
@@ -99,7 +100,7 @@ struct Simulation {
     phase: Phase,
     later: Vec<(u64, Later)>,
     handicap: Option<Handicap>,
-    /// When an address was last seen unanswered after a heal.
+    /// The last time at which an address was down during a healing phase.
     last_silence: u64,
     addresses: Vec<IpAddr>,
     faults: u64,
@@ -107,10 +108,10 @@ struct Simulation {
     heals: u64,
 }
 
-/// Runs it on this thread, which must have done nothing else before.
+/// Runs the simulation on the calling thread, which must be newly created.
 ///
 /// # Panics
-/// Where the machine has no room for the hosts' snapshots.
+/// If the temporary directory for the hosts' snapshots cannot be created.
 #[must_use]
 pub fn run(settings: Settings) -> Outcome {
     let scratch = tempfile::tempdir().expect("a directory for snapshots in the temporary one");
@@ -126,7 +127,7 @@ impl Simulation {
         let hosts = settings.directors;
         let timing = Timing::profile(settings.profile);
         let stream = |purpose| Random::for_purpose(settings.seed, purpose);
-        // Boots that lie far apart: no two clocks show nearly the same.
+        // Start the clocks far apart, so that no two hosts have similar readings.
         let clocks = (1..=hosts as u64).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
         let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
         let network = Network::new(stream(1), world.clone());
@@ -144,7 +145,7 @@ impl Simulation {
         let drift = i64::from(timing.max_clock_drift_ppm) * 1_000;
         let beyond = if plant == Some(Plant::ClockBeyondBound) { 12 } else { 1 };
         let ttl_ms = u64::try_from(timing.ttl.as_millis()).unwrap_or(u64::MAX);
-        // A little less than half the bound either way: the bound is on the ratio.
+        // The drift bound applies between two clocks, so each may deviate by just under half of it.
         let bounds = Bounds { hosts: hosts.len(), ttl_ms, rate: drift * beyond * 49 / 100 };
         let addresses = [1, 2, 3, 4, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
         Self {
@@ -210,7 +211,7 @@ impl Simulation {
         }
     }
 
-    /// Starts what is to start, and lets guards act.
+    /// Starts the daemons that are due to start, and runs the guard actions that are due.
     fn due(&mut self) {
         for index in 0..self.hosts.len() {
             let host = &mut self.hosts[index];
@@ -243,7 +244,7 @@ impl Simulation {
         }
     }
 
-    /// What the guard does once its daemon is gone: closes the fence, and tells the peers.
+    /// Simulates the guard of a dead daemon: closes the fence, and notifies the peers.
     fn guard(&mut self, host: usize, leads: bool, closes: bool) {
         let released = {
             let mut world = self.site.world.lock();
@@ -283,7 +284,7 @@ impl Simulation {
         }
     }
 
-    /// Daemons that ended by themselves: their guards act, and they are started again.
+    /// Reports panics, and schedules the guard and a restart for each daemon that exited by itself.
     fn bury(&mut self) {
         if let Some(why) = panics::take() {
             self.site.world.lock().accuse(format!("a daemon panicked: {why}"));

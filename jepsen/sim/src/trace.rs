@@ -1,4 +1,4 @@
-//! What happened, in order: a hash over all of it, and the lines for people to read.
+//! The trace of a run: a readable line for each event, and a hash of all events and messages.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,12 +6,13 @@ use std::path::Path;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-/// The trace of one run. Two runs of one seed have the same, byte for byte.
+/// The trace of one run. Two runs with the same seed have identical traces.
 pub(crate) struct Trace {
     hash: Sha256,
     lines: Vec<String>,
     messages: u64,
-    /// The run's temporary directory. Its name is random, and errors of the store quote it.
+    /// The run's temporary directory. Its random name appears in store errors, so it is removed
+    /// from the trace.
     scratch: String,
 }
 
@@ -21,7 +22,7 @@ impl Trace {
         Self { hash: Sha256::default(), lines: Vec::new(), messages: 0, scratch }
     }
 
-    /// Notes an event at this instant, in nanoseconds of the simulation.
+    /// Records an event at time `at`, in nanoseconds of simulation time.
     pub(crate) fn note(&mut self, at: u64, host: usize, what: &str, more: &Value) {
         let line = format!(
             "{{\"at_us\":{},\"host\":{host},\"event\":\"{what}\",\"data\":{more}}}",

@@ -1,4 +1,4 @@
-//! The simulated kernels, and the judge that looks at all of them after every change to one.
+//! The simulated kernels, and the invariant check that runs after every change to a kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,42 +13,43 @@ use crate::clock::Clock;
 use crate::plant::Plant;
 use crate::trace::Trace;
 
-/// A healthy kernel binds at once: any delay would hide an overlap that is shorter.
+/// A healthy kernel binds addresses instantly, because a delay would hide any shorter overlap.
 pub(crate) const QUICK: Duration = Duration::ZERO;
 
-/// What a clock shows when the daemon starts after a boot, in nanoseconds.
+/// A clock's reading when the daemon starts after a reboot, in nanoseconds.
 const BOOTED: u64 = 10_000_000_000;
 
-/// What one host's kernel has.
+/// The state of one host's kernel.
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(crate) clock: Clock,
-    /// Addresses behind the fence, and whose deadline each waits for.
+    /// The addresses behind the fence, each with the group whose deadline applies to it.
     pub(crate) vips: BTreeMap<IpAddr, GroupId>,
-    /// By the host's own clock.
+    /// Each group's deadline, on the host's own clock.
     deadlines: BTreeMap<GroupId, BootNanos>,
     bound: BTreeSet<IpAddr>,
     pub(crate) binds_in: Duration,
-    /// Its daemon leads the cluster, as far as it knows.
+    /// Whether the host's daemon believes that it is the leader.
     pub(crate) leads: bool,
 }
 
 /// A violated guarantee.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// In nanoseconds of the simulation.
+    /// When the violation happened, in nanoseconds of simulation time.
     pub at: u64,
     pub what: String,
 }
 
 pub(crate) struct World {
-    /// Nanoseconds of the simulation.
+    /// The simulation time, in nanoseconds.
     pub(crate) now: u64,
     pub(crate) kernels: Vec<Kernel>,
     pub(crate) trace: Trace,
     pub(crate) violation: Option<Violation>,
     plant: Option<Plant>,
-    /// The latest epoch that each group was opened under, and by whom.
+    /// For each group, the latest epoch under which a fence was opened, and the host that opened
+    /// it.
     opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
     pub(crate) shares: BTreeSet<GroupId>,
@@ -56,7 +57,7 @@ pub(crate) struct World {
     pub(crate) tally: BTreeMap<&'static str, u64>,
 }
 
-/// Shared by all hosts; one thread runs them all.
+/// A handle on the world that all hosts share. All hosts run on one thread.
 #[derive(Clone)]
 pub(crate) struct Shared(Arc<Mutex<World>>);
 
@@ -152,7 +153,7 @@ impl World {
         }
     }
 
-    /// The machine is off: it answers for nothing, and boots with an empty kernel.
+    /// Powers a host off, which clears its fence and addresses and resets its clock.
     pub(crate) fn power_off(&mut self, host: usize) {
         let kernel = &mut self.kernels[host];
         kernel.vips.clear();
@@ -187,7 +188,7 @@ impl World {
         }
     }
 
-    /// Who answers for `address` at this instant.
+    /// The hosts that currently answer for `address`.
     pub(crate) fn answerers(&self, address: IpAddr) -> Vec<usize> {
         (0..self.kernels.len()).filter(|host| self.answers(*host, address)).collect()
     }

@@ -1,5 +1,5 @@
-//! A few seeds, each in a process of its own: nothing found where nothing is planted, what is
-//! planted found, and the same trace twice.
+//! Runs a few seeds, each in its own process. Normal runs must pass, a planted bug must be found,
+//! and the same seed must give the same trace.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -61,7 +61,7 @@ fn several_directors_answer_for_a_shared_address() {
 
 #[test]
 fn what_is_planted_is_found_twice_alike() {
-    // It ends at the first finding. When that comes shifts with every change to the product.
+    // The run ends at the first violation. Allow ample time, as any code change can move it.
     let asked = ["--seed", "4", "--hours", "0.3", "--plant", "no-wait-after-election"];
     let [first, again] = [simulate(&asked), simulate(&asked)];
     assert!(!first.status.success() && text(&first).contains("FAILED at"), "{}", text(&first));

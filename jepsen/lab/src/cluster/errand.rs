@@ -1,4 +1,4 @@
-//! A command that runs in the background, and whose result is collected later.
+//! Runs a member's CLI commands, in the foreground or in the background.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -15,7 +15,7 @@ pub struct Errand {
 }
 
 impl Errand {
-    /// The command's words.
+    /// The command's arguments, or the description that was passed to [`MemberCli::spawn`].
     pub fn what(&self) -> &str {
         &self.what
     }
@@ -35,7 +35,7 @@ pub struct Desk {
 }
 
 impl Desk {
-    /// Runs a command of the member's; its output, or the line with which it failed.
+    /// Runs a CLI command on this member and returns its stdout. The error contains its stderr.
     pub fn cli(&self, words: &[&str]) -> Result<String> {
         let data_dir = self.data_dir.display().to_string();
         let mut arguments = vec!["--data-dir", data_dir.as_str()];
@@ -43,7 +43,7 @@ impl Desk {
         self.host.run(&self.program, &arguments)
     }
 
-    /// The same with `input` on its standard input.
+    /// Like [`cli`](Self::cli), with `input` on the command's standard input.
     pub fn feed(&self, words: &[&str], input: &str) -> Result<String> {
         let data_dir = self.data_dir.display().to_string();
         let mut arguments = vec!["--data-dir", data_dir.as_str()];
@@ -60,7 +60,7 @@ impl Desk {
         let (told, answer) = sync_channel(1);
         let desk = self.clone();
         std::thread::spawn(move || {
-            // The caller may have dropped the `Errand`.
+            // The caller may have dropped the `BackgroundCommand`.
             let _ = told.send(work(&desk));
         });
         Errand { what: what.to_owned(), answer }

@@ -5,37 +5,37 @@ use std::time::Duration;
 use super::Cluster;
 use crate::{End, LabError, Result, Signal};
 
-/// A fault or a planned change, of the instance's holder unless it says otherwise.
+/// A fault or a planned change. All except `KillLeader` target the instance's holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// kill -9 of the daemon alone.
     KillDaemon,
-    /// kill -9 of all its processes at once.
+    /// kill -9 of the daemon and all its child processes at once.
     KillAll,
-    /// SIGSTOP of all its processes for so long, then SIGCONT.
+    /// SIGSTOP of all the holder's processes, then SIGCONT after this duration.
     Freeze(Duration),
     /// The holder's cable is pulled at the switch.
     CutLink,
-    /// Its link goes down and its processes end. What it had written stays on its disk.
+    /// The holder's link goes down and its processes are killed. Its disk loses no data.
     PowerLoss,
-    /// Nothing passes between the holder and its peers; the client reaches all.
+    /// Blocks all traffic between the holder and its peers. The client still reaches all hosts.
     Partition,
-    /// Nothing passes from the holder to its peers.
+    /// Blocks traffic from the holder to its peers.
     PartitionOut,
-    /// Nothing passes from its peers to the holder.
+    /// Blocks traffic from the peers to the holder.
     PartitionIn,
     /// kill -9 of all processes of the leader, which is not the holder.
     KillLeader,
     /// `leasehold move`.
     Move,
-    /// SIGTERM.
+    /// SIGTERM to the daemon.
     Terminate,
     /// `leasehold drain`.
     Drain,
 }
 
 impl Fault {
-    /// The order in which a table shows them.
+    /// All faults, in the order of the rows in the benchmark table.
     pub const ALL: [Fault; 12] = [
         Fault::KillDaemon,
         Fault::KillAll,
@@ -107,7 +107,7 @@ impl Fault {
         }
     }
 
-    /// How long it lasts by itself before it is healed.
+    /// How long to leave the fault in place before healing it.
     pub fn lasts(self) -> Duration {
         match self {
             Fault::Freeze(span) => span,
@@ -124,7 +124,7 @@ impl Fault {
         }
     }
 
-    /// Ends it: links up, processes awake. Dead daemons stay dead.
+    /// Ends the fault: restores links, resumes processes or undrains. Does not restart daemons.
     pub fn heal(self, cluster: &Cluster, holder: usize) -> Result<()> {
         match self {
             Fault::Freeze(_) => {

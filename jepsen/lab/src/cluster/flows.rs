@@ -1,4 +1,4 @@
-//! A cluster with [open flows](crate::flows), and the observer that judges their frames.
+//! Adds [open flows](crate::flows) to a cluster, and checks their frames against the grants.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,14 +9,14 @@ use crate::{Duplicate, Host, LabError, Mac, Observation, Observer, Result, Retur
 /// The instance that [`Cluster::with_flows`] configures.
 pub const FLOWS_INSTANCE: &str = "VI_1";
 
-/// Its VIPs.
+/// The VIPs of [`FLOWS_INSTANCE`].
 pub const FLOWS_VIPS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100)),
     IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100)),
 ];
 
 impl Cluster {
-    /// A cluster with an IPv4 and an IPv6 VIP, and every kind of flow open with their holder.
+    /// Starts a cluster with an IPv4 and an IPv6 VIP, and opens every kind of flow to the holder.
     pub fn with_flows(plan: &Plan) -> Result<Cluster> {
         let plan = Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..plan.clone() };
         let mut cluster = Cluster::start(&plan)?;
@@ -32,8 +32,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Keeps flows to `vips` open with the first so many members, from now on. The configuration
-    /// needs their [`virtual_servers`].
+    /// Starts keeping flows to `vips` open through the first `directors` members. The configuration
+    /// must include [`virtual_servers`] for these VIPs.
     pub fn keep_flows(&mut self, directors: usize, vips: &[IpAddr]) -> Result<()> {
         let hosts: Vec<&Host> = self.nodes.iter().take(directors).map(|node| &node.host).collect();
         self.flows = Some(Flows::start(&self.lan, &hosts, vips)?);
@@ -45,7 +45,7 @@ impl Cluster {
         self.flows.as_ref().map_or(&[], Flows::vips)
     }
 
-    /// Waits until the client of this director gets new answers on every kind of flow.
+    /// Waits until this director's client gets a new reply on every kind of flow.
     pub fn wait_for_flows(&self, director: usize) -> Result<()> {
         let (from_ns, mut silent) = (now_ns(), None);
         let what = format!("answers on every flow through {}", self.nodes[director].name);
@@ -62,7 +62,7 @@ impl Cluster {
         self.lan.observe(&self.client, vips)?.with_tap(&self.lan, &members)
     }
 
-    /// The answers and frames in `seen` that the grants of `instance` do not allow, by VIP.
+    /// The replies and frames in `seen` that no grant of `instance` allows, each with its VIP.
     pub fn duplicates(
         &self,
         instance: &str,
@@ -79,7 +79,7 @@ impl Cluster {
         Ok(seen.records.keys().flat_map(of).collect())
     }
 
-    /// One line for each sender, VIP and kind among `duplicates`: how many, and for how long.
+    /// Formats `duplicates` as one line per sender, VIP and kind, with their count and time span.
     pub fn summarize(&self, duplicates: &[(IpAddr, Duplicate)]) -> Vec<String> {
         let key = |(vip, duplicate): &(IpAddr, Duplicate)| (duplicate.mac, *vip, duplicate.kind);
         let mut sorted = duplicates.to_vec();
@@ -93,7 +93,8 @@ impl Cluster {
         sorted.chunk_by(|left, right| key(left) == key(right)).map(line).collect()
     }
 
-    /// Ends a member's sockets and tracked connections, which must not outlive its fence.
+    /// Closes a member's sockets and flushes its conntrack entries. Both can send from a VIP, so
+    /// they must be gone before the fence is removed.
     pub(super) fn forget_flows(&mut self, index: usize) -> Result<()> {
         self.flows.as_mut().map_or(Ok(()), |flows| flows.forget(index, &self.nodes[index].host))
     }

@@ -1,4 +1,4 @@
-//! Reads the grants from the daemons' logs, since polling a member's status can miss a short one.
+//! Reads the grants from the daemons' logs, because polling the status can miss a short grant.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::Cluster;
 use crate::capture::Capture;
 use crate::{Grant, LabError, Mac, Result};
 
-/// What precedes the fields in a daemon's line about a grant that it has applied.
+/// The text before the fields in the log line that a daemon writes when it applies a grant.
 const MARK: &str = "leasehold::grants: granted ";
 
 /// A grant as a daemon logs it.
@@ -16,12 +16,12 @@ pub struct LoggedGrant {
     /// A grant of a sync group is logged for each of its instances.
     pub instance: String,
     pub epoch: u64,
-    /// Empty for a release.
+    /// The holder's name, or an empty string for a release.
     pub holder: String,
 }
 
 impl LoggedGrant {
-    /// `None` for any other line, and for one that is cut short.
+    /// Parses a log line. Returns `None` if the line is truncated or is not about a grant.
     pub fn parse(line: &str) -> Option<LoggedGrant> {
         let (_, fields) = line.split_once(MARK)?;
         let field = |name: &str| {
@@ -38,14 +38,14 @@ impl LoggedGrant {
 }
 
 impl Cluster {
-    /// Every grant of the instance's group so far, by epoch. Needs the plan's
-    /// `logs_grants`. Call it after the observation that it is to explain.
+    /// All grants of the instance's group so far, sorted by epoch. Needs `Plan::logs_grants`. Call
+    /// this after stopping the observer, so that the grants cover the whole observation.
     pub fn grants(&self, instance: &str) -> Result<Vec<Grant>> {
         self.grants_with(instance, &[])
     }
 
-    /// The same for a cluster with further members, by name, whose logs the lab does not have.
-    /// They may have used a grant before any other member applied it.
+    /// Like [`grants`](Self::grants), for a cluster with `further` members whose logs the lab
+    /// cannot read. Such a member may use a grant before any other member has applied it.
     pub fn grants_with(&self, instance: &str, further: &[(&str, Mac)]) -> Result<Vec<Grant>> {
         let unlogged = || LabError::Argument("the plan lacks `logs_grants`".to_owned());
         let outputs = self.outputs.as_ref().ok_or_else(unlogged)?;
@@ -77,7 +77,7 @@ impl Cluster {
     }
 }
 
-/// By epoch, the earliest report of each grant for `instance`.
+/// Keeps the earliest log line of each grant for `instance`, sorted by epoch.
 fn first_of_each(mut logged: Vec<LoggedGrant>, instance: &str) -> Vec<LoggedGrant> {
     logged.retain(|grant| grant.instance == instance);
     logged.sort_by_key(|grant| (grant.epoch, grant.applied_ns));

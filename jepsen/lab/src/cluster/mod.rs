@@ -1,4 +1,4 @@
-//! A cluster of the product under test, one host each, driven by its command line alone.
+//! A Leasehold cluster with one host per member, controlled only through the CLI.
 
 mod errand;
 mod fault;
@@ -34,21 +34,21 @@ pub use trial::{Trial, try_fault};
 /// The daemons' log filter: the default level, plus every grant.
 const LOGGED: &str = "info,openraft=off,leasehold::grants=debug";
 
-/// Elections, a join and a first lease all fit in this many times over.
+/// The default timeout: many times longer than an election, a join and a first lease take.
 pub const SOON: Duration = Duration::from_secs(20);
 
-/// What to build.
+/// The settings of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub binary: PathBuf,
     pub directors: usize,
     pub witness: bool,
-    /// As `init --profile` takes it.
+    /// The timing profile, as passed to `init --profile`.
     pub profile: &'static str,
     /// The subnet of the VIPs, which also carries all other traffic.
     pub subnet: &'static str,
     pub subnet6: Option<&'static str>,
-    /// What every director calls its interface to the service.
+    /// The name of each director's interface on the service network.
     pub interface: &'static str,
     /// Arguments for `run`, besides the data directory.
     pub run: Vec<&'static str>,
@@ -56,9 +56,9 @@ pub struct Plan {
     pub logs: Option<PathBuf>,
     /// Whether the daemons log every grant, for [`Cluster::grants`].
     pub logs_grants: bool,
-    /// A file system of its own for each data directory, of so many MiB.
+    /// If set, each data directory gets its own file system of this kind and size in MiB.
     pub disk: Option<(Make, u64)>,
-    /// A time of day of its own for each member.
+    /// Whether each member gets its own wall clock, which tests can shift.
     pub wall_clocks: bool,
 }
 
@@ -68,7 +68,7 @@ impl Plan {
         Plan { profile: "default", ..Plan::new(binary) }
     }
 
-    /// Three directors with the profile `relaxed`: tests share their processors with other tests.
+    /// Three directors with the `relaxed` profile, because tests compete for the CPUs.
     pub fn new(binary: PathBuf) -> Plan {
         Plan {
             binary,
@@ -94,7 +94,7 @@ pub struct Node {
     pub host: Host,
     pub port: Port,
     pub data_dir: PathBuf,
-    /// Its own program, where that is not the plan's.
+    /// This member's binary, if it differs from the plan's.
     binary: Option<PathBuf>,
     daemon: Option<Process>,
     starts: usize,
@@ -125,7 +125,7 @@ pub struct Cluster {
     logs: Option<PathBuf>,
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
-    /// The output of every daemon that was started, if the plan has them log grants.
+    /// The output of every daemon that was started, if `Plan::logs_grants` is set.
     outputs: Option<Vec<Capture>>,
     flows: Option<Flows>,
     nodes: Vec<Node>,
@@ -136,7 +136,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Founds a cluster, lets the others join, and waits until all vote.
+    /// Initialises a cluster, joins the other members, and waits until all of them are voters.
     pub fn start(plan: &Plan) -> Result<Cluster> {
         let directory = Scratch::new()?;
         let lan = Lan::new("service", plan.subnet, plan.subnet6)?;
@@ -174,8 +174,8 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Adds a member that does not run: the first founds the cluster, each other joins by way of
-    /// the first.
+    /// Adds a member without starting its daemon. The first member initialises the cluster, and
+    /// later members join through the first.
     pub fn admit(&mut self, name: &str, role: &str, profile: &str) -> Result<usize> {
         let index = self.nodes.len();
         let host = Host::new(name)?;
@@ -212,7 +212,7 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Starts the daemon of a member whose daemon is down, and waits until it answers.
+    /// Starts a member's daemon, which must be down, and waits until `status` succeeds.
     pub fn run(&mut self, index: usize) -> Result<()> {
         let words = self.run.clone();
         self.run_with(index, &words)
@@ -262,12 +262,12 @@ impl Cluster {
         self.launch(index, &words)
     }
 
-    /// Runs a command of one member's; its output, or the line with which it failed.
+    /// Runs a CLI command on a member and returns its stdout. The error contains its stderr.
     pub fn cli(&self, index: usize, words: &[&str]) -> Result<String> {
         self.desk(index).cli(words)
     }
 
-    /// Replaces the configuration by this text, of a file that ends in `.toml` or `.conf`.
+    /// Applies `text` as the configuration. `ending` is the file extension: `toml` or `conf`.
     pub fn apply(&self, ending: &str, text: &str) -> Result<String> {
         self.apply_with(ending, text, &[])
     }
@@ -281,7 +281,7 @@ impl Cluster {
         self.cli(index, &[&["apply", file.as_str()], words].concat())
     }
 
-    /// What one member says of the cluster, if its daemon answers.
+    /// The output of `status --json` on a member, or `None` if the command fails.
     pub fn status(&self, index: usize) -> Option<Value> {
         let text = self.cli(index, &["status", "--json"]).ok()?;
         serde_json::from_str(&text).ok()
@@ -297,7 +297,7 @@ impl Cluster {
         node.daemon.as_ref().ok_or_else(down)
     }
 
-    /// Stops a daemon by SIGTERM. It must end with success.
+    /// Stops a daemon with SIGTERM. Fails unless the daemon exits with status 0.
     pub fn stop(&mut self, index: usize) -> Result<()> {
         self.daemon(index)?.kill(crate::Signal::SIGTERM)?;
         let status = self.daemon(index)?.wait(SOON)?;
@@ -308,7 +308,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Forgets a daemon that has ended, so that another can be started.
+    /// Drops the handle of a daemon that has exited, so that a new daemon can be started.
     pub fn mark_down(&mut self, index: usize) {
         self.nodes[index].daemon = None;
     }
@@ -344,7 +344,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name)
     }
 
-    /// The value that `look` extracts from the status, if all running members agree on it.
+    /// The value that `extract` takes from the status, if all running members agree on it.
     fn agreed(&self, look: impl Fn(&Value) -> Option<String>) -> Option<String> {
         let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
         let mut said = up.map(|index| look(&self.status(index)?));
@@ -352,7 +352,8 @@ impl Cluster {
         said.all(|other| other.as_ref() == Some(&first)).then_some(first)
     }
 
-    /// Waits until every member votes, and is heard by the leader that all agree on.
+    /// Waits until all members agree on a leader that reports each as a voter that is up or
+    /// drained.
     pub fn wait_for_voters(&self) -> Result<()> {
         self.wait_for("every member to vote and to be heard", |this| {
             let status = this.status(this.leader()?)?;
@@ -364,7 +365,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until all agree on a holder of the instance.
+    /// Waits until all running members agree on the instance's holder.
     pub fn wait_for_holder(&self, instance: &str) -> Result<usize> {
         self.wait_for(&format!("a holder of {instance}"), |this| this.holder(instance))
     }
@@ -373,7 +374,7 @@ impl Cluster {
         self.wait_longer_for(what, SOON, || look(self))
     }
 
-    /// The same with another limit.
+    /// Polls like [`wait_for`](Self::wait_for), with a custom timeout.
     pub fn wait_longer_for<T>(
         &self,
         what: &str,
@@ -383,12 +384,12 @@ impl Cluster {
         until(what, limit, look).map_err(|error| self.told("waiting", error))
     }
 
-    /// Adds the end of each daemon's log to `error`.
+    /// Appends the last lines of each daemon's log to `error`.
     fn told(&self, during: &str, error: LabError) -> LabError {
         LabError::Argument(format!("{during}: {error}{}", self.last_words()))
     }
 
-    /// The end of each daemon's log.
+    /// The last lines of each daemon's log.
     fn last_words(&self) -> String {
         let of = |node: &Node| {
             let lines = node.daemon.as_ref().map(Process::output).unwrap_or_default();
@@ -398,7 +399,7 @@ impl Cluster {
         self.nodes.iter().map(of).collect()
     }
 
-    /// host:port of a member.
+    /// A member's listen address, as `host:port`.
     pub fn peer_address(&self, index: usize) -> Result<String> {
         let settings = self.settings(index)?;
         let listen = settings["listen"].as_str();
@@ -412,7 +413,7 @@ impl Cluster {
         serde_json::from_str(&text).map_err(|error| LabError::Argument(error.to_string()))
     }
 
-    /// Where a member's fence is pinned, if it has one.
+    /// The directory in which a member pins its BPF fence.
     pub fn pin_dir(&self, index: usize) -> Result<PathBuf> {
         let settings = self.settings(index)?;
         let cluster = settings["cluster"].as_str().unwrap_or_default().to_owned();
@@ -420,7 +421,7 @@ impl Cluster {
         Ok(Path::new("/sys/fs/bpf/leasehold").join(format!("{cluster}-{node}")))
     }
 
-    /// Which member has this hardware address.
+    /// The name of the member with this MAC address, or the address itself if no member has it.
     pub fn named(&self, mac: crate::Mac) -> String {
         let found = self.nodes.iter().find(|node| node.port.mac == mac);
         found.map_or_else(|| mac.to_string(), |node| node.name.clone())
@@ -435,7 +436,7 @@ impl Drop for Cluster {
         self.flows = None;
         for node in &self.nodes {
             if let Some(daemon) = &node.daemon {
-                // The next run's sweep removes processes that can't be killed here.
+                // If a process cannot be killed here, the next run's sweep removes it.
                 daemon.thaw_tree();
                 let _ = daemon.kill_tree();
             }
@@ -445,7 +446,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A configuration of one instance with these VIPs, every director alike.
+/// The TOML configuration of one instance with these VIPs and equal priorities.
 pub fn instance(name: &str, vrid: u8, vips: &[IpAddr]) -> String {
     let vips: Vec<String> = vips.iter().map(|vip| format!("\"{vip}/24\"")).collect();
     format!(

@@ -1,8 +1,8 @@
-//! A pair of Debian's keepalived in place of the product: the same hosts, network and faults.
+//! Two hosts that run Debian's keepalived instead of Leasehold, with the same network and faults.
 //!
-//! Set up as its manual has it: two instances, each preferred on the other router, adverts by
-//! multicast, and the pid files in one place over all starts. Its service has no restart of its
-//! own, so a test that kills it must start it again.
+//! The setup follows keepalived's manual: two instances that prefer different routers, multicast
+//! adverts, and the same pid files at every start. keepalived's systemd service does not restart
+//! automatically, so a test that kills keepalived must start it again.
 
 use std::fs;
 use std::net::IpAddr;
@@ -18,9 +18,9 @@ const KEEPALIVED: &str = "/usr/sbin/keepalived";
 /// The settings of both routers.
 #[derive(Clone, Debug)]
 pub struct Pair {
-    /// 2 or 3.
+    /// The VRRP version: 2 or 3.
     pub version: u8,
-    /// The advert interval in seconds; version 2 takes whole ones.
+    /// The advert interval in seconds. Version 2 allows only whole seconds.
     pub advert_int: f64,
     pub routers: Vec<Router>,
     /// The directory for the logs, one file per start.
@@ -123,8 +123,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The pair's state in the format of the product's status. The holder has the VIP bound
-    /// (running routers first); a router is up if it runs and has bound its preferred VIP.
+    /// The pair's state in the format of `leasehold status --json`. The holder is the router that
+    /// has the VIP bound, preferring a running router. A router is up if it runs and has bound its
+    /// preferred VIP.
     pub fn pair_status(&self) -> Option<Value> {
         let pair = self.pair.as_ref()?;
         let shown = |node: &Node| node.host.ip("-o -4 addr show").unwrap_or_default();
@@ -145,7 +146,8 @@ impl Cluster {
             let state = if self.is_up(place) && home { "up" } else { "down" };
             json!({ "name": name(place), "state": state })
         });
-        // keepalived has no leader. Report the first VIP's holder, whose failure hurts most.
+        // keepalived has no leader. Report the holder of the first VIP as the leader, so that
+        // faults that target the leader hit a router in use.
         let leader = pair.routers.first().and_then(|one| holder(one.vip)).map(name);
         Some(json!({
             "cluster": { "leader": leader },

@@ -7,14 +7,14 @@ use crate::disk::Unsynced;
 use crate::{End, LabError, Result, Signal};
 
 impl Cluster {
-    /// Kills all of a member's processes at once, during a sync if one comes soon, and drops or
-    /// tears its unsynced writes. Returns the number of unsynced bytes. Its addresses and its
-    /// fence remain, as if the kernel kept running.
+    /// Kills all of a member's processes at once, and drops or tears its unsynced writes. First
+    /// waits briefly for a sync, so that the crash interrupts it. The member's addresses and fence
+    /// remain, as if the kernel kept running. Returns the number of unsynced bytes.
     pub fn crash_disk(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let node = &self.nodes[index];
         let none = || LabError::Argument("data directories have no disk of their own".to_owned());
         let disk = node.disk().ok_or_else(none)?;
-        // If no sync comes in time, cut anyway.
+        // If no sync starts in time, cut the power anyway.
         let caught = disk.catch_a_sync();
         let daemon = self.daemon(index)?;
         daemon.signal_tree(Signal::SIGKILL);
@@ -30,10 +30,10 @@ impl Cluster {
         let at_stake = self.crash_disk(index, unsynced)?;
         let host = &self.nodes[index].host;
         self.lan.link_down(host, End::Host)?;
-        // Addresses with a lifetime are the product's; the lab's have none.
+        // Remove the VIPs. They have a lifetime, unlike the addresses that the lab assigns.
         host.ip("addr flush dynamic")?;
         self.forget_flows(index)?;
-        // Removing the fence is safe now: no VIP is bound, no flow is open, and the link is down.
+        // Removing the fence is safe here: no VIP is bound, no flow is open, and the link is down.
         let pins = self.pin_dir(index)?;
         if pins.exists() {
             fs::remove_dir_all(&pins).map_err(LabError::system(pins.display().to_string()))?;

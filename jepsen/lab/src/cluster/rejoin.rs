@@ -1,4 +1,4 @@
-//! A member that comes back as a new one: removed, its data gone, joined by a new token.
+//! Brings a removed member back as a new member, with an empty data directory and a new token.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use super::{Cluster, SOON};
 use crate::{LabError, PinDir, Result, until};
 
 impl Cluster {
-    /// Kills the daemon, deletes its data, and joins it again via the member `through`.
+    /// Kills a member's daemon, deletes its data, and joins it again through member `through`.
     pub fn rejoin(&mut self, index: usize, through: usize, role: &str) -> Result<()> {
         if let Some(daemon) = &self.nodes[index].daemon {
             daemon.thaw_tree();
@@ -34,11 +34,11 @@ impl Cluster {
     }
 
     /// Waits until the addresses left by a killed daemon and guard expire. Until then, only the
-    /// fence keeps them silent.
+    /// fence blocks their traffic.
     fn wait_for_lifetimes(&self, index: usize) -> Result<()> {
         let host = &self.nodes[index].host;
         until("addresses that were left to end", SOON, || {
-            // "valid_lft 3sec", not "valid_lft forever".
+            // An expiring address shows "valid_lft 3sec", and a permanent one "valid_lft forever".
             let text = host.ip("addr show").ok()?;
             (!text.contains("sec ")).then_some(())
         })

@@ -1,4 +1,4 @@
-//! One fault, seen by a client from well before it to well after it was healed.
+//! Injects and heals one fault, and measures its effect on a client.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,19 +18,19 @@ pub struct Trial {
     pub outage: Outage,
     /// Replies from two directors at once, or from a former holder after a takeover.
     pub duplicates: usize,
-    /// What was sent from a VIP without a grant, if the cluster keeps flows open.
+    /// A summary of the frames sent from a VIP without a grant. Empty unless flows are open.
     pub ungranted: Vec<String>,
 }
 
 impl Trial {
     pub fn outage_ms(&self) -> f64 {
-        // Milliseconds with a fraction: nothing here is near 2^52 ns.
+        // The conversion is exact: outages are far shorter than 2^52 ns.
         self.outage.length_ns as f64 / 1e6
     }
 }
 
-/// Injects the fault into the holder of `instance`, heals it, brings every member back, and waits
-/// until the cluster is whole again.
+/// Injects the fault into the holder of `instance` and heals it. Then restarts all stopped members,
+/// and waits until all are voters again.
 pub fn try_fault(
     cluster: &mut Cluster,
     fault: Fault,

@@ -1,4 +1,4 @@
-//! Stands in for the disks in a build without the feature `full`: no plan can ask for one.
+//! A stub of the disk module for builds without the `full` feature. No disk can be created.
 
 use std::path::{Path, PathBuf};
 

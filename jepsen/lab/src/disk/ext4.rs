@@ -1,4 +1,4 @@
-//! A file with a file system in it, mounted by a loop device.
+//! An ext4 file system in an image file, mounted through a loop device.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::netns::run;
 use crate::{LabError, Result};
 
-/// Dropping it unmounts and removes it.
+/// A mounted ext4 image, which is unmounted and deleted on drop.
 #[derive(Debug)]
 pub(super) struct Ext4 {
     directory: PathBuf,
@@ -25,7 +25,7 @@ impl Ext4 {
         Ok(disk)
     }
 
-    /// Takes all the room that is left. Undone by [`free`](Self::free).
+    /// Uses up all free disk space. Undone by [`free`](Self::free).
     pub(super) fn fill(&self) -> Result<()> {
         let at = self.ballast();
         // Large blocks first, then small ones, each until the write fails with ENOSPC.
@@ -42,7 +42,7 @@ impl Ext4 {
         Ok(())
     }
 
-    /// Gives the room back.
+    /// Releases the disk space that [`fill`](Self::fill) took.
     pub(super) fn free(&self) -> Result<()> {
         match fs::remove_file(self.ballast()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -1,8 +1,9 @@
-//! Models a power cut. Each file has two versions: the one programs see and the synced one.
+//! An in-memory file system that models power cuts. Each file has two versions: the visible version
+//! and the synced version.
 //!
-//! The strictest reading of POSIX, which file systems undercut and programs must not rely on: a
-//! file's bytes are kept once the file was synced, a name once its directory was. Of what was
-//! written since, a cut may keep any part, in any order, to a sector.
+//! The model gives only the guarantees of POSIX, although real file systems often give more. A
+//! file's data is durable once the file is synced, and a name once its directory is synced. A power
+//! cut may keep any subset of the later writes, and may truncate them at a sector boundary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -14,7 +15,7 @@ use nix::errno::Errno;
 pub(super) type Ino = u64;
 pub(super) const ROOT: Ino = 1;
 
-/// Written whole or not at all.
+/// The sector size. A sector is written atomically.
 const SECTOR: usize = 512;
 
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub(super) struct Image {
 
 #[derive(Clone, Debug)]
 pub(super) struct Node {
-    /// Type and permissions, as `st_mode` has them.
+    /// The file type and permissions, as in `st_mode`.
     pub(super) mode: u32,
     pub(super) owner: (u32, u32),
     pub(super) modified: SystemTime,
@@ -48,7 +49,7 @@ enum Body {
 struct Content {
     now: Vec<u8>,
     kept: Vec<u8>,
-    /// The unsynced changes that turn `kept` into `now`, in order.
+    /// The unsynced changes that turn `durable` into `visible`, in order.
     pending: Vec<Change>,
 }
 
@@ -64,7 +65,7 @@ struct Names {
     kept: BTreeMap<OsString, Ino>,
 }
 
-/// What becomes of changes that were not synced.
+/// What a power cut does to unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsynced {
     Lost,
@@ -199,7 +200,7 @@ impl Image {
         Ok(())
     }
 
-    /// Everything is on disk, as it is some seconds after the last change.
+    /// Syncs all files and directories, as background writeback does after a few seconds.
     pub(super) fn sync_all(&mut self) {
         for node in self.nodes.values_mut() {
             match &mut node.body {
@@ -229,7 +230,7 @@ impl Image {
                     }
                     content.now.clone_from(&content.kept);
                 }
-                // A journal keeps the changes of a directory's names, or none of them.
+                // As with a journal, either all changes to a directory survive or none do.
                 Body::Directory(names) if dice.keeps() => names.kept = names.now.clone(),
                 Body::Directory(names) => names.now = names.kept.clone(),
                 Body::Special => {}
@@ -238,7 +239,7 @@ impl Image {
         self.collect();
     }
 
-    /// Bytes that a cut might lose.
+    /// The number of unsynced bytes, which a power cut might lose.
     pub(super) fn pending(&self) -> usize {
         let of = |node: &Node| match &node.body {
             Body::File(content) => content.pending.iter().map(Change::size).sum(),
@@ -296,8 +297,8 @@ impl Image {
         Ok(())
     }
 
-    /// Frees the inodes that are not open and that no directory entry leads to, neither a current
-    /// entry nor a synced one that a power cut would restore.
+    /// Frees the inodes that are closed and unreachable. Synced directory entries count as
+    /// references too, because a power cut would restore them.
     fn collect(&mut self) {
         let (mut reached, mut ahead) = (BTreeSet::new(), vec![ROOT]);
         while let Some(ino) = ahead.pop() {

@@ -1,8 +1,7 @@
-//! The layer: an in-memory file system that delays, fails or loses writes and syncs on command.
+//! The FUSE layer: an in-memory file system that can delay, fail or lose writes and syncs.
 //!
-//! It is mounted by FUSE, so programs use it unchanged and notice nothing but the faults.
-//! Files bypass the kernel's page cache, so that after a power cut the cache can't serve data
-//! that the disk has lost.
+//! Programs use the FUSE mount like any other file system. Files bypass the kernel's page cache, so
+//! that after a power cut the cache cannot serve data that the disk has lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,7 +17,8 @@ use crate::{LabError, Result, until};
 
 pub use super::image::Unsynced;
 
-/// How long to wait for the next sync of a program that is constantly asked for changes.
+/// How long to wait for the next sync. A daemon under a constant write load syncs well within this
+/// time.
 const NEXT_SYNC_WITHIN: Duration = Duration::from_secs(2);
 
 /// The outcome of syncs.
@@ -26,9 +26,9 @@ const NEXT_SYNC_WITHIN: Duration = Duration::from_secs(2);
 pub enum Syncs {
     #[default]
     Work,
-    /// EIO, and the next one tries again.
+    /// The sync fails with EIO, and the next sync retries the same data.
     Fail,
-    /// EIO, and the data stays readable but is never written, as on Linux.
+    /// The sync fails with EIO. The data stays readable but is never written, as on Linux.
     FailForGood,
 }
 
@@ -47,7 +47,7 @@ pub(super) enum Work {
     Sync,
 }
 
-/// A mounted layer. Dropping it unmounts it; what is on it is gone.
+/// A mounted FUSE layer. Dropping it unmounts it and discards its data.
 #[derive(Debug)]
 pub(super) struct Layer {
     at: PathBuf,
@@ -71,7 +71,7 @@ pub(super) struct State {
     /// The number of blocked syncs.
     waiting: usize,
     failed: u64,
-    /// Counts power cuts, so that an operation that was blocked across one fails.
+    /// The number of power cuts so far. A blocked operation fails if this changes while it waits.
     era: u64,
 }
 

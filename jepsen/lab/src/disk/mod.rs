@@ -1,5 +1,5 @@
-//! A separate disk for one member, which can be filled and stalled. The FUSE kind (a layer) can
-//! also be slow, fail, and lose unsynced data.
+//! A separate disk for one member, which can be filled and stalled. A FUSE disk (a layer) can also
+//! be slow, return errors, and lose unsynced data.
 
 mod ext4;
 mod image;
@@ -24,12 +24,12 @@ use layer::Layer;
 
 pub use layer::{Syncs, Unsynced};
 
-/// What a disk is made of.
+/// The kind of file system on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Make {
-    /// The kernel's ext4 in a file.
+    /// The kernel's ext4 in an image file.
     Ext4,
-    /// In the memory of this process, by FUSE.
+    /// A FUSE file system in the memory of this process.
     Layer,
 }
 
@@ -48,7 +48,7 @@ enum Made {
 }
 
 impl Disk {
-    /// Makes one of so many MiB and mounts it on `directory`, which need not exist yet.
+    /// Creates a disk of `mib` MiB and mounts it on `directory`, which is created if missing.
     pub fn make(make: Make, directory: PathBuf, mib: u64) -> Result<Disk> {
         fs::create_dir_all(&directory)
             .map_err(LabError::system(directory.display().to_string()))?;
@@ -59,7 +59,7 @@ impl Disk {
         Ok(Disk { made, mib, stalled: false.into() })
     }
 
-    /// Takes all the room that is left. Undone by [`free`](Self::free).
+    /// Uses up all free disk space. Undone by [`free`](Self::free).
     pub fn fill(&self) -> Result<()> {
         match &self.made {
             Made::Ext4(disk) => disk.fill(),
@@ -70,7 +70,7 @@ impl Disk {
         }
     }
 
-    /// Gives the room back.
+    /// Releases the disk space that [`fill`](Self::fill) took.
     pub fn free(&self) -> Result<()> {
         match &self.made {
             Made::Ext4(disk) => disk.free(),
@@ -105,7 +105,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Each sync takes so much longer; zero ends that.
+    /// Delays each sync by `take`. Zero removes the delay.
     pub fn slow_syncs(&self, take: Duration) -> Result<()> {
         self.layer().map(|layer| layer.slow_syncs(take))
     }
@@ -120,8 +120,8 @@ impl Disk {
         self.layer().map(|layer| layer.fail_reads(fail))
     }
 
-    /// Blocks syncs and returns once one waits with data to write; [`cut`](Self::cut) and
-    /// [`thaw`](Self::thaw) unblock them.
+    /// Blocks syncs, and returns once a sync is waiting while there is unsynced data.
+    /// [`cut`](Self::cut) and [`thaw`](Self::thaw) unblock the syncs.
     pub fn catch_a_sync(&self) -> Result<()> {
         self.layer()?.catch_a_sync()
     }
@@ -139,7 +139,7 @@ impl Disk {
         }
     }
 
-    /// Whether this is a layer, which supports more faults than filling and stalling.
+    /// Whether this is a FUSE disk, which supports more faults than filling and stalling.
     pub fn is_layer(&self) -> bool {
         matches!(self.made, Made::Layer(_))
     }

@@ -1,7 +1,7 @@
 //! The layer's FUSE request handlers.
 //!
-//! One thread replies; a request that must wait gets its own thread, so that a read is answered
-//! while a sync waits.
+//! One thread handles all requests. A request that must wait moves to its own thread, so that a
+//! blocked sync does not block reads.
 
 use std::ffi::OsStr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A mounted layer, used as a program would: needs root and /dev/fuse.
+//! Tests of a mounted FUSE layer through ordinary file calls. They need root and /dev/fuse.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};

@@ -1,8 +1,8 @@
-//! A client that ignores announcements: it sends to one director's MAC address for good.
+//! A client that ignores gratuitous ARP and always sends to the same director's MAC address.
 //!
-//! It keeps sending on flows that get no answer, and begins a new flow beside them now and then.
-//! So it has open flows with its director soon after that takes the VIP, and still has them when
-//! the director has lost it.
+//! The client keeps sending on flows that get no reply, and periodically opens a new flow as well.
+//! As a result, it has open flows soon after its director takes the VIP, and still has them after
+//! the director loses the VIP.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -17,18 +17,18 @@ use super::ticker::Ticker;
 use super::{Service, Transport, stamp};
 use crate::{Host, Mac, Result, now_ns};
 
-/// A new flow begins when a service has been silent for so long, since the last one began too.
+/// A new flow is opened after this long with no reply from the service and no other new flow.
 const SILENCE_NS: u64 = 300_000_000;
 
-/// Beyond so many flows to a service that were once answered, the oldest is closed.
+/// The most established flows to keep per service. Beyond that, the oldest is closed.
 const FLOWS_MAX: usize = 2;
 
-/// Reads from one socket in a tick.
+/// The most reads from one socket per tick.
 const READS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Client {
-    /// For each service, when its latest answer was sent.
+    /// For each service, when its latest reply was sent.
     answered_ns: Vec<(Service, Arc<AtomicU64>)>,
     _ticker: Ticker,
     _host: Host,
@@ -38,14 +38,14 @@ pub(super) struct Client {
 struct FlowsTo {
     service: Service,
     answered: VecDeque<Socket>,
-    /// The newest flow, until its first answer.
+    /// The newest flow, until it gets its first reply.
     attempt: Option<Socket>,
     attempted_ns: u64,
     answered_ns: Arc<AtomicU64>,
 }
 
 impl Client {
-    /// `host` has the interface eth0 on the link of `director`.
+    /// Starts a client in `host`, whose eth0 must be on the same link as `director`.
     pub(super) fn start(host: Host, director: Mac, services: &[Service]) -> Result<Client> {
         let entry = |service: &Service| {
             let vip = service.address.ip();
@@ -59,7 +59,7 @@ impl Client {
         Ok(Client { answered_ns, _ticker, _host: host })
     }
 
-    /// The services that have sent no answer since `from_ns`.
+    /// The services that have sent no reply since `from_ns`.
     pub(super) fn silent_since(&self, from_ns: u64) -> Vec<Service> {
         let all = self.answered_ns.iter();
         all.filter(|(_, at_ns)| at_ns.load(Ordering::Relaxed) < from_ns)
@@ -90,9 +90,9 @@ impl FlowsTo {
     }
 }
 
-/// Sends a stamp, and returns the newest that has arrived.
+/// Sends the current time, and returns the newest timestamp received on the socket.
 fn exchange(mut socket: &Socket) -> Option<u64> {
-    // Refusals and resets are what a client gets around a takeover.
+    // Ignore errors: refused and reset connections are normal during a takeover.
     let _ = socket.send_with_flags(&stamp::of(now_ns()), nix::libc::MSG_NOSIGNAL);
     let mut buffer = [0; 4096];
     let next = |_| {
@@ -102,7 +102,7 @@ fn exchange(mut socket: &Socket) -> Option<u64> {
     (0..READS_MAX).map_while(next).max()
 }
 
-/// Returns before the handshake is done.
+/// Starts a non-blocking connect, without waiting for the handshake.
 fn connect(transport: Transport, address: SocketAddr) -> std::io::Result<Socket> {
     let kind = match transport {
         Transport::Tcp => Type::STREAM,

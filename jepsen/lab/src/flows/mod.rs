@@ -1,8 +1,9 @@
-//! Open flows, which give a former holder every reason to go on sending from a VIP.
+//! Open TCP and UDP flows, which make a former holder keep trying to send from a VIP.
 //!
-//! Sockets and tracked connections outlive an address, and no ARP probe shows them. So each
-//! director has a client of its own that ignores announcements, with TCP and UDP flows to each VIP:
-//! to a server on the director, and by NAT to a real server. The observer's tap records the result.
+//! Sockets and conntrack entries outlive an address, and ARP probes do not detect them. To test
+//! them, each director has its own client, which ignores gratuitous ARP. The client has flows to
+//! each VIP: to a server on the director, and through NAT to a real server. The observer's tap
+//! records the frames that the directors send.
 
 mod client;
 mod nat;
@@ -24,7 +25,7 @@ pub const LOCAL_PORT: u16 = 7;
 /// The port of the virtual servers.
 pub const NAT_PORT: u16 = 8;
 
-/// The place of the first client in the LAN's subnets.
+/// The first client's host number in the LAN's subnets.
 const FIRST_CLIENT: u16 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,18 +34,18 @@ pub(crate) enum Transport {
     Udp,
 }
 
-/// What a flow goes to.
+/// The destination of a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Service {
     transport: Transport,
     address: SocketAddr,
 }
 
-/// The clients and servers at work. Dropping it ends them.
+/// The running clients and servers, stopped on drop.
 #[derive(Debug)]
 pub(crate) struct Flows {
     vips: Vec<IpAddr>,
-    /// Both in the order of the directors.
+    /// `clients` and `servers` are both indexed by director.
     clients: Vec<Client>,
     servers: Vec<Option<Ticker>>,
     _nat: Nat,
@@ -68,12 +69,12 @@ impl Flows {
         &self.vips
     }
 
-    /// The services that have not answered the client of a director since `from_ns`.
+    /// The services that have not replied to this director's client since `from_ns`.
     pub(crate) fn silent_since(&self, director: usize, from_ns: u64) -> Option<Vec<Service>> {
         Some(self.clients.get(director)?.silent_since(from_ns))
     }
 
-    /// Ends the sockets and tracked connections of a director, as a boot does.
+    /// Closes a director's sockets and flushes its conntrack entries, as a reboot does.
     pub(crate) fn forget(&mut self, director: usize, host: &Host) -> Result<()> {
         let Some(server) = self.servers.get_mut(director) else { return Ok(()) };
         *server = None;
@@ -83,8 +84,8 @@ impl Flows {
     }
 }
 
-/// The virtual servers that the flows to `vips` need in the cluster's configuration. Only the
-/// nftables dataplane carries them: what IPVS forwards is not masqueraded.
+/// The virtual servers that the configuration needs for the flows to `vips`. They work only with
+/// the nftables dataplane, because packets that IPVS forwards are not masqueraded.
 pub fn virtual_servers(vips: &[IpAddr]) -> String {
     services(vips, NAT_PORT).into_iter().map(nat::virtual_server).collect()
 }

@@ -1,8 +1,8 @@
-//! A real server behind the directors, which an operator's own table masquerades.
+//! A real server behind the directors, reached through an operator's own masquerade rule.
 //!
-//! That table keeps connection tracking on, and its entries translating, after the product has
-//! removed its own. And it brings the real server's answers back to the director that a flow
-//! began with, holder or not.
+//! The operator's nftables table keeps conntrack active after Leasehold has removed its own table,
+//! so existing entries keep translating. Masquerading also returns the real server's replies to the
+//! director on which a flow started, even if that director has lost the lease.
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -49,7 +49,7 @@ fn operators_table() -> String {
     )
 }
 
-/// The configuration that sends `service` to the real server.
+/// The TOML for a virtual server that forwards `service` to the real server.
 pub(super) fn virtual_server(service: Service) -> String {
     let Service { transport, address } = service;
     let real = SocketAddr::new(if address.is_ipv4() { REAL_V4 } else { REAL_V6 }, NAT_PORT);
@@ -63,13 +63,14 @@ pub(super) fn virtual_server(service: Service) -> String {
     )
 }
 
-/// Leaves a director's netfilter as a boot does: the operator's table, and no tracked connection.
+/// Resets netfilter as a reboot does: leaves only the operator's table, and flushes conntrack.
 pub(super) fn reset(director: &Host) -> Result<()> {
     director.feed("nft", &["-f", "-"], &format!("flush ruleset\n{}", operators_table()))?;
     director.enter(flush_connections)?.map_err(LabError::system("flushing tracked connections"))
 }
 
-/// `conntrack -F`: a request to delete that names no connection. It is done when the send returns.
+/// Does what `conntrack -F` does, by sending a netlink delete request that names no connection. The
+/// flush is complete when the send returns.
 fn flush_connections() -> std::io::Result<()> {
     use nix::libc::{AF_NETLINK, NETLINK_NETFILTER, NFNL_SUBSYS_CTNETLINK, NLM_F_REQUEST};
     const DELETE: u16 = (NFNL_SUBSYS_CTNETLINK as u16) << 8 | 2;
@@ -80,7 +81,7 @@ fn flush_connections() -> std::io::Result<()> {
     let protocol = Some(Protocol::from(NETLINK_NETFILTER));
     let mut socket = Socket::new(Domain::from(AF_NETLINK), Type::RAW.nonblocking(), protocol)?;
     socket.write_all(&request)?;
-    // The kernel replies only if it fails.
+    // The kernel replies only if the request fails.
     match std::io::Read::read(&mut socket, &mut [0; 64]) {
         Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(()),
         Err(error) => Err(error),

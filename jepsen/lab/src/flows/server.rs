@@ -1,4 +1,4 @@
-//! The serving end of open flows: it answers by TCP and UDP, and on a director sends unprompted.
+//! The TCP and UDP server for open flows. On a director, it also sends without a request.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -11,11 +11,11 @@ use super::stamp;
 use super::ticker::Ticker;
 use crate::{Host, LabError, Result, now_ns};
 
-/// Beyond so many connections, or peers of a UDP socket, the oldest is forgotten.
+/// The most TCP connections, and peers per UDP socket, to keep. The oldest are dropped first.
 const CONNECTIONS_MAX: usize = 128;
 const PEERS_MAX: usize = 8;
 
-/// Datagrams read from one socket in a tick.
+/// The most datagrams read from one socket per tick.
 const DATAGRAMS_MAX: usize = 256;
 
 /// When a server sends.
@@ -60,7 +60,8 @@ impl Server {
     fn tick(&mut self) {
         for connection in self.listener.incoming().take(CONNECTIONS_MAX).map_while(|next| next.ok())
         {
-            // Without lingering, a closed connection leaves nothing in the kernel that sends.
+            // With a linger time of zero, the kernel does not retransmit after the socket is
+            // closed.
             let ready = SockRef::from(&connection)
                 .set_linger(Some(Duration::ZERO))
                 .and_then(|()| connection.set_nodelay(true))
@@ -73,7 +74,7 @@ impl Server {
     }
 }
 
-/// False once the connection has ended.
+/// Reads from the connection and sends a timestamp if due. Returns false once it is closed.
 fn serve(connection: &mut TcpStream, sends: Sends) -> bool {
     let mut buffer = [0; 4096];
     let heard = match connection.read(&mut buffer) {

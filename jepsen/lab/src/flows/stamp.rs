@@ -1,4 +1,4 @@
-//! What open flows carry: the instant of sending, marked so that it can be found in any frame.
+//! The payload of open flows: the send time, after a marker that makes it easy to find in a frame.
 
 const MARK: [u8; 8] = *b"lab-sent";
 const LENGTH: usize = 16;
@@ -10,7 +10,7 @@ pub(crate) fn of(sent_ns: u64) -> [u8; LENGTH] {
     stamp
 }
 
-/// The latest instant that is stamped in `bytes`. They can't have been sent before it.
+/// The latest timestamp in `bytes`. The bytes cannot have been sent before that time.
 pub(crate) fn newest(bytes: &[u8]) -> Option<u64> {
     let instant = |window: &[u8]| window.strip_prefix(&MARK)?.try_into().ok();
     bytes.windows(LENGTH).filter_map(instant).map(u64::from_be_bytes).max()

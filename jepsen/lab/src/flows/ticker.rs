@@ -1,4 +1,4 @@
-//! A thread in a host that does its work at every tick, until it is dropped.
+//! A thread that runs a closure periodically in a host's network namespace, until it is dropped.
 
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
@@ -15,10 +15,10 @@ pub(super) struct Ticker {
 }
 
 impl Ticker {
-    /// Sockets that `work` opens belong to `host`.
+    /// Starts the thread. Sockets that `work` opens belong to the namespace of `host`.
     pub(super) fn start(host: &Host, mut work: impl FnMut() + Send + 'static) -> Result<Ticker> {
         let (stop, stopped) = mpsc::sync_channel(1);
-        // A thread begins in the network namespace of the thread that starts it.
+        // A new thread inherits the network namespace of the thread that spawns it.
         let thread = host.enter(|| {
             std::thread::Builder::new().spawn(move || {
                 while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
@@ -31,9 +31,9 @@ impl Ticker {
 }
 
 impl Drop for Ticker {
-    /// Returns when the sockets of its work are closed.
+    /// Joins the thread, so that its sockets are closed when this returns.
     fn drop(&mut self) {
-        // Both fail only if the thread has panicked, which it has reported.
+        // Both calls fail only if the thread has panicked, and that panic was already printed.
         let _ = self.stop.send(());
         let _ = self.thread.take().map(JoinHandle::join);
     }

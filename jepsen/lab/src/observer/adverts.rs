@@ -10,7 +10,7 @@ use crate::{Host, Mac, Result};
 const ETHERTYPE_IPV4: u16 = 0x0800;
 const VRRP: u8 = 112;
 
-/// Some hours of 255 routers' adverts; more are counted as lost.
+/// The most adverts to keep: a few hours' worth from 255 routers. Any more are counted as lost.
 const ADVERTS_MAX: usize = 4_000_000;
 
 /// The fields of an IPv4 VRRP advert that tests need.
@@ -18,26 +18,26 @@ const ADVERTS_MAX: usize = 4_000_000;
 pub struct Advert {
     /// The index of the receiving interface in the list given to `start`.
     pub interface: usize,
-    /// The frame's source.
+    /// The source MAC address.
     pub mac: Mac,
-    /// The packet's source.
+    /// The source IP address.
     pub source: Ipv4Addr,
     pub version: u8,
     pub vrid: u8,
     pub priority: u8,
-    /// Nanoseconds of CLOCK_BOOTTIME.
+    /// The arrival time, in nanoseconds of CLOCK_BOOTTIME.
     pub received_ns: u64,
 }
 
-/// What was heard.
+/// The adverts that an [`AdvertWatch`] received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
     pub adverts: Vec<Advert>,
-    /// Frames that the kernel dropped because nobody collected them in time: must be zero.
+    /// Frames that the kernel dropped because they were not read in time. Must be zero.
     pub frames_lost: u64,
 }
 
-/// A listener at work. Dropping it ends it.
+/// A running listener for VRRP adverts, stopped on drop.
 #[derive(Debug)]
 pub struct AdvertWatch(Listener<Advert>);
 
@@ -51,7 +51,7 @@ impl AdvertWatch {
     /// The adverts received since `from_ns`.
     pub fn since(&self, from_ns: u64) -> Vec<Advert> {
         let heard = self.0.collected();
-        // Nearly in the order of arrival: interfaces are collected one after the other.
+        // The list is only roughly in arrival order, because the interfaces are read in turn.
         let fresh = heard.all.iter().rev();
         let slack = COLLECT_EVERY.as_nanos() as u64 * 100;
         let mut found: Vec<Advert> = fresh
@@ -63,7 +63,7 @@ impl AdvertWatch {
         found
     }
 
-    /// Stops listening and returns all that was heard.
+    /// Stops listening and returns all received adverts.
     pub fn stop(self) -> Result<Heard> {
         let heard = self.0.stop()?;
         Ok(Heard { adverts: heard.all, frames_lost: heard.frames_lost })
@@ -105,7 +105,8 @@ mod tests {
     use super::*;
     use crate::{LabError, now_ns};
 
-    /// Ethernet, IPv4 with so many words of header, VRRPv2 of router 51 with priority 150.
+    /// A VRRPv2 advert frame for VRID 51 with priority 150. The IPv4 header has `words` 32-bit
+    /// words.
     fn frame(words: u8) -> Vec<u8> {
         let mut frame = vec![0x01, 0, 0x5e, 0, 0, 18, 2, 0, 0, 0, 0, 9, 8, 0];
         let mut header = vec![0; usize::from(words) * 4];

@@ -10,15 +10,15 @@ use super::observation::{Answer, Claim, Observation};
 use super::{Settings, Shared};
 use crate::{Result, now_ns};
 
-/// A way to probe: ARP and neighbour discovery, or ICMP echo.
+/// A probing method: ARP and neighbour discovery, or ICMP echo.
 pub(super) trait Medium: 'static {
     /// Probes `vip` and returns the send time; `None` if sending failed, as on a downed link.
     fn ask(&mut self, vip: IpAddr) -> Result<Option<u64>>;
 
-    /// Adds what has arrived since the last call.
+    /// Appends the replies and announcements that have arrived since the last call.
     fn listen(&mut self, heard: &mut Vec<(IpAddr, Event)>) -> Result<()>;
 
-    /// How many frames the kernel dropped because nobody listened in time.
+    /// How many frames the kernel dropped because they were not read in time.
     fn frames_lost(&self) -> u64;
 }
 
@@ -56,7 +56,7 @@ impl<M: Medium> Asking<M> {
                 self.write(&mut seen);
                 shared.answered.notify_all();
             }
-            // Missed ticks are skipped: a burst of probes proves nothing.
+            // Skip missed ticks: a burst of late probes would add no information.
             tick_ns = (tick_ns + interval_ns).max(now_ns());
             sleep_until(tick_ns);
         }
@@ -95,8 +95,8 @@ impl<M: Medium> Asking<M> {
     }
 }
 
-/// Real-time priority keeps the ticks even on a busy machine. Without it the figures are coarser
-/// but still correct, since lateness is recorded.
+/// Requests real-time priority, which keeps the ticks regular on a busy machine. Without that
+/// priority, measurements are coarser but still correct, because actual send times are recorded.
 pub(super) fn ask_for_priority() {
     let thread = nix::unistd::gettid().to_string();
     let _ = crate::netns::run("chrt", &["-f", "-p", "1", &thread]);
@@ -105,6 +105,6 @@ pub(super) fn ask_for_priority() {
 pub(super) fn sleep_until(instant_ns: u64) {
     let instant =
         TimeSpec::new((instant_ns / 1_000_000_000) as i64, (instant_ns % 1_000_000_000) as i64);
-    // An interruption makes a tick early, which the recorded times show.
+    // If the sleep is interrupted, the tick comes early. The recorded times are still correct.
     let _ = clock_nanosleep(ClockId::CLOCK_BOOTTIME, ClockNanosleepFlags::TIMER_ABSTIME, &instant);
 }

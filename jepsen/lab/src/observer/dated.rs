@@ -12,10 +12,10 @@ use nix::time::ClockId;
 use crate::wait::clock_ns;
 use crate::{LabError, Result, now_ns};
 
-/// Room for seconds of answers, should the thread be held up.
+/// Large enough for several seconds of replies, in case the thread is delayed.
 const RECEIVE_BUFFER: usize = 8 << 20;
 
-/// More than any packet that matters.
+/// The read buffer's size. The observer needs no data beyond this offset in a packet.
 const PACKET_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -41,10 +41,10 @@ impl Dated {
         Ok(Dated { socket, frames_lost: 0 })
     }
 
-    /// Hands over every packet that has arrived since the last call.
+    /// Calls `take` for every packet that has arrived since the last call.
     pub(super) fn drain(&mut self, mut take: impl FnMut(Arrival<'_>)) -> Result<()> {
-        // The kernel dates packets by the wall clock; the difference to the lab's clock is taken
-        // anew each time, so a step of the wall clock can misdate one tick's packets only.
+        // The kernel's timestamps use the wall clock. The offset to CLOCK_BOOTTIME is measured on
+        // every call, so a wall clock step can affect only the packets of one tick.
         let ahead_ns = i128::from(clock_ns(ClockId::CLOCK_REALTIME)) - i128::from(now_ns());
         let mut control = nix::cmsg_space!(nix::libc::timespec, u32);
         let mut buffer = [0_u8; PACKET_MAX];

@@ -1,6 +1,6 @@
-//! ICMP echoes through a host's own kernel: what a client of the address feels.
+//! ICMP echo probes through a host's own network stack, which show outages as a client sees them.
 //!
-//! Each request carries its send time, which matches the reply to it.
+//! Each request carries its send time, which is used to match the reply to the request.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
@@ -50,7 +50,8 @@ impl Medium for Echoes {
         let sent_ns = now_ns();
         let echo = echo_request(kind, self.identifier, sent_ns);
         let to = SockaddrStorage::from(SocketAddr::new(vip, 0));
-        // A refusal (no route, no neighbour, link down) is what a client would feel: silence.
+        // A failed send (no route, no neighbour, link down) counts as an unanswered probe, because
+        // a client would see an outage too.
         let _ = sendto(dated.socket.as_raw_fd(), &echo, &to, MsgFlags::MSG_DONTWAIT);
         Ok(Some(sent_ns))
     }

@@ -16,13 +16,13 @@ const ADVERTISEMENT: u8 = 136;
 pub(crate) struct Saying {
     /// The claimed address.
     pub(crate) address: IpAddr,
-    /// The MAC address given for it.
+    /// The MAC address that the frame gives for the claimed address.
     pub(crate) mac: Mac,
     /// The requester's address in a reply; `None` in an announcement.
     pub(crate) asker: Option<IpAddr>,
 }
 
-/// "Who has `target`? Tell `asker`."
+/// An ARP request for `target`, with `sender` as the sender address.
 pub(crate) fn arp_request(from: Mac, asker: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let mut frame = Vec::with_capacity(42);
     frame.extend([0xff; 6]);
@@ -57,7 +57,7 @@ pub(crate) fn solicitation(from: Mac, asker: Ipv6Addr, target: Ipv6Addr) -> Vec<
     frame
 }
 
-/// What a frame claims, if anything.
+/// Parses an ARP packet or a neighbour advertisement. Returns `None` if it claims no address.
 pub(crate) fn parse(frame: &[u8]) -> Option<Saying> {
     let source = Mac(field(frame, 6)?);
     match u16::from_be_bytes(field(frame, 12)?) {
@@ -72,7 +72,7 @@ fn parse_arp(arp: &[u8]) -> Option<Saying> {
     let sender = Ipv4Addr::from(field::<4>(arp, 14)?);
     let target = Ipv4Addr::from(field::<4>(arp, 24)?);
     let answers = operation == 2 && target != sender && !target.is_unspecified();
-    // A probe for a free address (RFC 5227) claims nothing.
+    // An address probe (RFC 5227) has the sender 0.0.0.0, and claims no address.
     (!sender.is_unspecified()).then_some(Saying {
         address: sender.into(),
         mac: Mac(field(arp, 8)?),

@@ -1,4 +1,4 @@
-//! Grants: who may use a VIP from when on. They explain what was seen on the wire, or fail to.
+//! Grants record who may use a VIP from what time. Observed frames are checked against them.
 
 use crate::Mac;
 
@@ -10,7 +10,7 @@ pub struct Grant {
     pub holder: Option<Mac>,
     /// The holder can't have used the grant before this instant.
     pub earliest_ns: u64,
-    /// When a member had applied it. Every older epoch had ended by then.
+    /// When the first member applied the grant. All older epochs had ended by then.
     pub applied_ns: u64,
 }
 
@@ -19,8 +19,8 @@ pub(super) fn in_force(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
     grants.iter().filter(|grant| grant.applied_ns < at_ns).max_by_key(|grant| grant.epoch)
 }
 
-/// The oldest epoch under which `mac` may have sent a frame between the two instants.
-/// `least_epoch` is the epoch that earlier frames have shown.
+/// The oldest epoch under which `mac` may have sent a frame between `from_ns` and `until_ns`.
+/// `least_epoch` is a lower bound that is known from earlier frames.
 pub(super) fn explaining_epoch(
     grants: &[Grant],
     mac: Mac,

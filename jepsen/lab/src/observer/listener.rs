@@ -18,7 +18,7 @@ pub(super) type Parse<T> = fn(usize, &[u8], u64) -> Option<T>;
 #[derive(Debug)]
 pub(super) struct Collected<T> {
     pub(super) all: Vec<T>,
-    /// Frames that the kernel dropped as they were read too late, plus those over the limit.
+    /// Frames that the kernel dropped because they were read too late, plus frames over the limit.
     pub(super) frames_lost: u64,
 }
 
@@ -70,7 +70,7 @@ impl<T: Send + 'static> Listener<T> {
         Ok(Self { shared, thread: Some(thread), _host: host.clone() })
     }
 
-    /// Stops listening and returns all that was heard.
+    /// Stops listening and returns all collected frames.
     pub(super) fn stop(mut self) -> Result<Collected<T>> {
         self.end()?;
         let mut collected = self.collected();
@@ -80,7 +80,7 @@ impl<T: Send + 'static> Listener<T> {
 }
 
 impl<T> Listener<T> {
-    /// What was heard so far.
+    /// The frames collected so far.
     pub(super) fn collected(&self) -> MutexGuard<'_, Collected<T>> {
         self.shared.collected()
     }

@@ -1,9 +1,9 @@
 //! The observer: probes each address every few milliseconds and records which host replies.
 //!
-//! Each probe has a different unused sender address, and the reply is sent to that address, which
-//! matches the reply to its probe. The kernel timestamps replies on arrival, so the thread may
-//! collect them once per tick and still be exact. Probes are timestamped when they are actually
-//! sent, so a late tick can't inflate a measurement unnoticed.
+//! Probes rotate through unused sender addresses. A reply goes to the sender address, which
+//! identifies its probe. The kernel timestamps replies on arrival, so reading them once per tick
+//! loses no precision. Probes are timestamped when they are actually sent, so the results show when
+//! a late tick may have inflated a measurement.
 
 pub mod adverts;
 mod asking;
@@ -45,15 +45,15 @@ pub struct Settings {
     pub vips: Vec<IpAddr>,
     /// Time between two ticks.
     pub interval: Duration,
-    /// Probes per tick: with more addresses than this, they take turns, so a thousand addresses
-    /// at 8 per 2 ms are probed every 250 ms each. Raise it where that is too coarse.
+    /// The most probes per tick. If there are more addresses, they take turns: with 1,000 addresses
+    /// and 8 probes per 2 ms, each is probed every 250 ms. Raise this for a finer resolution.
     pub questions_per_tick: usize,
     /// Unused IPv4 addresses of the subnet, used in turn as the probes' sender address.
     pub askers: Vec<Ipv4Addr>,
 }
 
 impl Settings {
-    /// Every 2 ms, at most 8 probes a tick. `askers` must still be given.
+    /// The defaults: a tick every 2 ms, with at most 8 probes. The caller must fill in `senders`.
     pub fn new(interface: &str, vips: &[IpAddr]) -> Settings {
         Settings {
             interface: interface.to_owned(),
@@ -93,8 +93,9 @@ impl Observer {
         Observer::spawn(host, settings, Neighbours::open)
     }
 
-    /// Starts ICMP echoes instead, through the kernel of `host`: what a client feels, lost
-    /// announcements and stale neighbour entries included. Its answers name no hardware address.
+    /// Starts probing by ICMP echo through the network stack of `host`. Lost announcements and
+    /// stale neighbour entries then show as outages, as they do for a client. The replies have no
+    /// MAC address.
     pub fn start_echo(host: &Host, settings: Settings) -> Result<Observer> {
         Observer::spawn(host, settings, Echoes::open)
     }
@@ -113,7 +114,7 @@ impl Observer {
         let (ready, started) = mpsc::sync_channel(1);
         let (inside, place) = (Arc::clone(&shared), host.clone());
         let thread = std::thread::spawn(move || {
-            // A medium belongs to the namespace of the thread that opens it.
+            // A socket belongs to the namespace of the thread that opens it.
             match place.move_this_thread().and_then(|()| open(&settings)) {
                 Err(error) => {
                     let _ = ready.send(Err(error));
@@ -132,15 +133,15 @@ impl Observer {
         Ok(Observer { shared, thread: Some(thread), tap: None, _host: host.clone() })
     }
 
-    /// From now on also records every frame on `lan` that one of `directors` sends from an observed
-    /// address. [`Returns::Granted`](observation::Returns::Granted) judges those frames.
+    /// Also records every frame on `lan` that one of `directors` sends from an observed address.
+    /// [`Returns::Granted`](observation::Returns::Granted) checks these frames against the grants.
     pub fn with_tap(mut self, lan: &Lan, directors: &[Mac]) -> Result<Observer> {
         let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();
         self.tap = Some(Tap::start(lan.bridge(), &vips, directors)?);
         Ok(self)
     }
 
-    /// Waits for a reply to a probe of `vip` sent from now on; from `mac` if one is given.
+    /// Waits for a reply to a new probe of `vip`. If `mac` is given, the reply must come from it.
     pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Answer> {
         let what =
             mac.map_or(format!("an answer for {vip}"), |m| format!("{m} to answer for {vip}"));
@@ -149,7 +150,7 @@ impl Observer {
         })
     }
 
-    /// Waits for an answer for `vip` by anybody but `mac`.
+    /// Waits for a reply for `vip` from any host except `mac`.
     pub fn wait_for_other(&self, vip: IpAddr, mac: Mac, limit: Duration) -> Result<Answer> {
         let what = format!("anybody but {mac} to answer for {vip}");
         self.wait(vip, &what, now_ns(), patience(limit), |answer| answer.mac != mac)
@@ -165,7 +166,7 @@ impl Observer {
         })
     }
 
-    /// Waits until `vip` has gone unanswered for `silence`.
+    /// Waits until `vip` has had no reply for `outage`.
     pub fn wait_for_silence(&self, vip: IpAddr, silence: Duration, limit: Duration) -> Result<()> {
         let began = now_ns();
         crate::until(&format!("nobody to answer for {vip}"), limit, || {
@@ -175,7 +176,7 @@ impl Observer {
         })
     }
 
-    /// What was seen so far.
+    /// A copy of the observation so far.
     pub fn snapshot(&self) -> Observation {
         let mut seen = self.shared.seen().clone();
         seen.ended_ns = now_ns();

@@ -40,7 +40,8 @@ impl Medium for Neighbours {
                 (IpAddr::V4(asker), arp_request(self.wire.mac(), asker, vip))
             }
             IpAddr::V6(vip) => {
-                // Link-local addresses that no host forms: theirs come from a MAC or at random.
+                // No host has these link-local addresses: real ones are random or derived from a
+                // MAC.
                 let asker = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa5c, turn as u16);
                 (IpAddr::V6(asker), solicitation(self.wire.mac(), asker, vip))
             }

@@ -1,10 +1,11 @@
-//! What was seen on the wire, and the verdict: who answered when, how long nobody did, and whether
-//! two did at once.
+//! The observer's records and their analysis: who replied when, outages, and duplicates.
 //!
-//! Two directors that answer for one VIP show in three ways. Both reply to one probe. Or they reply
-//! in turns, so that one returns after the other took over: that is legitimate only if the
-//! address was moved back, which [`Returns`] states. Or they share a MAC address, and one probe
-//! gets two replies from it. With a tap and the grants, any frame of a former holder shows it too.
+//! There are three signs that two directors serve one VIP. First, both reply to the same probe.
+//! Second, a former holder replies after the other director took over, which is legitimate only if
+//! the VIP was moved back (see [`Returns`]). Third, the directors share a MAC address, and one
+//! probe gets two replies from that address.
+//!
+//! With a tap and the list of grants, any frame from a former holder is evidence too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,74 +20,74 @@ use crate::Mac;
 pub struct Answer {
     /// When the probe was sent.
     pub sent_ns: u64,
-    /// When the kernel received the answer.
+    /// When the kernel received the reply.
     pub received_ns: u64,
-    /// Who answered.
+    /// The MAC address of the host that replied.
     pub mac: Mac,
 }
 
 /// An unsolicited announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// When the kernel received it.
+    /// When the kernel received the announcement.
     pub received_ns: u64,
     /// The announced MAC address.
     pub mac: Mac,
 }
 
-/// All that was seen of one address.
+/// Everything that was observed for one address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// When each probe was sent.
     pub sent_ns: Vec<u64>,
-    /// The answers, in the order of arrival.
+    /// The replies, in order of arrival.
     pub answers: Vec<Answer>,
     /// Gratuitous ARPs and unsolicited advertisements.
     pub claims: Vec<Claim>,
-    /// What directors sent from the address, in the order of arrival, if the observer had a tap.
+    /// The frames that directors sent from the address, in order of arrival. Empty without a tap.
     pub frames: Vec<Frame>,
 }
 
-/// All that an observer saw. Instants are nanoseconds of CLOCK_BOOTTIME.
+/// Everything that an observer recorded. Times are in nanoseconds of CLOCK_BOOTTIME.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// When it began.
+    /// When the observation started.
     pub started_ns: u64,
-    /// When it ended.
+    /// When the observation ended.
     pub ended_ns: u64,
     /// Frames that the kernel dropped because the observer was too slow: must be zero.
     pub frames_lost: u64,
-    /// By address.
+    /// The record of each observed address.
     pub records: BTreeMap<IpAddr, Record>,
 }
 
-/// A time in which one director alone answered.
+/// A series of consecutive replies from one director.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reign {
     /// The director's MAC address.
     pub mac: Mac,
-    /// Its first answer.
+    /// When the first reply arrived.
     pub first_ns: u64,
-    /// Its last answer.
+    /// When the last reply arrived.
     pub last_ns: u64,
-    /// The number of its answers.
+    /// The number of replies.
     pub answers: usize,
 }
 
-/// A time in which nobody answered.
+/// A period in which no host replied for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// The unanswered address.
+    /// The address that got no replies.
     pub vip: IpAddr,
-    /// The last answer before it, or the observation's start.
+    /// The time of the last reply before the outage, or the start of the observation.
     pub from_ns: u64,
-    /// The first answer after it; `None` if there was none before the observation ended.
+    /// The time of the first reply after the outage. `None` if the observation ended first.
     pub until_ns: Option<u64>,
-    /// Its length, up to the observation's end if it did not end.
+    /// The outage's length. An unfinished outage counts until the end of the observation.
     pub length_ns: u64,
-    /// Who answered before.
+    /// The host that replied last before the outage.
     pub before: Option<Mac>,
-    /// Who answered after.
+    /// The host that replied first after the outage.
     pub after: Option<Mac>,
     /// The longest gap between probes during the outage, which may have inflated its length.
     pub unasked_ns: u64,
@@ -95,10 +96,10 @@ pub struct Outage {
 /// When a former holder may legitimately reply again after another director took over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Returns<'a> {
-    /// The caller moved the address back at most so many times.
+    /// The test moved the address back at most this many times.
     AtMost(usize),
-    /// Whenever these grants allow it, however briefly; and nobody may answer, or send a frame
-    /// that the tap records, without one. They must be all grants of the address's group.
+    /// Whenever these grants allow it, however briefly. Any reply or tapped frame without a grant
+    /// is a duplicate. The list must contain all grants of the address's group.
     Granted(&'a [Grant]),
 }
 
@@ -107,11 +108,11 @@ pub enum Returns<'a> {
 pub enum DuplicateKind {
     /// Two MAC addresses replied to one probe.
     TwoAnswerers,
-    /// A director answered after another had taken over, or without a grant.
+    /// A director replied after another had taken over, or without a grant.
     AfterTakeover,
     /// One MAC address replied twice to one probe.
     Twice,
-    /// A director sent this from the address while it had no grant.
+    /// A director sent this kind of frame from the address while it had no grant.
     Ungranted(Carried),
 }
 
@@ -120,18 +121,18 @@ pub enum DuplicateKind {
 pub struct Duplicate {
     /// The kind of evidence.
     pub kind: DuplicateKind,
-    /// Whose answer it was.
+    /// The sender of the reply or frame.
     pub mac: Mac,
-    /// Who held the address.
+    /// The director that held the address.
     pub holder: Mac,
-    /// When the probe was sent; for a frame, the earliest that it can have been.
+    /// When the probe was sent. For a tapped frame, the earliest time it can have been sent.
     pub sent_ns: u64,
-    /// When the answer came.
+    /// When the reply or frame arrived.
     pub received_ns: u64,
 }
 
 impl Observation {
-    /// The maximal runs of answers by one director.
+    /// Splits the replies for `vip` into runs of consecutive replies from the same director.
     pub fn reigns(&self, vip: IpAddr) -> Vec<Reign> {
         let mut reigns: Vec<Reign> = Vec::new();
         for answer in self.answers(vip) {
@@ -151,7 +152,7 @@ impl Observation {
         reigns
     }
 
-    /// Every answer or frame that proves two answerers, each once.
+    /// Every reply or frame that proves that two directors served `vip`. Each is listed once.
     pub fn duplicates(&self, vip: IpAddr, returns: Returns<'_>) -> Vec<Duplicate> {
         let mut found = Vec::new();
         let mut answered: BTreeMap<u64, Mac> = BTreeMap::new();
@@ -187,7 +188,7 @@ impl Observation {
                 returned += usize::from(is_return);
                 holder = Some(answer.mac);
             } else if first.is_none() {
-                // Otherwise it is on the list already, as a second answer.
+                // A second reply to the same probe was already reported above.
                 report(DuplicateKind::AfterTakeover, held_by);
             }
         }
@@ -215,8 +216,7 @@ impl Observation {
         self.records.keys().map(|vip| self.duplicates(*vip, returns).len()).sum()
     }
 
-    /// Announcements by one director while another was answering: received between the first and
-    /// the last reply of the other's `Reign`.
+    /// Announcements that one director sent during another director's [`ReplyRun`].
     pub fn stray_claims(&self, vip: IpAddr) -> Vec<Claim> {
         let reigns = self.reigns(vip);
         let strays = |claim: &&Claim| {
@@ -230,8 +230,8 @@ impl Observation {
             .map_or_else(Vec::new, |record| record.claims.iter().filter(strays).copied().collect())
     }
 
-    /// The longest time without an answer that ended after `fault_ns`: from the last answer before
-    /// it to the first after it. `None` if nobody ever answered, or nothing was observed after.
+    /// The longest gap between two replies that ended after `fault_ns`. Returns `None` if there was
+    /// never a reply, or if the observation ended before `fault_ns`.
     pub fn outage(&self, vip: IpAddr, fault_ns: u64) -> Option<Outage> {
         let answers = self.answers(vip);
         let last = *answers.last()?;
@@ -256,7 +256,7 @@ impl Observation {
         })
     }
 
-    /// The longest outage of any address; an address that never answered counts from the start.
+    /// The longest outage of any address. An address with no replies counts as down from the start.
     pub fn worst_outage(&self, fault_ns: u64) -> Option<Outage> {
         let of = |vip: &IpAddr| {
             self.outage(*vip, fault_ns).or_else(|| {
@@ -275,8 +275,8 @@ impl Observation {
         self.records.keys().filter_map(of).max_by_key(|outage| outage.length_ns)
     }
 
-    /// The longest gap between two probes of `vip` in an interval: the observer's resolution,
-    /// below which its measurements mean nothing.
+    /// The longest gap between two probes of `vip` in an interval. This is the observer's
+    /// resolution: shorter outages cannot be measured.
     pub fn unasked_ns(&self, vip: IpAddr, from_ns: u64, until_ns: u64) -> u64 {
         let Some(record) = self.record(vip) else { return until_ns.saturating_sub(from_ns) };
         let inside = record.sent_ns.iter().copied().filter(|at| (from_ns..=until_ns).contains(at));
@@ -284,7 +284,7 @@ impl Observation {
         instants.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max().unwrap_or(0)
     }
 
-    /// Who answered last.
+    /// The last reply for `vip`.
     pub fn last_answer(&self, vip: IpAddr) -> Option<Answer> {
         self.answers(vip).last().copied()
     }

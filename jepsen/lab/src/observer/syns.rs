@@ -1,7 +1,7 @@
 //! A listener on the real servers' side that records every TCP SYN, timestamped by the kernel.
 //!
-//! Only the first packet of a handshake passes the filter, so ten thousand checks a second cost
-//! ten thousand packets here, and the timestamps do not depend on when a busy server accepts.
+//! A socket filter passes only the first packet of a handshake, so each health check costs one
+//! packet here. The timestamps do not depend on when a busy server accepts the connection.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -13,7 +13,7 @@ use super::listener::Listener;
 use super::wire::{link_address, packet_socket};
 use crate::{Host, LabError, Result};
 
-/// Minutes of ten thousand checks a second; more are counted as lost.
+/// The most SYNs to keep: several minutes' worth at 10,000 a second. Any more are counted as lost.
 const SYNS_MAX: usize = 8_000_000;
 
 /// The first packet of a TCP handshake.
@@ -23,19 +23,19 @@ pub struct Syn {
     pub to: SocketAddrV4,
     /// The source port; a repeated one indicates a retransmission.
     pub from_port: u16,
-    /// Nanoseconds of CLOCK_BOOTTIME.
+    /// The arrival time, in nanoseconds of CLOCK_BOOTTIME.
     pub received_ns: u64,
 }
 
-/// What was heard.
+/// The SYNs that a [`SynWatch`] received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Syns {
     pub all: Vec<Syn>,
-    /// Frames that the kernel dropped because nobody collected them in time: must be zero.
+    /// Frames that the kernel dropped because they were not read in time. Must be zero.
     pub frames_lost: u64,
 }
 
-/// A listener at work. Dropping it ends it.
+/// A running listener for TCP SYNs, stopped on drop.
 #[derive(Debug)]
 pub struct SynWatch(Listener<Syn>);
 
@@ -47,7 +47,7 @@ impl SynWatch {
         Listener::start(host, open, parse, SYNS_MAX).map(SynWatch)
     }
 
-    /// How many were heard so far.
+    /// The number of SYNs received so far.
     pub fn count(&self) -> usize {
         self.0.collected().all.len()
     }
@@ -59,14 +59,15 @@ impl SynWatch {
         heard.all[first..].to_vec()
     }
 
-    /// Stops listening and returns all that was heard.
+    /// Stops listening and returns all received SYNs.
     pub fn stop(self) -> Result<Syns> {
         let heard = self.0.stop()?;
         Ok(Syns { all: heard.all, frames_lost: heard.frames_lost })
     }
 }
 
-/// IPv4, TCP, no later fragment, and of the flags SYN without ACK (RFC 9293, section 3.1).
+/// A socket filter that passes IPv4 TCP segments with SYN set and ACK clear (RFC 9293, section
+/// 3.1). It rejects all fragments but the first.
 const FIRST_PACKETS: [SockFilter; 10] = {
     const LOAD_BYTE: u16 = 0x30;
     const LOAD_HALF: u16 = 0x28;
@@ -98,7 +99,7 @@ fn open(interface: &str) -> Result<Dated> {
     Dated::new(socket)
 }
 
-/// The addresses of a frame that the filter has passed.
+/// Reads the destination and the source port of a frame that passed the filter.
 fn parse(_: usize, frame: &[u8], received_ns: u64) -> Option<Syn> {
     let packet = frame.get(14..)?;
     let header = usize::from(*packet.first()? & 0x0f) * 4;

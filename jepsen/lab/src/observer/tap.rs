@@ -1,7 +1,8 @@
-//! A tap on a LAN's bridge: it records every frame that has a VIP as its source, whoever it is for.
+//! A tap on a LAN's bridge that records every frame with a VIP as its source address.
 //!
-//! A frame may have passed its sender's fence some time before it reaches the bridge. One of an
-//! open flow carries a stamp that bounds that time; for any other, `IN_FLIGHT_MAX_NS` does.
+//! A frame reaches the bridge some time after it has passed its sender's fence. Frames of open
+//! flows carry a timestamp that bounds this delay. For other frames, the bound is
+//! `IN_FLIGHT_MAX_NS`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,13 +19,14 @@ use crate::flows::stamp;
 use crate::sys::{PacketOption, turn_on};
 use crate::{Host, LabError, Mac, Result};
 
-/// The longest way from a director's egress to the bridge: microseconds, unless a processor stalls.
+/// The longest delay from a director's egress to the bridge. It is microseconds unless a CPU
+/// stalls.
 const IN_FLIGHT_MAX_NS: u64 = 100_000_000;
 
-/// Hours of a chaos run; more are counted as lost.
+/// The most frames to keep: enough for hours of a chaos run. Any more are counted as lost.
 const FRAMES_MAX: usize = 50_000_000;
 
-/// A jump of the filter reaches 255 instructions.
+/// The socket filter has one instruction per VIP, and a jump can skip at most 255 instructions.
 const VIPS_MAX: usize = 200;
 
 const EVERY_ETHERTYPE: u16 = 0x0003;
@@ -34,11 +36,11 @@ const UDP: u8 = 17;
 /// A frame that a director sent with a VIP as its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Frame {
-    /// When it reached the bridge.
+    /// When the frame reached the bridge.
     pub received_ns: u64,
-    /// It was not sent before this instant.
+    /// The earliest time at which the frame can have been sent.
     pub earliest_ns: u64,
-    /// Its source MAC address.
+    /// The source MAC address.
     pub mac: Mac,
     pub carried: Carried,
 }
@@ -47,7 +49,7 @@ pub struct Frame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Carried {
     Arp,
-    /// From this port.
+    /// TCP, with the source port.
     Tcp(u16),
     Udp(u16),
     /// Another IP protocol, by its number.
@@ -69,7 +71,8 @@ impl fmt::Display for Carried {
 #[derive(Debug)]
 pub(super) struct Tap {
     listener: Listener<(IpAddr, Frame)>,
-    /// Real servers of direct routing send from the VIP too, and rightly.
+    /// Only frames from these hosts count. With direct routing, real servers also send from the
+    /// VIP.
     directors: Vec<Mac>,
 }
 
@@ -84,13 +87,13 @@ impl Tap {
         Ok(Tap { listener, directors: directors.to_vec() })
     }
 
-    /// Adds what was heard so far to `seen`.
+    /// Adds the frames collected so far to `seen`.
     pub(super) fn copy_into(&self, seen: &mut Observation) {
         let heard = self.listener.collected();
         add(&heard.all, heard.frames_lost, &self.directors, seen);
     }
 
-    /// Stops listening, and adds all that was heard to `seen`.
+    /// Stops listening, and adds all collected frames to `seen`.
     pub(super) fn stop_into(self, seen: &mut Observation) -> Result<()> {
         let heard = self.listener.stop()?;
         add(&heard.all, heard.frames_lost, &self.directors, seen);
@@ -118,8 +121,8 @@ fn open(vips: &[IpAddr]) -> Result<Dated> {
     Dated::new(socket.into())
 }
 
-/// Passes frames whose source address ends in the same four bytes as a VIP, except the copies of
-/// broadcasts that the interface `bridge` itself gets.
+/// A socket filter that passes frames whose source address has the same last four bytes as a VIP.
+/// It rejects the copies of broadcasts that are delivered to the `bridge` interface itself.
 fn filter(bridge: u32, vips: &[IpAddr]) -> Vec<SockFilter> {
     const LOAD_WORD: u16 = 0x20;
     const LOAD_HALF: u16 = 0x28;

@@ -1,4 +1,4 @@
-//! Made-up observations: each kind of duplicate must be detected, and clean takeovers accepted.
+//! Synthetic observations: each kind of duplicate must be detected, and clean takeovers accepted.
 
 use super::observation::{Answer, Claim, Record};
 use super::*;
@@ -12,7 +12,8 @@ fn vip() -> IpAddr {
     IpAddr::from([10, 0, 0, 100])
 }
 
-/// One letter per probe, 2 ms apart; `-` is silence, `2` a reply by both, `=` two by A.
+/// Builds an observation with one character per probe, 2 ms apart. `A` or `B` is a reply from that
+/// director, `-` no reply, `2` a reply from both, and `=` two replies from A.
 fn seen(script: &str) -> Observation {
     let mut record = Record::default();
     for (n, letter) in script.chars().enumerate() {
@@ -41,8 +42,8 @@ fn kinds(script: &str, returns: Returns<'_>) -> Vec<DuplicateKind> {
     seen(script).duplicates(vip(), returns).iter().map(|duplicate| duplicate.kind).collect()
 }
 
-/// One letter per probe again: the director that is granted the lease just before that probe.
-/// `-` is a release.
+/// Builds grants with one character per probe. `A` or `B` is a grant to that director just before
+/// the probe, `-` a release, and `.` no change.
 fn grants(script: &str) -> Vec<Grant> {
     let grant = |(epoch, letter): (u64, char)| {
         let holder = [('A', Some(A)), ('B', Some(B)), ('-', None)];
@@ -121,7 +122,7 @@ fn a_clean_takeover_is_two_reigns_and_no_duplicate() {
 #[test]
 fn one_question_answered_by_two_is_a_duplicate() {
     assert_eq!(kinds("AAA2BBB", Returns::AtMost(0)), [DuplicateKind::TwoAnswerers]);
-    // Here the holder's own answer comes first each time, and the dead director's second.
+    // Here the holder's reply comes first each time, and the former holder's second.
     assert_eq!(kinds("BBAAA222", Returns::AtMost(0)), [DuplicateKind::TwoAnswerers; 3]);
 }
 

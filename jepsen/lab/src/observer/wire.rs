@@ -41,7 +41,8 @@ impl Wire {
         self.mac
     }
 
-    /// Sends a frame about `vip`; false if the link is down.
+    /// Sends a frame on the socket for the address family of `vip`. Returns false if the link is
+    /// down.
     pub(super) fn send(&self, vip: IpAddr, frame: &[u8]) -> Result<bool> {
         let dated = if vip.is_ipv4() { &self.v4 } else { &self.v6 };
         let Some(dated) = dated else { return Ok(false) };
@@ -52,7 +53,7 @@ impl Wire {
         }
     }
 
-    /// Everything that was heard since the last call, with the instant of its arrival.
+    /// The address claims received since the last call, each with its arrival time.
     pub(super) fn drain(&mut self) -> Result<Vec<(Saying, u64)>> {
         let (own, mut heard) = (self.mac, Vec::new());
         for dated in [&mut self.v4, &mut self.v6].into_iter().flatten() {
@@ -73,7 +74,7 @@ pub(crate) fn packet_socket(address: &LinkAddr, ethertype: u16) -> Result<OwnedF
     let protocol = socket2::Protocol::from(i32::from(ethertype.to_be()));
     let socket = socket2::Socket::new(socket2::Domain::PACKET, socket2::Type::RAW, Some(protocol))
         .map_err(LabError::system("opening a packet socket"))?;
-    // The address of an interface carries no protocol, so the bind keeps the socket's own.
+    // The interface's address has protocol 0, so `bind` keeps the socket's protocol.
     bind(socket.as_raw_fd(), address).map_err(LabError::errno("binding a packet socket"))?;
     Ok(socket.into())
 }

@@ -1,4 +1,4 @@
-//! Debian's etcd, three members of one cluster.
+//! A three-member cluster of Debian's etcd.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -15,7 +15,7 @@ const PEERS: u16 = 2380;
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Dropping it ends all members and removes their files.
+/// A running etcd cluster. Dropping it stops all members and removes their files.
 #[derive(Debug)]
 pub struct Etcd {
     members: Vec<Member>,
@@ -26,11 +26,11 @@ pub struct Etcd {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Between {
     Plain,
-    /// By certificates that etcd makes for itself.
+    /// TLS with certificates that etcd generates itself.
     Tls,
 }
 
-/// One member, and where its clients reach it.
+/// One etcd member, with the address on which it serves clients.
 #[derive(Debug)]
 pub struct Member {
     pub host: Host,
@@ -39,7 +39,7 @@ pub struct Member {
 }
 
 impl Etcd {
-    /// Three hosts in `lan`. Returns when every member takes requests.
+    /// Starts three members on new hosts in `lan`, and waits until all of them accept requests.
     pub fn start(lan: &Lan, between: Between) -> Result<Etcd> {
         let directory = Scratch::new()?;
         let mut etcd = Etcd { members: Vec::new(), directory };

@@ -1,5 +1,5 @@
-//! Debian's exim as a real mail server. It greets in two lines, and rejects clients that send HELO
-//! `bad.example.com`.
+//! Debian's exim as a real mail server. It sends a two-line banner, and rejects clients that send
+//! `HELO bad.example.com`.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
@@ -11,11 +11,11 @@ use nix::unistd::{User, chown};
 use crate::{Host, LabError, Process, Program, Result, Scratch, until};
 
 const PORT: u16 = 25;
-/// The user that exim runs as once it listens, who must own its directory.
+/// The user that exim runs as after binding its port. This user must own exim's directory.
 const USER: &str = "Debian-exim";
 const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// A mail server on port 25 of a host. Dropping it ends it and removes its files.
+/// A mail server on port 25 of a host. Dropping it stops exim and removes its files.
 #[derive(Debug)]
 pub struct Exim {
     process: Process,
@@ -23,7 +23,7 @@ pub struct Exim {
 }
 
 impl Exim {
-    /// Returns when it accepts connections.
+    /// Starts exim and waits until it accepts connections.
     pub fn start(host: &Host) -> Result<Exim> {
         let directory = Scratch::new()?;
         let file = directory.join("exim.conf");
@@ -50,13 +50,13 @@ impl Exim {
         Ok(exim)
     }
 
-    /// Its processes.
+    /// The running exim process.
     pub fn process(&self) -> &Process {
         &self.process
     }
 }
 
-/// It looks nothing up, so that a host without a resolver answers at once.
+/// The text of exim.conf. DNS and ident lookups are off, so exim replies without a resolver.
 fn config(directory: &Path) -> String {
     let directory = directory.display();
     format!(

@@ -1,9 +1,9 @@
 /*
- * A kernel without IPVS, for a keepalived that is only to check: every question about IPVS gets
- * zeroes, every change of it succeeds and does nothing.
+ * Stubs IPVS so that keepalived's checker can run on a kernel without it. Every IPVS query returns
+ * zeroes, and every IPVS change succeeds without effect.
  *
- * keepalived's checker ends where IPVS can't be had. It tries generic netlink first, which a
- * kernel without IPVS refuses, and then the socket options below (linux/ip_vs.h).
+ * keepalived's checker exits if IPVS is unavailable. It tries generic netlink first, which a kernel
+ * without IPVS refuses, and then the socket options below (linux/ip_vs.h).
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

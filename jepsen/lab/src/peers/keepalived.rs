@@ -1,4 +1,4 @@
-//! Debian's keepalived in a host, with files of its own so that many can run on one machine.
+//! Runs Debian's keepalived in a host. Each copy has its own files, so many can run on one machine.
 
 use std::fs;
 use std::net::IpAddr;
@@ -8,23 +8,23 @@ use crate::netns::run;
 use crate::vm::has_module;
 use crate::{Host, LabError, Process, Program, Result, Scratch};
 
-/// A running keepalived. Dropping it ends it and removes its files.
+/// A running keepalived. Dropping it stops the process and removes its files.
 #[derive(Debug)]
 pub struct Keepalived {
     process: Process,
     _directory: Scratch,
 }
 
-/// The one VRRP instance of a director, as a configuration.
+/// The settings of a director's single VRRP instance.
 #[derive(Clone, Debug)]
 pub struct Vrrp<'a> {
     /// The interface that carries adverts and addresses.
     pub interface: &'a str,
-    /// 2 or 3.
+    /// The VRRP version: 2 or 3.
     pub version: u8,
     /// The advert interval in seconds; version 3 takes fractions down to 0.01.
     pub advert_int: f64,
-    /// 1 to 254.
+    /// The VRRP priority: 1 to 254.
     pub priority: u8,
     /// The virtual addresses, all of one family.
     pub vips: &'a [IpAddr],
@@ -37,7 +37,8 @@ impl Vrrp<'_> {
             self.vips.iter().map(|vip| format!("        {vip} dev {}\n", self.interface)).collect();
         let (version, interface) = (self.version, self.interface);
         let (advert_int, priority) = (self.advert_int, self.priority);
-        // More than 20 addresses fit no VRRP packet; the excluded ones move along all the same.
+        // An advert holds at most 20 addresses. With more, advertise only the first and list the
+        // rest as excluded, which moves them too.
         let block = if self.vips.len() > 20 {
             let first = self.vips[0];
             format!(
@@ -57,7 +58,7 @@ impl Vrrp<'_> {
 }
 
 impl Keepalived {
-    /// Starts keepalived in `host` with this configuration, for VRRP alone.
+    /// Starts only keepalived's VRRP process in `host`, with this configuration.
     pub fn start(host: &Host, config: &str) -> Result<Keepalived> {
         Self::begin(host, config, "--vrrp")
     }
@@ -97,7 +98,7 @@ impl Keepalived {
         Ok(Keepalived { process, _directory: directory })
     }
 
-    /// Its processes.
+    /// The running keepalived process.
     pub fn process(&self) -> &Process {
         &self.process
     }

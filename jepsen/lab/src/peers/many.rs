@@ -1,7 +1,7 @@
 //! One thread that acts as thousands of real servers, one for each address of a network.
 //!
-//! The host takes every packet to the network as its own, and one socket listens on all of it, so
-//! a benchmark measures the checker, not a crowd of servers.
+//! A local route makes the host accept every address of the network, and one socket listens on all
+//! of them. A benchmark then measures the cost of the checker, not of thousands of servers.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -26,7 +26,7 @@ const LISTENER: u64 = 0;
 const PAGE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 3\r\n\
     Connection: close\r\n\r\nok\n";
 
-/// What a connection is for.
+/// The protocol that the servers speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// Sends nothing; the client closes.
@@ -35,7 +35,7 @@ pub enum Service {
     Http,
 }
 
-/// Servers at work on one port of every address of a network. Dropping it ends them.
+/// Running servers on one port of every address of a network, stopped on drop.
 #[derive(Debug)]
 pub struct Many {
     stop: Arc<AtomicBool>,
@@ -51,7 +51,8 @@ impl Many {
         host.ip(&format!("route replace local {network} dev lo"))?;
         host.sysctl("net.core.somaxconn", &BACKLOG.to_string())?;
         host.sysctl("net.ipv4.tcp_max_syn_backlog", &BACKLOG.to_string())?;
-        // Every check briefly uses a file descriptor here too.
+        // Raise the limit on open files: every check briefly uses a descriptor on the server side
+        // too.
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(LabError::errno("rlimit"))?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(LabError::errno("rlimit"))?;
         let listener = host.enter(|| listen(port))??;
@@ -68,7 +69,7 @@ impl Many {
         Ok(Many { stop, served, thread: Some(thread), _host: host.clone() })
     }
 
-    /// Connections that came to their proper end.
+    /// The number of connections that were served and closed.
     pub fn served(&self) -> u64 {
         self.served.load(Ordering::Relaxed)
     }
@@ -145,7 +146,7 @@ impl Server {
         if !connection.is_over(self.service) {
             return;
         }
-        // Closed, it leaves the epoll set by itself.
+        // Closing the socket also removes it from the epoll set.
         self.open.remove(&token);
         self.count.fetch_add(1, Ordering::Relaxed);
     }

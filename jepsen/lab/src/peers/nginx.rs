@@ -1,4 +1,4 @@
-//! Debian's nginx as a real server: it says its name, and has something long to download.
+//! Debian's nginx as a real server. It serves its host's name and a slow download.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -9,7 +9,7 @@ use crate::{Host, LabError, Process, Program, Result, Scratch};
 const BIG: usize = 1 << 20;
 const RATE: &str = "64k";
 
-/// A web server on port 80 of a host. Dropping it ends it and removes its files.
+/// A web server on port 80 of a host. Dropping it stops nginx and removes its files.
 #[derive(Debug)]
 pub struct Nginx {
     process: Process,
@@ -17,7 +17,7 @@ pub struct Nginx {
 }
 
 impl Nginx {
-    /// `GET /` answers the host's label, `GET /big` a megabyte, slowly.
+    /// Starts nginx. `GET /` returns the host's label, and `GET /big` slowly returns a megabyte.
     pub fn start(host: &Host) -> Result<Nginx> {
         let directory = Scratch::new()?;
         let file = directory.join("nginx.conf");
@@ -35,7 +35,7 @@ impl Nginx {
         Ok(Nginx { process, _directory: directory })
     }
 
-    /// Its processes.
+    /// The running nginx process.
     pub fn process(&self) -> &Process {
         &self.process
     }
@@ -87,7 +87,8 @@ fn config(directory: &str) -> String {
     around(directory, &server)
 }
 
-/// The whole nginx.conf around `servers`. Runs as root, as others may not read the directory.
+/// A complete nginx.conf with these `servers`. nginx runs as root, because other users may be
+/// unable to read the directory.
 fn around(directory: &str, servers: &str) -> String {
     format!(
         "daemon off;\nmaster_process off;\nuser root;\npid {directory}/pid;\nerror_log stderr;\n\

@@ -1,4 +1,4 @@
-//! Debian's nsd as a real name server: it has one zone, and refuses every other.
+//! Debian's nsd as a real name server. It serves one zone and refuses queries for all others.
 
 use std::fs;
 use std::path::Path;
@@ -8,12 +8,13 @@ use crate::{Host, LabError, Process, Program, Result, Scratch};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// The zone, for each type that a check can ask for. `big` fits no datagram.
+/// The zone, with a record of each type that a check can query. `Nsd::start` adds the name `big`,
+/// whose records do not fit in a datagram.
 const ZONE: &str = "$ORIGIN example.com.\n$TTL 60\n@ SOA ns1 admin 1 3600 600 86400 60\n\
     @ NS ns1\n@ MX 10 mx\n@ TXT \"a text\"\nns1 A 192.0.2.1\nwww A 192.0.2.2\n\
     www AAAA 2001:db8::2\nweb CNAME www\nmx A 192.0.2.3\n";
 
-/// A name server on port 53 of a host. Dropping it ends it and removes its files.
+/// A name server on port 53 of a host. Dropping it stops nsd and removes its files.
 #[derive(Debug)]
 pub struct Nsd {
     process: Process,
@@ -21,7 +22,7 @@ pub struct Nsd {
 }
 
 impl Nsd {
-    /// Returns when it answers for `example.com`.
+    /// Starts nsd and waits until it serves `example.com`.
     pub fn start(host: &Host) -> Result<Nsd> {
         let directory = Scratch::new()?;
         let file = directory.join("nsd.conf");
@@ -40,13 +41,13 @@ impl Nsd {
         Ok(nsd)
     }
 
-    /// Its processes.
+    /// The running nsd process.
     pub fn process(&self) -> &Process {
         &self.process
     }
 }
 
-/// As root, and with every file in its own directory.
+/// The text of nsd.conf. nsd runs as root, and keeps all its files in `directory`.
 fn config(directory: &Path) -> String {
     let directory = directory.display();
     format!(

@@ -1,4 +1,4 @@
-//! The smallest web server, and the smallest client: for a testbed that installs nothing.
+//! A minimal HTTP server and client, so that the testbed needs no installed web server.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
@@ -64,7 +64,7 @@ impl Drop for Web {
     }
 }
 
-/// What `GET /` of port 80 at `address` gives, as `host` sees it.
+/// Sends `GET /` from `host` to port 80 of `address`, and returns the response body.
 pub fn ask(host: &Host, address: IpAddr) -> Option<String> {
     let asked = host.enter(|| -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), PATIENCE)?;

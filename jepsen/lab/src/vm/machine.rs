@@ -10,16 +10,16 @@ use super::Job;
 use crate::owner::{COOKIE, Owner, next_number};
 use crate::{LabError, Result, until};
 
-/// From the kernel's start to the first program of the machine, a hundred times what it takes.
+/// The timeout for the VM to boot: about a hundred times the usual boot time.
 const UP_WITHIN: Duration = Duration::from_secs(120);
 
 const KERNEL: &str = "linux.uml";
 const MODULES: &str = "/usr/lib/uml/modules";
 
-/// Lines of the kernel's console that a failure shows.
+/// How many lines of the kernel's console an error message includes.
 const SHOWN: usize = 30;
 
-/// Lines of the program's output that a failure shows.
+/// How many lines of the program's output an error message includes.
 const SAID: usize = 100;
 const SAID_BYTES: usize = 256 << 10;
 
@@ -28,7 +28,7 @@ fn missing() -> LabError {
     LabError::Missing { program: KERNEL.to_owned(), install }
 }
 
-/// The modules of the kernel that is installed.
+/// The module directory of the installed User Mode Linux kernel.
 pub(super) fn modules() -> Result<PathBuf> {
     let releases = fs::read_dir(MODULES).map_err(|_| missing())?;
     releases.flatten().map(|entry| entry.path()).max().ok_or_else(missing)
@@ -39,10 +39,11 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     let console = shared.join("console");
     let console = File::create(&console).map_err(LabError::system("the machine's console"))?;
     // The VM's memory is a file in TMPDIR, which may be small or on disk, so mount a tmpfs there.
-    // Guest processes are host processes too; the PID namespace ends them all with the first.
+    // Guest processes are also host processes. The PID namespace kills them all when its init
+    // exits.
     let prepare = "mount -t tmpfs -o size=100% memory \"$TMPDIR\" && exec \"$@\"";
-    // The VM has one processor, and each system call in it switches between two host processes.
-    // That is quicker and steadier if both stay on one processor of the host.
+    // The VM has one CPU, and each system call in it switches between two host processes. Pinning
+    // both to one host CPU makes these switches faster and more predictable.
     let processor = nix::sched::sched_getcpu().unwrap_or(0).to_string();
     let mut command = Command::new("taskset");
     command
@@ -109,11 +110,11 @@ pub(super) fn tail(shared: &Path) -> String {
     lines[lines.len().saturating_sub(SHOWN)..].join("\n")
 }
 
-/// Switched off, at the latest, when it is dropped.
+/// The VM's process, killed on drop.
 struct Machine(Child);
 
 impl Machine {
-    /// Waits until the VM has exited (true) or `enough` holds (false).
+    /// Waits until the VM exits (returns true) or `enough` returns true (returns false).
     fn wait(&mut self, what: &str, limit: Duration, enough: impl Fn() -> bool) -> Result<bool> {
         let status = until(what, limit, || match self.0.try_wait() {
             Ok(Some(status)) => Some(Ok(Some(status))),
@@ -130,7 +131,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // It may be off already.
+        // The VM may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

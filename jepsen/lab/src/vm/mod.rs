@@ -1,9 +1,9 @@
 //! A virtual machine that runs Debian's 6.1 kernel as a process (User Mode Linux).
 //!
-//! For features that the host's kernel lacks (IPVS, tunnels, netem) and tests on an older kernel.
-//! Its root is the host's, read-only below a temporary overlay, so the host's programs run there
-//! unchanged. It has one processor, and system calls and new processes take about ten times
-//! longer: timeouts must allow for that.
+//! Tests use the VM for features that the host's kernel lacks (IPVS, tunnels, netem), and to run on
+//! an older kernel. Its root file system is the host's, read-only under a temporary overlay, so the
+//! host's programs run unchanged. The VM has one CPU. System calls and process creation take about
+//! ten times longer, and timeouts must allow for that.
 
 mod machine;
 
@@ -16,28 +16,28 @@ use crate::owner::{Owner, next_number};
 use crate::wait::INSIDE;
 use crate::{LabError, Result};
 
-/// A program to run inside, and what it may use.
+/// A program to run in the VM, with its memory and time limits.
 #[derive(Clone, Debug)]
 pub struct Job {
     pub argv: Vec<String>,
-    /// Added to the environment of this process.
+    /// Variables to set in addition to this process's environment.
     pub env: Vec<(String, String)>,
     pub memory_mib: u32,
-    /// From the machine's first program to the end of the job.
+    /// The time limit for the job, counted from the end of the boot.
     pub limit: Duration,
 }
 
-/// How a program ended inside.
+/// The result of a job in the VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// Its exit status, or 128 and the number of the signal.
+    /// The exit status, or 128 plus the signal number.
     pub status: i32,
-    /// The last lines that it printed.
+    /// The last lines of the program's output.
     pub said: String,
 }
 
 impl Job {
-    /// 3 GiB, and half an hour.
+    /// A job with 3 GiB of memory and a limit of 30 minutes.
     #[must_use]
     pub fn new(argv: impl IntoIterator<Item = impl Into<String>>) -> Job {
         Job {
@@ -48,8 +48,8 @@ impl Job {
         }
     }
 
-    /// Boots, runs the program in this directory with its output on this process's, and switches
-    /// off.
+    /// Boots the VM, runs the program in the current directory, and powers the VM off. The
+    /// program's output is copied to this process's stdout.
     pub fn run(&self) -> Result<Ended> {
         let modules = machine::modules()?;
         let shared = Shared::new()?;
@@ -80,7 +80,7 @@ impl Job {
             }
         }
         let words: Vec<String> = self.argv.iter().map(|word| quoted(word)).collect();
-        // Written before the machine is switched off, and by nobody else.
+        // The status file exists only if the program finished before the VM powered off.
         text.push_str(&format!("{}\necho $? >/run/vm/status\n", words.join(" ")));
         Ok(text)
     }
@@ -99,7 +99,7 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
     let program = program.display().to_string();
     let test = crate::test_name();
     let ended = Job::new([program.as_str(), "--exact", &test, "--nocapture"]).run()?;
-    // A name that selects no test would pass too.
+    // Check the count, because a name that matches no test also exits with 0.
     if ended.status == 0 && ended.said.contains(" 1 passed;") {
         return Ok(());
     }
@@ -107,14 +107,14 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
     Err(LabError::Argument(format!("{test} ended with {status} in the machine, and said:\n{said}")))
 }
 
-/// Whether this kernel has `module`, or loads it now.
+/// Whether this kernel has `module`. Tries to load the module if necessary.
 #[must_use]
 pub fn has_module(module: &str) -> bool {
     Path::new("/sys/module").join(module).exists()
         || crate::netns::run("modprobe", &["--quiet", module]).is_ok()
 }
 
-/// Whether this process runs in such a machine.
+/// Whether this process runs inside the lab's VM.
 #[must_use]
 pub fn inside() -> bool {
     std::env::var_os(INSIDE).is_some()
@@ -146,7 +146,7 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // A leftover in the directory for temporary files harms nobody.
+        // Ignore errors: a leftover temporary directory is harmless.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -1,8 +1,8 @@
-//! A wall clock for each member: what its processes take for the time of day.
+//! A separate wall clock for each member.
 //!
-//! CLOCK_REALTIME has no namespace, and a jump of it would befall the whole machine. So a library
-//! that a member's processes load puts an offset on what they read; the clocks that leases are
-//! counted on are left alone, as a jump leaves them.
+//! CLOCK_REALTIME has no namespace, so setting it would affect the whole machine. Instead, a
+//! member's processes preload a library that adds an offset to the time they read. The clocks that
+//! leases use are not affected, just as in a real clock step.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use crate::netns::run;
 use crate::{LabError, Program, Result};
 
-/// The time of day of one member.
+/// One member's wall clock.
 #[derive(Debug)]
 pub struct WallClock {
     shim: PathBuf,
@@ -22,7 +22,7 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// A clock without an offset, with its files in `directory`. Needs a C compiler.
+    /// Creates a clock with a zero offset, with its files in `directory`. Needs a C compiler.
     pub(crate) fn make(directory: &Path, name: &str) -> Result<WallClock> {
         let shim = directory.join("wall-clock.so");
         let error = |path: &Path| LabError::system(path.display().to_string());

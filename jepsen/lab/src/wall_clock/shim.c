@@ -1,5 +1,5 @@
-/* Puts the offset that is in the file WALL_CLOCK, in nanoseconds, on the time of day of whoever
- * loads this with LD_PRELOAD. Other clocks are left alone. */
+/* An LD_PRELOAD library that adds an offset to the wall clock. The offset, in nanoseconds, is read
+ * from the file that the variable WALL_CLOCK names. Other clocks are not affected. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -38,7 +38,7 @@ __attribute__((constructor)) static void open_offset(void)
 
 int clock_gettime(clockid_t clock, struct timespec *time)
 {
-    /* Another library's constructor may have been quicker. */
+    /* Another library's constructor may call this before ours has run. */
     if (!look)
         find();
     int failed = look(clock, time);

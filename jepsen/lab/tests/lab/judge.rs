@@ -1,4 +1,4 @@
-//! The judge before real kernels: it must catch two answerers, and acquit an honest move.
+//! Tests the observer on a real kernel: it must detect duplicates, and accept a clean move.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test may panic as the test may")]
 
@@ -101,7 +101,7 @@ fn a_clean_move_of_an_ipv6_address_is_acquitted_and_timed() -> Result<()> {
     a_clean_move_is_acquitted_and_timed("fd77::100")
 }
 
-/// Moves the address to and fro as fast as `ip` runs, and returns the evidence.
+/// Moves the address back and forth as fast as `ip` runs, and returns the observation.
 fn moves(rounds: usize, break_first: bool) -> Result<Observation> {
     let site = Site::new()?;
     let vip = "10.77.0.100".parse().unwrap();
@@ -134,7 +134,7 @@ fn fifty_quick_and_honest_moves_are_all_acquitted() -> Result<()> {
 
 #[test]
 fn a_move_that_binds_before_it_unbinds_is_caught_however_short() -> Result<()> {
-    // An overlap lasts about as long as the pause between two questions: some slip through.
+    // An overlap lasts about as long as the interval between probes, so some are missed.
     let (seen, vip) = (moves(40, false)?, "10.77.0.100".parse().unwrap());
     let overlaps = seen.duplicates(vip, Returns::AtMost(39));
     let caught: std::collections::BTreeSet<u64> =
@@ -173,7 +173,8 @@ fn a_client_feels_the_lost_announcement_that_the_witness_does_not() -> Result<()
         witness.wait_for(vip, Some(site.port1.mac), LIMIT)?;
         felt.wait_for(vip, None, LIMIT)?;
         let fault = now_ns();
-        // Nobody announces the move, so the client's neighbour entry names the old director.
+        // The move is not announced, so the client's neighbour entry still points to the old
+        // director.
         site.ds1.ip(&format!("addr del {} dev eth0", host_address(vip)))?;
         site.ds2.add_address("eth0", &host_address(vip))?;
         witness.wait_for(vip, Some(site.port2.mac), LIMIT)?;

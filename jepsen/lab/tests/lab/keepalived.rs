@@ -1,4 +1,4 @@
-//! The comparison's baseline: what keepalived does under faults, by the same judge.
+//! The baseline for comparisons: keepalived under faults, measured by the same observer.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,7 +21,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// ds1 is master, and both have settled.
+    /// Starts two keepalived routers, and waits until ds1 is master and ds2 is backup.
     fn start(advert_int: f64) -> Result<Pair> {
         let lan = Lan::new("pair", "10.81.0.0/24", None)?;
         let (ds1, ds2, witness) = (Host::new("ds1")?, Host::new("ds2")?, Host::new("witness")?);
@@ -47,7 +47,7 @@ fn kill_of_all_processes_of_the_master_leaves_two_answerers() -> Result<()> {
     let fault = now_ns();
     pair.master.process().kill_tree()?;
     pair.observer.wait_for(pair.vip, Some(pair.port2.mac), LIMIT)?;
-    // Nobody is left to remove the address of the dead master.
+    // No process is left to remove the address from the dead master.
     pair.observer.wait_for(pair.vip, Some(pair.port1.mac), LIMIT)?;
     let seen = pair.observer.stop()?;
     assert!(!seen.duplicates(pair.vip, Returns::AtMost(0)).is_empty());

@@ -1,4 +1,4 @@
-//! Faults that last: relays, losses and disks do what they say, and end.
+//! Tests that lasting faults (relays, packet loss, full and stalled disks) take effect and end.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddrV4, TcpListener, TcpStream};
@@ -17,7 +17,7 @@ struct Pair {
     to: SocketAddrV4,
 }
 
-/// Two hosts, the second of which sends back what it is told.
+/// Two hosts, the second of which runs a TCP echo server.
 fn pair(subnet: &str) -> Result<Pair> {
     let lan = Lan::new("lasting", subnet, None)?;
     let (one, other) = (Host::new("one")?, Host::new("other")?);
@@ -59,7 +59,7 @@ fn a_relay_delays_reorders_and_repeats_and_harms_nothing() -> Result<()> {
     let (delay, jitter) = (Duration::from_millis(40), Duration::from_millis(20));
     let manners = Manners { delay, jitter, repeated_percent: 30, ..Manners::default() };
     let out = pair.lan.relay(&pair.one, &[&pair.other], manners, 1)?;
-    // Segments that the kernel has yet to cut, and checksums that it has yet to fill in.
+    // The transfer is large enough to use segmentation offload as well as checksum offload.
     let took = pair.echo(200_000)?.expect("it arrives whole");
     assert!(took >= delay * 2, "a connection and an exchange took {took:?}");
     assert!(out.passed() > 0);
@@ -73,7 +73,7 @@ fn a_loss_loses_some_and_ends() -> Result<()> {
     let pair = pair("10.80.0.0/24")?;
     let asked = |count: &str| {
         let to = pair.to.ip().to_string();
-        // Loss makes it exit with 1: what it counted is what matters.
+        // ping can exit with 1 when packets are lost. Only its statistics matter here.
         let line = format!("ping -q -c {count} -i 0.01 -W 1 {to} || true");
         pair.one.run("sh", &["-c", &line])
     };

@@ -1,4 +1,4 @@
-//! The lab itself: its wiring, its observer, its peers and its virtual machine.
+//! Tests of the lab itself: its network, observer, third-party servers and virtual machine.
 
 mod judge;
 mod keepalived;

@@ -1,4 +1,4 @@
-//! The machine with another kernel: what goes in, what comes out, and that it ends.
+//! Tests of the virtual machine: its environment, output, exit status and time limit.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Hosts, links, cuts and processes do what their names say, and leave nothing behind.
+//! Tests of hosts, links, cuts and processes, and of their cleanup.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Three hosts; the third sees whatever happens between the first two.
+/// Three hosts on one LAN. Tests inject faults between the first two.
 fn three() -> Result<(Lan, [Host; 3])> {
     let lan = Lan::new("wiring", "10.78.0.0/24", Some("fd78::/64"))?;
     let hosts = [Host::new("a")?, Host::new("b")?, Host::new("c")?];
@@ -40,7 +40,7 @@ fn a_partition_leaves_the_third_host_reachable() -> Result<()> {
 #[test]
 fn a_one_way_cut_lets_the_other_way_pass() -> Result<()> {
     let (lan, [a, b, _]) = three()?;
-    // Static neighbours: only the direction of the echo itself is to decide.
+    // Use static neighbour entries, so that the cut affects only the ping and not ARP.
     let (from_a, from_b) = (lan.port(&a)?.mac, lan.port(&b)?.mac);
     a.ip(&format!("neigh replace 10.78.0.2 lladdr {from_b} dev eth0 nud permanent"))?;
     b.ip(&format!("neigh replace 10.78.0.1 lladdr {from_a} dev eth0 nud permanent"))?;
@@ -106,7 +106,7 @@ fn a_host_may_be_in_two_lans() -> Result<()> {
     Ok(())
 }
 
-/// A shell whose child would outlive it.
+/// Starts a shell with a child that keeps running if the shell is killed.
 fn parent_and_child(host: &Host) -> Result<leasehold_lab::Process> {
     let program =
         Program::new("family", "sh").args(["-c", "setsid sleep 1000 & echo ready >&2; wait"]);
@@ -123,7 +123,7 @@ fn a_tree_is_killed_although_its_root_is_dead() -> Result<()> {
     process.kill(Signal::SIGKILL)?;
     assert!(!process.wait(LIMIT)?.success());
     assert!(process.kill(Signal::SIGTERM).is_err());
-    // A process that is about to run another program shows no mark for an instant.
+    // Poll, because a process briefly has no cookie while it is in exec.
     until("the child alone", LIMIT, || (process.tree().len() == 1).then_some(()))?;
     process.kill_tree()?;
     assert_eq!(process.tree(), Vec::<i32>::new());
@@ -157,7 +157,7 @@ fn everything_is_gone_after_a_panic() -> Result<()> {
     });
     assert!(test.join().is_err());
     assert!(!path.exists());
-    // An orphan stays as a zombie until the machine's first process collects it.
+    // An orphan remains a zombie until init reaps it.
     let lives = |pid: &i32| {
         std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z"))
     };
@@ -165,7 +165,7 @@ fn everything_is_gone_after_a_panic() -> Result<()> {
     Ok(())
 }
 
-/// The child process of the test below: makes a host, processes and pins, and waits to be killed.
+/// The child process of the test below. Creates a host, processes and pins, and waits to be killed.
 fn litter() -> Result<()> {
     let host = Host::new("litter")?;
     let process = parent_and_child(&host)?;
@@ -190,7 +190,8 @@ fn a_sweep_removes_what_a_killed_test_left() -> Result<()> {
     litterer.wait(LIMIT)?;
     let left = format!("/run/netns/{namespace}");
     assert!(std::path::Path::new(&left).exists());
-    // Another test's lab may sweep first; what counts is that it is gone, and that mine stays.
+    // Another test may sweep first. Either way, the dead test's namespace must be gone, and this
+    // test's must remain.
     sweep();
     assert!(!std::path::Path::new(&left).exists());
     assert!(mine.path().exists());

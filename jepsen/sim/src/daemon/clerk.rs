@@ -1,4 +1,4 @@
-//! What a daemon proposes by itself at its start, and what an operator asks of it.
+//! The log entries that a simulated daemon proposes at startup and on an operator's request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,33 +15,34 @@ use super::{Parts, RaftNode};
 use crate::network::address_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// The configuration's counter of changes travels where nothing reads it.
+/// The `router_id` key that stores the change counter. Nothing else reads this key.
 const COUNTER: &str = "changes";
 
 /// An operator's request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Errand {
-    /// One more change of the configuration, on top of the one in force.
+    /// Apply the next change on top of the current configuration.
     Configure,
-    /// The same, if the configuration in force lacks the address that wanders.
+    /// Like `Configure`, but only if the current configuration lacks the address that moves between
+    /// groups.
     RestoreAddress,
     Drain(usize, bool),
-    /// Put the group on a host.
+    /// Pin the group to a host.
     Pin(GroupId, usize),
-    /// Hand leadership to the voter that comes next.
+    /// Transfer leadership to another voter.
     Transfer,
-    /// Change the timing to this profile, or back to the one that the run began with.
+    /// Change the timing to this profile, or back to the initial profile if `None`.
     Retime(Option<Profile>),
 }
 
 /// Results that the cluster has acknowledged to its clients.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The nodes' numbers, by host. Known once a host was admitted.
+    /// The node id of each host that has been admitted.
     pub(crate) nodes: BTreeMap<usize, NodeId>,
-    /// Every member votes, and the first configuration is in force.
+    /// Whether all members are voters and the first configuration is applied.
     pub(crate) formed: bool,
-    /// The counters of acknowledged changes.
+    /// The revision of each acknowledged change, by change number.
     pub(crate) acknowledged: BTreeMap<u64, u64>,
 }
 
@@ -58,7 +59,7 @@ pub(super) async fn run(parts: Parts, group: RaftNode, mut errands: mpsc::Receiv
     }
 }
 
-/// Tells the log of this start, which ends the leases of earlier ones.
+/// Commits this daemon's incarnation to the log, which ends the leases of earlier incarnations.
 async fn introduce(parts: Parts, group: RaftNode) {
     let (node, incarnation) = (parts.node, parts.life.1);
     loop {
@@ -85,7 +86,7 @@ async fn propose(group: &RaftNode, command: Command) -> Result<Proposed, String>
 /// Founds the cluster, admits every other host and makes it a voter.
 async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     if group.state().borrow().cluster.is_empty() {
-        // Founded before, where an earlier attempt came so far.
+        // Ignore the error: an earlier attempt may have initialised Raft already.
         drop(group.found().await);
         let (name, address) = ("host-0".to_owned(), address_of(0));
         propose(group, Command::Found { cluster: "simulated".to_owned(), name, address }).await?;
@@ -162,13 +163,14 @@ async fn carry_out(parts: Parts, group: RaftNode, errand: Errand) {
     parts.world.lock().note(parts.host(), "errand", &told);
 }
 
-/// How many changes `state` has seen.
+/// The number of configuration changes that `state` has applied.
 pub(crate) fn changes(state: &State) -> u64 {
     let counter = state.config.global.router_id.get(COUNTER);
     counter.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Proposes each change as an entry of its own, so that faults and other writers come between them.
+/// Proposes each changed item as a separate log entry, so that faults and other writers can
+/// interleave.
 async fn in_parts(group: &RaftNode, base: &State, config: &Config) -> Result<Proposed, String> {
     let mut last: Option<Proposed> = None;
     for part in base.parts(config, Note::default(), 1) {
@@ -178,14 +180,14 @@ async fn in_parts(group: &RaftNode, base: &State, config: &Config) -> Result<Pro
     last.ok_or_else(|| "a revision without parts".to_owned())
 }
 
-/// Counts up, and moves an address between groups on the way.
+/// Proposes the next configuration, which increments the change counter and moves an address.
 async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     let state = group.state().borrow().clone();
     let number = changes(&state) + 1;
     let floor = highest(parts);
     let config = document(number)?;
-    // All hosts restore the address at once. Unlike the daemon's writers they take no turns, so their
-    // drafts would replace each other for ever.
+    // All hosts restore the address at the same time. Unlike real daemons they do not take turns,
+    // so multi-entry drafts would keep replacing each other. Use a single entry for that change.
     let restores_address = number % 4 == 1;
     let done = if number.is_multiple_of(3) && !restores_address {
         in_parts(group, &state, &config).await?
@@ -210,15 +212,16 @@ async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     Ok(())
 }
 
-/// The last change that was acknowledged before now.
+/// The number of the latest acknowledged change.
 fn highest(parts: &Parts) -> u64 {
     let ledger = parts.ledger.lock();
     ledger.ok().and_then(|ledger| ledger.acknowledged.keys().next_back().copied()).unwrap_or(0)
 }
 
-/// Three groups with an address each, and a fourth address that goes from one to the next, and
-/// then to none. The first group prefers the first host. One more instance is shared most of the
-/// time, and gets every other of the second group's turns with the address that wanders.
+/// The configuration after `number` changes: four instances with one address each. An extra address
+/// moves from VI_1 to VI_2 to VI_3, and is then absent for one change. In every second cycle it
+/// goes to VI_4 instead of VI_2. VI_1 prefers the first host. VI_4 is shared in two of every three
+/// configurations.
 fn document(number: u64) -> Result<Config, String> {
     let mut instances = serde_json::Map::new();
     let visited = if number % 8 == 6 { 4 } else { number % 4 };

@@ -1,4 +1,4 @@
-//! The simulated machine under the product's lease loop: a fence, and a thread that binds.
+//! The simulated machine on which Leasehold's lease loop runs: a fence, and a task that binds VIPs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -94,7 +94,8 @@ impl Host for Machine {
     fn woke_late(&mut self, _: Duration) {}
 }
 
-/// As the daemon's kernel thread: it may take its time, and binds only what is behind the fence.
+/// Simulates the daemon's kernel thread. Binding may be delayed, and happens only if all addresses
+/// are behind the fence.
 async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::Sender<u64>) {
     let host = parts.host();
     while desired.changed().await.is_ok() {

@@ -1,4 +1,4 @@
-//! A director's daemon: the product's consensus, store, governor and lease loop on a simulated
+//! A director's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
 mod clerk;
@@ -37,7 +37,7 @@ pub(crate) struct Parts {
     pub(crate) life: Life,
     pub(crate) node: NodeId,
     pub(crate) hosts: usize,
-    /// The cluster is to be founded here.
+    /// Whether this daemon initialises the cluster.
     pub(crate) founds: bool,
     pub(crate) timing: Timing,
     pub(crate) plant: Option<Plant>,
@@ -46,7 +46,7 @@ pub(crate) struct Parts {
     pub(crate) world: Shared,
     pub(crate) network: Network,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
-    /// Filled once the daemon serves.
+    /// The daemon's gRPC services, set once it has started.
     pub(crate) services: Arc<Mutex<Option<Services>>>,
     pub(crate) ended: Arc<Mutex<Option<String>>>,
 }
@@ -57,7 +57,7 @@ impl Parts {
     }
 }
 
-/// Runs until consensus dies; a crash drops it with its runtime.
+/// Runs the daemon until Raft fails. A simulated crash drops this future with its runtime.
 pub(crate) async fn run(parts: Parts, errands: mpsc::Receiver<Errand>) {
     let why = match serve(&parts, errands).await {
         Ok(why) | Err(why) => why,

@@ -1,4 +1,5 @@
-//! After a spell of faults all is healed but for one handicap, and every address must be served.
+//! The healing phase: all faults end except for at most one handicap, and every address must be
+//! served again.
 
 use std::net::IpAddr;
 
@@ -9,19 +10,19 @@ use crate::daemon::Errand;
 use crate::host::Host;
 use crate::world::QUICK;
 
-/// In ttls, or in seconds where that is longer.
+/// The time limit for recovery, in units of the ttl or of one second, whichever is longer.
 const HEALS_WITHIN: u64 = 20;
 
 /// A lasting fault that leaves a majority, and a director that can serve.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Handicap {
-    /// The host is drained, and its firewall lets nobody in.
+    /// The host is drained, and its firewall blocks all incoming calls.
     Firewall(usize),
-    /// The host's disk finishes no write. Renewals need none.
+    /// The host's disk completes no writes. Lease renewals need no disk write.
     HungDisk(usize),
     /// Large messages to the host are lost, as with a wrong MTU: the next configuration never arrives.
     SmallPackets(usize),
-    /// Every host but `director` is drained, and nothing passes between it and `leader`.
+    /// Every host except `director` is drained, and `director` is cut off from `leader`.
     Cut { leader: usize, director: usize },
 }
 
@@ -92,7 +93,8 @@ impl Simulation {
         if !silent.is_empty() {
             self.last_silence = self.now;
         }
-        // Longer than a lease from before the handicap lasts, or one that keeps getting lost.
+        // Require three ttls without an outage. This rules out a lease left over from before the
+        // handicap, and a lease that is lost repeatedly.
         let is_steady = self.now - self.last_silence.max(since) > 3 * ttl;
         if silent.is_empty() && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
@@ -112,7 +114,8 @@ impl Simulation {
         }
     }
 
-    /// Undoes what operators did during the faults. Each host is asked, as some reach no leader.
+    /// Undoes the operator's actions from the fault phase. Sends the requests to every host,
+    /// because some hosts may not reach the leader.
     fn operate(&self) {
         for asked in &self.hosts {
             asked.ask(Errand::RestoreAddress);

@@ -94,14 +94,14 @@ impl Speaker<'_> {
             }
             Behaviour::Resetting => {
                 self.stream.write_all(first)?;
-                // Let the written data leave before the reset.
+                // Give the written data time to be sent before the reset.
                 self.shared.linger(Duration::from_millis(20));
                 SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
             }
         }
     }
 
-    /// Until the other side has closed.
+    /// Reads and discards data until the client closes the connection.
     fn wait_for_the_end(&mut self) -> Result<()> {
         let mut buffer = [0; 512];
         while self.stream.read(&mut buffer)? > 0 {}

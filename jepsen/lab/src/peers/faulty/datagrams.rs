@@ -26,18 +26,18 @@ pub(super) fn serve(socket: &UdpSocket, protocol: Protocol, shared: &Shared) {
         match received {
             Ok((length, from)) => {
                 if let Some(answer) = answer(&buffer[..length], protocol, state.behaviour) {
-                    // The client may be gone; ignore that.
+                    // Ignore send errors: the client may be gone.
                     let _ = socket.send_to(&answer, from);
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            // An error caused by an earlier reply.
+            // Ignore errors that an earlier reply caused, such as ICMP port unreachable.
             Err(_) => {}
         }
     }
 }
 
-/// `None`: silence.
+/// The reply to a datagram, or `None` if the selected fault sends no reply.
 fn answer(question: &[u8], protocol: Protocol, behaviour: Behaviour) -> Option<Vec<u8>> {
     let is_bad = match behaviour {
         Behaviour::Well => false,
@@ -54,7 +54,7 @@ fn answer(question: &[u8], protocol: Protocol, behaviour: Behaviour) -> Option<V
     }
 }
 
-/// The same question with one address as its answer, or with SERVFAIL (RFC 1035, section 4.1).
+/// Builds a DNS response with one A record, or with SERVFAIL if `is_bad` (RFC 1035, section 4.1).
 fn dns(question: &[u8], is_bad: bool) -> Option<Vec<u8>> {
     const HEADER: usize = 12;
     let name = question.get(HEADER..)?;
@@ -65,7 +65,7 @@ fn dns(question: &[u8], is_bad: bool) -> Option<Vec<u8>> {
     answer[3] = 0x80 | rcode;
     answer[6..HEADER].copy_from_slice(&[0, answers, 0, 0, 0, 0]);
     if !is_bad {
-        // The name of the question, A, IN, a minute, 192.0.2.1.
+        // A pointer to the queried name, type A, class IN, TTL 60 s, address 192.0.2.1.
         answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 192, 0, 2, 1]);
     }
     Some(answer)

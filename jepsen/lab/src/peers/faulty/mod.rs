@@ -1,7 +1,7 @@
-//! A real server that fails on command, in one of the ways in which real ones do.
+//! A real server that can simulate common server failures.
 //!
-//! It speaks just enough of its protocol to pass a health check, and passes until a fault is
-//! selected.
+//! The server implements just enough of its protocol to pass a health check. It is healthy until a
+//! test selects a fault.
 
 mod conversation;
 mod datagrams;
@@ -21,20 +21,20 @@ const BACKLOG: i32 = 128;
 /// A connect that takes longer than this means that the accept queue is full.
 const FULL_AFTER: Duration = Duration::from_millis(100);
 
-/// More connections than it takes to fill the shortest accept queue.
+/// The most connections to open when filling the accept queue. The shortest queue holds fewer.
 const FILLERS_MAX: usize = 8;
 
 /// The server's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// It accepts, and says nothing.
+    /// Accepts connections and sends nothing.
     Tcp,
     Http,
     Smtp,
-    /// Sends a plain-text greeting, which fails a TLS handshake.
+    /// Sends a line of plain text, which makes a TLS handshake fail.
     Plain,
     Dns,
-    /// It sends each datagram back.
+    /// Echoes each datagram.
     Udp,
 }
 
@@ -47,22 +47,22 @@ impl Protocol {
     }
 }
 
-/// How it behaves.
+/// Whether the server is healthy, or which fault it simulates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Behaviour {
     #[default]
     Well,
     /// Accepts no connections, and its accept queue is full.
     Deaf,
-    /// It stops in the middle of an answer, and keeps the connection.
+    /// Stops in the middle of a reply, and keeps the connection open.
     Stalling,
-    /// An answer comes, a byte every half second.
+    /// Sends the reply at one byte every half second.
     Trickling,
     /// Replies with an error: 500, 421, SERVFAIL.
     Refusing,
     /// Sends a well-formed reply with unexpected content.
     Other,
-    /// The connection is reset in the middle of an answer.
+    /// Resets the connection in the middle of a reply.
     Resetting,
 }
 
@@ -72,7 +72,7 @@ pub const PAGE: &str = "All is well here.\n";
 /// The MD5 of [`PAGE`].
 pub const PAGE_MD5: &str = "b6e18a84e085bb01cde9e17a1ecfa9c2";
 
-/// A server at one address. Dropping it ends it.
+/// A server on one address, stopped on drop.
 #[derive(Debug)]
 pub struct Faulty {
     host: Host,
@@ -118,7 +118,7 @@ impl Shared {
         !waited.unwrap_or_else(PoisonError::into_inner).0.ending
     }
 
-    /// Waits while the server is `Deaf`; false if it is stopped.
+    /// Waits while the server is `NotAccepting`. Returns false if the server is stopped.
     fn wait_to_listen(&self) -> bool {
         let deaf = |state: &mut State| state.behaviour == Behaviour::Deaf && !state.ending;
         let waited = self.changed.wait_while(self.state(), deaf);
@@ -127,7 +127,7 @@ impl Shared {
 }
 
 impl Faulty {
-    /// Serves at an address of `host`.
+    /// Starts a server on `address` in `host`.
     pub fn start(host: &Host, address: SocketAddrV4, protocol: Protocol) -> Result<Faulty> {
         let host = host.clone();
         let (shared, fillers) = (Arc::default(), Vec::new());
@@ -178,7 +178,7 @@ impl Faulty {
         Ok(())
     }
 
-    /// Sets the behaviour for new requests; those in progress are not affected.
+    /// Sets the behaviour for new requests. Requests in progress are not affected.
     pub fn behave(&mut self, behaviour: Behaviour) -> Result<()> {
         self.shared.change(|state| state.behaviour = behaviour);
         let Some(Running::Stream { listener, .. }) = &self.running else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Each fault as a checker sees it, and the recovery from it.
+//! Tests each fault as a health checker sees it, and the recovery from it.
 
 use std::io::{Read, Write};
 
