@@ -46,37 +46,37 @@ pub(super) struct Chaos {
 }
 
 /// Runs the chaos test, and returns the overall verdict.
-pub(super) fn run(asked: Chaos) -> Result<Sum, LabError> {
-    let few = asked.as_a_pair || asked.keepalived.is_some();
+pub(super) fn run(args: Chaos) -> Result<Sum, LabError> {
+    let few = args.as_a_pair || args.keepalived.is_some();
     let all: &[Kind] = if few { &OF_A_PAIR } else { Kind::all() };
-    let kinds = if asked.nemesis.is_empty() { all.to_vec() } else { asked.nemesis };
+    let kinds = if args.nemesis.is_empty() { all.to_vec() } else { args.nemesis };
     let settings = Settings {
-        binary: if asked.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
+        binary: if args.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
         // By default, derive a new seed from the low digits of the clock.
-        seed: asked.seed.unwrap_or_else(|| now_ns() % 1_000_000_007),
-        seconds: asked.seconds,
-        directors: asked.directors.into(),
-        witness: asked.witness,
-        profile: asked.profile,
+        seed: args.seed.unwrap_or_else(|| now_ns() % 1_000_000_007),
+        seconds: args.seconds,
+        directors: args.directors.into(),
+        witness: args.witness,
+        profile: args.profile,
         kinds,
-        ballast: asked.ballast,
-        disk: asked.disk,
-        keep: asked.keep.clone(),
+        ballast: args.ballast,
+        disk: args.disk,
+        keep: args.keep.clone(),
     };
-    if asked.keepalived.is_none() {
+    if args.keepalived.is_none() {
         println!("{}", settings.command());
     }
     let stop = Arc::new(AtomicBool::new(false));
     stop_on_signals(&stop)?;
     let begun = Instant::now();
-    let tell = |line: &str| println!("{:8.3} {line}", begun.elapsed().as_secs_f64());
-    let report: Report = match asked.keepalived {
-        Some(peer) => run_pair(peer, &settings, &stop, tell)?,
-        None => leasehold_jepsen::run::run(&settings, &stop, tell)?,
+    let print_progress = |line: &str| println!("{:8.3} {line}", begun.elapsed().as_secs_f64());
+    let report: Report = match args.keepalived {
+        Some(peer) => run_pair(peer, &settings, &stop, print_progress)?,
+        None => leasehold_jepsen::run::run(&settings, &stop, print_progress)?,
     };
     print!("{report}");
     let sum = report.sum();
-    if sum == Sum::Good && asked.keep.is_none() {
+    if sum == Sum::Good && args.keep.is_none() {
         // A failed removal is harmless: the folder is small and in the temporary directory.
         let _ = std::fs::remove_dir_all(&report.folder);
     }

@@ -156,7 +156,7 @@ fn take_rules_away() -> bool {
 
 fn explore(scope: Option<Scope>, horizon: Option<u64>) -> bool {
     let mut good = true;
-    for scope in scope.map_or_else(|| Scope::ALL.to_vec(), |one| vec![one]) {
+    for scope in scope.map_or_else(|| Scope::ALL.to_vec(), |chosen| vec![chosen]) {
         let report = model::check(scope, horizon.unwrap_or(scope.horizon()));
         print!("{report}");
         good &= report.is_good();

@@ -72,13 +72,13 @@ impl std::fmt::Display for Row {
         let Row { system, measured: Measured { cpu_percent, rss_mib, seconds, jitter }, .. } = self;
         let script = if self.script { "/bin/true, 1 s" } else { "none" };
         let rate = jitter.adverts as f64 / seconds;
-        let Jitter { p50_ms, p99_ms, max_ms, longest_gap_ms, lost, strange, .. } = jitter;
+        let Jitter { p50_ms, p99_ms, max_ms, longest_gap_ms, lost, strange: unexpected, .. } =
+            jitter;
         let late = shown(self.renewals);
         write!(
             f,
-            "| {system} | {script} | {cpu_percent:.1} | {rss_mib:.0} | {rate:.1} | \
-             {p50_ms:.2} / {p99_ms:.2} / {max_ms:.2} | {longest_gap_ms:.1} | {lost} | {strange} | \
-             {late} |"
+            "| {system} | {script} | {cpu_percent:.1} | {rss_mib:.0} | {rate:.1} | {p50_ms:.2} \
+             / {p99_ms:.2} / {max_ms:.2} | {longest_gap_ms:.1} | {lost} | {unexpected} | {late} |"
         )?;
         match self.frames_lost {
             0 => Ok(()),
@@ -132,8 +132,8 @@ fn vip((interface, vrid): Router) -> Ipv4Addr {
 
 /// Creates a network for each interface except the first.
 fn more_networks(instances: usize) -> Result<Vec<Lan>> {
-    let one = |nth| Lan::new(&format!("more{nth}"), &subnet(nth), None);
-    (1..interfaces(instances)).map(one).collect()
+    let network = |nth| Lan::new(&format!("more{nth}"), &subnet(nth), None);
+    (1..interfaces(instances)).map(network).collect()
 }
 
 /// Attaches a host to each of the extra networks.
@@ -291,21 +291,22 @@ fn settle(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
 
 /// Waits until the last two intervals have adverts of every router, all sent by the holder.
 fn all_heard(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
-    let mut told = String::new();
+    let mut progress = String::new();
     let lately = 2 * ADVERT_INT.as_nanos() as u64;
     until("the first director to advertise every instance", ALL_HELD, || {
         let heard = watch.since(now_ns() - lately);
         let (own, others): (Vec<&Advert>, Vec<&Advert>) =
-            heard.iter().partition(|one| macs.get(one.interface) == Some(&one.mac));
-        let own: BTreeSet<Router> = own.iter().map(|one| (one.interface, one.vrid)).collect();
-        told = format!(
+            heard.iter().partition(|advert| macs.get(advert.interface) == Some(&advert.mac));
+        let own: BTreeSet<Router> =
+            own.iter().map(|advert| (advert.interface, advert.vrid)).collect();
+        progress = format!(
             "instances advertised: {}, adverts from other hosts: {}",
             own.len(),
             others.len()
         );
         (own.len() == instances && others.is_empty()).then_some(())
     })
-    .map_err(|error| LabError::Argument(format!("{error}: {told}")))
+    .map_err(|error| LabError::Argument(format!("{error}: {progress}")))
 }
 
 #[cfg(test)]
@@ -313,11 +314,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_router_has_a_number_on_its_interface_and_an_address_of_its_own() {
+    fn every_router_has_a_unique_vrid_on_its_interface_and_a_unique_vip() {
         let all: BTreeSet<Router> = (0..600).map(router).collect();
         assert_eq!(all.len(), 600);
         assert_eq!((router(0), router(254), router(255)), ((0, 1), (0, 255), (1, 1)));
-        let vips: BTreeSet<Ipv4Addr> = all.iter().map(|one| vip(*one)).collect();
+        let vips: BTreeSet<Ipv4Addr> = all.iter().map(|id| vip(*id)).collect();
         assert_eq!((vips.len(), interfaces(600), interfaces(255)), (600, 3, 1));
     }
 }

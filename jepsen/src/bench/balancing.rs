@@ -109,8 +109,9 @@ impl Site {
             Kind::Tunnel => ("TUN", Mode::Tunnel),
             Kind::Nat | Kind::Direct => ("DR", Mode::Direct),
         };
-        let one = |nth: u16| RealServer::start(&cluster.lan, &format!("rs{nth}"), nth, VIP, mode);
-        let real = (11..=13).map(one).collect::<Result<_>>()?;
+        let start_server =
+            |nth: u16| RealServer::start(&cluster.lan, &format!("rs{nth}"), nth, VIP, mode);
+        let real = (11..=13).map(start_server).collect::<Result<_>>()?;
         cluster.client.sysctl("net.ipv4.conf.all.rp_filter", "0")?;
         let servers: String =
             (11..=13).map(|nth| format!("{{ address = \"192.168.1.{nth}:80\" }},")).collect();
@@ -175,7 +176,7 @@ impl Site {
         answers.sort_unstable();
         let gap = answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
         let failures = lock(&failures);
-        let count = |kind| failures.iter().filter(|one| **one == kind).count();
+        let count = |kind| failures.iter().filter(|failure| **failure == kind).count();
         self.restore(change, holder)?;
         Ok(Seen {
             requests: answers.len() + failures.len(),

@@ -96,20 +96,28 @@ impl Row {
 
 impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Lateness { p50_ms, p99_ms, max_ms, missed, repeated, silent, questions } =
-            &self.lateness;
+        let Lateness {
+            p50_ms,
+            p99_ms,
+            max_ms,
+            missed,
+            repeated: retransmitted,
+            silent: never_probed,
+            questions: probes,
+        } = &self.lateness;
         let kind = match self.kind {
             Kind::Tcp => "TCP",
             Kind::Http => "HTTP",
         };
-        let rate = *questions as f64 / self.seconds;
+        let rate = *probes as f64 / self.seconds;
         let each_us = self.cpu_percent / 100.0 * 1e6 / rate.max(1.0);
         let idle = self.idle_percent.map_or_else(|| "-".to_owned(), |idle| format!("{idle:.1}"));
         let lease = shown(self.renewals);
         write!(
             f,
-            "| {} | {} {kind} | {rate:.0} | {p50_ms:.2} / {p99_ms:.2} / {max_ms:.2} | {missed} | \
-             {repeated} | {silent} | {} | {:.1} | {idle} | {each_us:.1} | {:.0} | {} | {lease} |",
+            "| {} | {} {kind} | {rate:.0} | {p50_ms:.2} / {p99_ms:.2} / {max_ms:.2} | {missed} \
+             | {retransmitted} | {never_probed} | {} | {:.1} | {idle} | {each_us:.1} | {:.0} | \
+             {} | {lease} |",
             self.system, self.checks, self.down, self.cpu_percent, self.rss_mib, self.descriptors
         )?;
         match self.frames_lost {
@@ -157,14 +165,14 @@ struct Target {
 
 impl Target {
     /// Joins `lan`, and gives the hosts that run the checks a route to the real servers.
-    fn start(lan: &Lan, kind: Kind, askers: &[&Host]) -> Result<Target> {
+    fn start(lan: &Lan, kind: Kind, directors: &[&Host]) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", TARGET)?;
         let address = port.v4.ok_or_else(|| {
             LabError::Argument("the real servers' host has no IPv4 address".to_owned())
         })?;
-        for asker in askers {
-            asker.ip(&format!("route replace {REAL_SERVERS} via {address}"))?;
+        for director in directors {
+            director.ip(&format!("route replace {REAL_SERVERS} via {address}"))?;
         }
         let service = match kind {
             Kind::Tcp => Service::Tcp,
@@ -183,12 +191,12 @@ impl Load {
         lan.attach(&host, "eth0", 1)?;
         let target = Target::start(&lan, self.kind, &[&host])?;
         let daemon = Keepalived::check(&host, &self.keepalived_config())?;
-        let told = |error| {
+        let with_output = |error| {
             let lines = daemon.process().output();
             let last = lines[lines.len().saturating_sub(5)..].join("\n  ");
             LabError::Argument(format!("{error}; keepalived's last output:\n  {last}"))
         };
-        self.settle(&target, daemon.process()).map_err(told)?;
+        self.settle(&target, daemon.process()).map_err(with_output)?;
         let mut row = self.measure("keepalived", target, daemon.process())?;
         let lines = daemon.process().output();
         row.down = lines.iter().filter(|line| line.contains("Removing service")).count();
@@ -224,16 +232,16 @@ impl Load {
 
     /// Waits until every real server is probed, and the start-up work is over.
     fn settle(self, target: &Target, process: &Process) -> Result<()> {
-        let mut asked = 0;
+        let mut probed = 0;
         until("every real server to be probed", ALL_ASKED, || {
             let lately = now_ns().saturating_sub(2 * INTERVAL.as_nanos() as u64);
             let all: BTreeSet<SocketAddrV4> =
-                target.watch.since(lately).iter().map(|one| one.to).collect();
-            asked = all.len();
-            (asked == self.checks).then_some(())
+                target.watch.since(lately).iter().map(|probe| probe.to).collect();
+            probed = all.len();
+            (probed == self.checks).then_some(())
         })
         .map_err(|error| {
-            LabError::Argument(format!("{error}: probed {asked} of {}", self.checks))
+            LabError::Argument(format!("{error}: probed {probed} of {}", self.checks))
         })?;
         self.confine(process)?;
         pass(SETTLED)
@@ -267,20 +275,20 @@ impl Load {
         let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
         // Let the capture collect the last probes.
         pass(Duration::from_millis(100))?;
-        let heard = target.watch.stop()?;
+        let captured = target.watch.stop()?;
         let span = Span { from_ns, until_ns, interval_ns: INTERVAL.as_nanos() as u64 };
         Ok(Row {
             system,
             kind: self.kind,
             checks: self.checks,
-            lateness: Lateness::of(&heard.all, self.checks, span),
+            lateness: Lateness::of(&captured.all, self.checks, span),
             seconds: (until_ns - from_ns) as f64 / 1e9,
             cpu_percent,
             idle_percent: None,
             rss_mib,
             descriptors,
             down: 0,
-            frames_lost: heard.frames_lost,
+            frames_lost: captured.frames_lost,
             renewals: None,
         })
     }
@@ -308,8 +316,8 @@ impl Load {
                  lb_kind NAT\n protocol TCP\n"
             )
             .expect("writing to a string can't fail");
-            for one in real {
-                write!(text, " real_server {one} {PORT} {{\n {check} }}\n")
+            for address in real {
+                write!(text, " real_server {address} {PORT} {{\n {check} }}\n")
                     .expect("writing to a string can't fail");
             }
             text += "}\n";
@@ -331,10 +339,11 @@ impl Load {
                  instance = \"{instance}\""
             )
             .expect("writing to a string can't fail");
-            for one in real {
+            for address in real {
                 writeln!(
                     text,
-                    "[[virtual_server.real_server]]\naddress = \"{one}:{PORT}\"\ncheck = [{check}]"
+                    "[[virtual_server.real_server]]\naddress = \"{address}:{PORT}\"\n\
+                     check = [{check}]"
                 )
                 .expect("writing to a string can't fail");
             }
@@ -356,8 +365,8 @@ fn status(cluster: &Cluster) -> Result<serde_json::Value> {
 fn down(cluster: &Cluster) -> Result<usize> {
     let status = status(cluster)?;
     let servers = status["virtual_servers"].as_array().into_iter().flatten();
-    let real = servers.filter_map(|one| one["real_servers"].as_array()).flatten();
-    Ok(real.filter(|one| one["state"] != "up").count())
+    let real = servers.filter_map(|service| service["real_servers"].as_array()).flatten();
+    Ok(real.filter(|server| server["state"] != "up").count())
 }
 
 #[cfg(test)]
@@ -365,13 +374,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_real_server_has_an_address_of_its_own_behind_few_virtual_ones() {
+    fn real_servers_have_unique_addresses_and_share_few_virtual_servers() {
         let load =
             Load { kind: Kind::Tcp, checks: 10_000, span: INTERVAL, one_core: false, held: false };
         let servers: Vec<(String, Vec<String>)> = load.virtual_servers().collect();
         assert_eq!(servers.len(), 100);
-        let all: BTreeSet<&String> = servers.iter().flat_map(|one| &one.1).collect();
+        let all: BTreeSet<&String> = servers.iter().flat_map(|service| &service.1).collect();
         assert_eq!(all.len(), 10_000);
-        assert!(servers.iter().all(|one| !all.contains(&one.0)));
+        assert!(servers.iter().all(|service| !all.contains(&service.0)));
     }
 }

@@ -29,7 +29,7 @@ pub struct Round {
 }
 
 /// Runs the rounds. Each must end with exactly the configured services plus the foreign one.
-pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Result<()> {
+pub fn run(binary: PathBuf, rounds: usize, report: impl Fn(usize, Round)) -> Result<()> {
     let plan = Plan { directors: 1, ..Plan::as_shipped(binary) };
     let mut cluster = Cluster::start(&plan)?;
     let host = cluster.nodes()[0].host.clone();
@@ -60,7 +60,7 @@ pub fn run(binary: PathBuf, rounds: usize, told: impl Fn(usize, Round)) -> Resul
         cluster.apply("toml", &text)?;
         wait(&cluster, round)?;
         let converged_after = Duration::from_nanos(now_ns() - started);
-        told(round, Round { killed_after, left, converged_after });
+        report(round, Round { killed_after, left, converged_after });
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
     let mut holder = cluster.wait_for_holder(WATCHED)?;
     // Wait for the announcements of the first takeovers to finish.
     pass(Duration::from_secs(8))?;
-    let (mut silences, mut duplicates) = (Vec::new(), 0);
+    let (mut outages, mut duplicates) = (Vec::new(), 0);
     for _ in 0..moves {
         holder = (holder + 1) % cluster.nodes().len();
         let next = &cluster.nodes()[holder];
@@ -48,10 +48,10 @@ pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
         observer.wait_for(vip, Some(next.port.mac), SOON)?;
         pass(PAUSE)?;
         let seen = observer.stop()?;
-        silences.extend(seen.worst_outage(begun).map(|outage| outage.length_ns as f64 / 1e6));
+        outages.extend(seen.worst_outage(begun).map(|outage| outage.length_ns as f64 / 1e6));
         duplicates += seen.duplicates(vip, Returns::AtMost(0)).len();
     }
-    Ok(format!("| {instances} | {} | {duplicates} |", spread(&silences)))
+    Ok(format!("| {instances} | {} | {duplicates} |", spread(&outages)))
 }
 
 fn link(cluster: &Cluster, nth: usize) -> Result<Lan> {

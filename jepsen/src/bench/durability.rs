@@ -38,16 +38,16 @@ pub fn run(
         let mut acknowledged = number;
         std::thread::scope(|scope| -> Result<()> {
             let cluster = &cluster;
-            let (told, killed) = std::sync::mpsc::channel::<()>();
+            let (trigger, triggered) = std::sync::mpsc::channel::<()>();
             let killer = scope.spawn(move || -> Result<()> {
                 // The kill comes after an acknowledgement, at any stage of the next write.
-                let _ = killed.recv_timeout(Duration::from_secs(120));
+                let _ = triggered.recv_timeout(Duration::from_secs(120));
                 (0..3).try_for_each(|index| cluster.daemon(index)?.kill_tree())
             });
             for step in 0..per_round {
                 if step == stop_at {
                     // The send fails if the killer thread has already finished.
-                    let _ = told.send(());
+                    let _ = trigger.send(());
                 }
                 number += 1;
                 match cluster.apply("toml", &configuration(number)) {
@@ -63,7 +63,7 @@ pub fn run(
                     Err(_) => break,
                 }
             }
-            drop(told);
+            drop(trigger);
             killer.join().map_err(|_| {
                 LabError::Argument("the thread that kills the daemons panicked".to_owned())
             })?

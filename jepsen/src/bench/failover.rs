@@ -155,7 +155,7 @@ fn keepalived_once(
     pass(OBSERVED)?;
     first.process().thaw_tree();
     let seen = observer.stop()?;
-    let outage = seen.outage(vip, fault_at).map_or(0.0, |one| one.length_ns as f64 / 1e6);
+    let outage = seen.outage(vip, fault_at).map_or(0.0, |gap| gap.length_ns as f64 / 1e6);
     Ok((outage, seen.duplicates(vip, Returns::AtMost(0)).len()))
 }
 

@@ -35,7 +35,7 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     // seconds.
     pass(SETTLE * 3)?;
     let cluster = held_by_first(binary, &addresses)?;
-    let serves = |this: &Cluster| this.leader().filter(|one| *one != 0);
+    let serves = |this: &Cluster| this.leader().filter(|index| *index != 0);
     let leader = cluster.wait_for("a leader other than the holder", serves)?;
     let observer = cluster.lan.observe(&cluster.client, &addresses[..1])?;
     observer.wait_for(addresses[0], Some(cluster.nodes()[0].port.mac), SOON)?;

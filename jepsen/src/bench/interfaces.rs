@@ -48,9 +48,9 @@ pub fn run(binary: PathBuf, veths: u16, mut row: impl FnMut(String)) -> Result<(
         pass(SPAN)?;
         let (cpu, rss) = (meter.cpu_percent(daemon), rss_mib(daemon.pid())?);
         let pins = fs::read_dir(&links).map_or(0, Iterator::count);
-        let silence = observer.snapshot().outage(vips[0], begun);
-        let silence = silence.map_or(u64::MAX, |outage| outage.length_ns / 1_000_000);
-        row(format!("| {phase} | {cpu:.1} | {rss:.0} | {pins} | {silence} |"));
+        let outage_ms = observer.snapshot().outage(vips[0], begun);
+        let outage_ms = outage_ms.map_or(u64::MAX, |outage| outage.length_ns / 1_000_000);
+        row(format!("| {phase} | {cpu:.1} | {rss:.0} | {pins} | {outage_ms} |"));
     }
     observer.stop().map(drop)
 }

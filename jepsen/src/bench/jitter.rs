@@ -99,7 +99,7 @@ mod tests {
 
     fn heard(vrid: u8, at_ms: &[u64]) -> Vec<Advert> {
         let source = [10, 0, 0, 1].into();
-        let one = |at: &u64| Advert {
+        let advert_at = |at: &u64| Advert {
             interface: 0,
             mac: HOLDER,
             source,
@@ -108,7 +108,7 @@ mod tests {
             priority: 100,
             received_ns: at * MS,
         };
-        at_ms.iter().map(one).collect()
+        at_ms.iter().map(advert_at).collect()
     }
 
     fn figures(adverts: &[Advert], vrids: &[u8]) -> Jitter {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_counts_early_and_late_alike_and_only_within_one_router() {
+    fn jitter_counts_early_and_late_adverts_per_router() {
         let all = [heard(1, &[100, 1080, 2090]), heard(2, &[150, 1150, 2150])].concat();
         let jitter = figures(&all, &[1, 2]);
         assert_eq!((jitter.p50_ms, jitter.p99_ms, jitter.max_ms), (0.0, 20.0, 20.0));
@@ -134,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn missed_adverts_are_counted_between_around_and_of_the_silent() {
+    fn lost_adverts_are_counted_in_gaps_at_the_edges_and_for_absent_routers() {
         assert_eq!(figures(&heard(1, &[500, 3490, 4500]), &[1]).lost, 2);
         assert_eq!(figures(&heard(1, &[2500, 3500]), &[1]).lost, 3);
         assert_eq!(figures(&heard(1, &[500, 1500, 2500, 3500, 4500]), &[1, 2]).lost, 5);
     }
 
     #[test]
-    fn another_sender_another_router_and_a_farewell_are_strange() {
+    fn other_senders_unknown_routers_and_priority_zero_are_unexpected() {
         let mut all = heard(1, &[500, 1500, 2500, 3500, 4500]);
         all.extend(heard(9, &[100]));
         all.push(Advert { mac: Mac([2, 0, 0, 0, 0, 2]), ..all[0] });

@@ -33,11 +33,11 @@ pub(super) struct Span {
 
 impl Lateness {
     /// Computes the statistics of the probes to `servers` real servers.
-    pub(super) fn of(questions: &[Syn], servers: usize, span: Span) -> Lateness {
+    pub(super) fn of(probes: &[Syn], servers: usize, span: Span) -> Lateness {
         let Span { from_ns, until_ns, interval_ns } = span;
         let mut asked: BTreeMap<SocketAddrV4, Vec<(u64, u16)>> = BTreeMap::new();
-        for one in questions.iter().filter(|one| (from_ns..until_ns).contains(&one.received_ns)) {
-            asked.entry(one.to).or_default().push((one.received_ns, one.from_port));
+        for probe in probes.iter().filter(|syn| (from_ns..until_ns).contains(&syn.received_ns)) {
+            asked.entry(probe.to).or_default().push((probe.received_ns, probe.from_port));
         }
         let mut lateness =
             Lateness { silent: servers.saturating_sub(asked.len()), ..Lateness::default() };
@@ -46,7 +46,7 @@ impl Lateness {
             times.sort_unstable();
             let all = times.len();
             // Consecutive SYNs from the same source port are retransmissions.
-            times.dedup_by_key(|one| one.1);
+            times.dedup_by_key(|arrival| arrival.1);
             lateness.repeated += all - times.len();
             lateness.questions += times.len();
             for pair in times.windows(2) {
@@ -71,16 +71,16 @@ mod tests {
 
     fn asked(server: u8, at_ms: &[u64]) -> Vec<Syn> {
         let to = SocketAddrV4::new([10, 0, 0, server].into(), 80);
-        let one = |(nth, at): (usize, &u64)| Syn {
+        let probe_at = |(nth, at): (usize, &u64)| Syn {
             to,
             from_port: 1024 + nth as u16,
             received_ns: at * MS,
         };
-        at_ms.iter().enumerate().map(one).collect()
+        at_ms.iter().enumerate().map(probe_at).collect()
     }
 
     #[test]
-    fn a_gap_is_late_by_what_exceeds_the_interval_and_only_to_one_server() {
+    fn lateness_is_the_excess_over_the_interval_per_server() {
         let all = [asked(1, &[0, 1005, 1990]), asked(2, &[500, 1500, 2530])].concat();
         let found = Lateness::of(&all, 2, SPAN);
         assert_eq!((found.p50_ms, found.max_ms), (0.0, 30.0));
@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn the_missing_the_silent_and_what_came_too_late_are_told_apart() {
+    fn missed_probes_and_unprobed_servers_are_counted_within_the_span() {
         let all = [asked(1, &[100, 3120]), asked(2, &[10, 1010, 6000])].concat();
         let found = Lateness::of(&all, 3, SPAN);
         assert_eq!((found.missed, found.silent, found.questions), (2, 1, 4));
     }
 
     #[test]
-    fn a_packet_sent_again_is_no_question() {
+    fn a_retransmitted_syn_is_not_a_new_probe() {
         let mut all = asked(1, &[0, 1000]);
         all.push(Syn { received_ns: 1100 * MS, ..all[1] });
         let found = Lateness::of(&all, 1, SPAN);

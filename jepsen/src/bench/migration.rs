@@ -104,7 +104,7 @@ pub fn run(
     binary: PathBuf,
     directors: usize,
     rounds: usize,
-    mut told: impl FnMut(usize, Step, Seen),
+    mut report: impl FnMut(usize, Step, Seen),
 ) -> Result<Vec<(Step, Seen)>> {
     if !(1..=DIRECTORS_MAX).contains(&directors) {
         return Err(LabError::Argument(format!(
@@ -117,7 +117,7 @@ pub fn run(
         site.pair()?;
         for step in Step::ALL {
             let seen = site.take(step)?;
-            told(round, step, seen);
+            report(round, step, seen);
             all.push((step, seen));
         }
         site.clear()?;
@@ -129,9 +129,10 @@ pub fn run(
 #[must_use]
 pub fn rows(all: &[(Step, Seen)]) -> Vec<String> {
     let row = |step: Step| {
-        let seen: Vec<Seen> = all.iter().filter(|one| one.0 == step).map(|one| one.1).collect();
-        let handovers: Vec<Handover> = seen.iter().filter_map(|one| one.handover).collect();
-        let outages: Vec<f64> = seen.iter().map(|one| one.outage_ms).collect();
+        let seen: Vec<Seen> =
+            all.iter().filter(|entry| entry.0 == step).map(|entry| entry.1).collect();
+        let handovers: Vec<Handover> = seen.iter().filter_map(|round| round.handover).collect();
+        let outages: Vec<f64> = seen.iter().map(|round| round.outage_ms).collect();
         let of = |figure: fn(&Handover) -> f64| {
             spread(&handovers.iter().map(figure).collect::<Vec<_>>())
         };
@@ -140,15 +141,15 @@ pub fn rows(all: &[(Step, Seen)]) -> Vec<String> {
             "| {} | {} | {:.0} | {} | {} | {} | {} | {} | {} | {} | {} |",
             step.name(),
             spread(&outages),
-            seen.iter().map(|one| one.unasked_ms).fold(0.0, f64::max),
-            of(|one| one.silence_ms),
-            of(|one| one.both_ms),
-            sum(|one| one.both),
-            sum(|one| one.claims_between),
-            sum(|one| one.claims_late),
-            seen.iter().map(|one| one.intruders).sum::<usize>(),
-            seen.iter().map(|one| one.moves).sum::<usize>(),
-            seen.iter().map(|one| one.duplicates).sum::<usize>(),
+            seen.iter().map(|round| round.unasked_ms).fold(0.0, f64::max),
+            of(|handover| handover.silence_ms),
+            of(|handover| handover.both_ms),
+            sum(|handover| handover.both),
+            sum(|handover| handover.claims_between),
+            sum(|handover| handover.claims_late),
+            seen.iter().map(|round| round.intruders).sum::<usize>(),
+            seen.iter().map(|round| round.moves).sum::<usize>(),
+            seen.iter().map(|round| round.duplicates).sum::<usize>(),
         )
     };
     Step::ALL.into_iter().map(row).collect()
@@ -244,8 +245,8 @@ impl Site {
         let outage = seen.outage(self.vip, from);
         let (duplicates, moves) = within(seen, self.vip, &ours, &self.cluster.grants("VI_1")?);
         let mut result = Seen {
-            outage_ms: outage.map_or(0.0, |one| one.length_ns as f64 / 1e6),
-            unasked_ms: outage.map_or(0.0, |one| one.unasked_ns as f64 / 1e6),
+            outage_ms: outage.map_or(0.0, |gap| gap.length_ns as f64 / 1e6),
+            unasked_ms: outage.map_or(0.0, |gap| gap.unasked_ns as f64 / 1e6),
             duplicates,
             moves,
             ..Seen::default()
@@ -254,14 +255,14 @@ impl Site {
         match step {
             Step::Join | Step::StopBackup => {
                 let record = &seen.records[&self.vip];
-                result.intruders = record.answers.iter().filter(|one| by(one.mac)).count();
+                result.intruders = record.answers.iter().filter(|reply| by(reply.mac)).count();
             }
             Step::StopMaster | Step::Return => {
                 let ours_were_first = step == Step::Return;
                 let handover = handover(seen, self.vip, |mac| by(mac) == ours_were_first);
-                let told =
+                let no_handover =
                     || LabError::Argument(format!("{}: no handover was observed", step.name()));
-                result.handover = Some(handover.ok_or_else(told)?);
+                result.handover = Some(handover.ok_or_else(no_handover)?);
             }
         }
         Ok(result)
@@ -269,17 +270,17 @@ impl Site {
 }
 
 /// Stops a keepalived with SIGTERM, and waits for it to exit.
-fn stop(one: &mut Option<Keepalived>) -> Result<()> {
-    signal(one.as_ref())?;
-    if let Some(one) = one.take() {
-        one.process().wait(SOON)?;
+fn stop(slot: &mut Option<Keepalived>) -> Result<()> {
+    signal(slot.as_ref())?;
+    if let Some(daemon) = slot.take() {
+        daemon.process().wait(SOON)?;
     }
     Ok(())
 }
 
-fn signal(one: Option<&Keepalived>) -> Result<()> {
+fn signal(daemon: Option<&Keepalived>) -> Result<()> {
     let down = || LabError::Argument("keepalived is not running".to_owned());
-    one.ok_or_else(down)?.process().kill(Signal::SIGTERM)
+    daemon.ok_or_else(down)?.process().kill(Signal::SIGTERM)
 }
 
 /// Counts duplicate replies and holder changes among the MACs in `ours`, ignoring other hosts.
@@ -291,7 +292,7 @@ fn within(
 ) -> (usize, usize) {
     let mut only = seen.clone();
     for record in only.records.values_mut() {
-        record.answers.retain(|one| ours.contains(&one.mac));
+        record.answers.retain(|reply| ours.contains(&reply.mac));
     }
     // A yielding cluster may move the VIP back and forth. That counts as moves, not as duplicates,
     // so check the replies against the grants.
@@ -304,18 +305,20 @@ fn within(
 fn handover(seen: &Observation, vip: IpAddr, is_old: impl Fn(Mac) -> bool) -> Option<Handover> {
     let record = seen.records.get(&vip)?;
     let (old, new): (Vec<&Answer>, Vec<&Answer>) =
-        record.answers.iter().partition(|one| is_old(one.mac));
-    let last = old.iter().map(|one| one.received_ns).max()?;
-    let first = new.iter().map(|one| one.received_ns).min()?;
-    let answered: BTreeSet<u64> = old.iter().map(|one| one.sent_ns).collect();
+        record.answers.iter().partition(|reply| is_old(reply.mac));
+    let last = old.iter().map(|reply| reply.received_ns).max()?;
+    let first = new.iter().map(|reply| reply.received_ns).min()?;
+    let answered: BTreeSet<u64> = old.iter().map(|reply| reply.sent_ns).collect();
     let ms = |from: u64, until: u64| until.saturating_sub(from) as f64 / 1e6;
     let claims = || record.claims.iter();
     Some(Handover {
         silence_ms: ms(last, first),
         both_ms: ms(first, last),
-        both: new.iter().filter(|one| answered.contains(&one.sent_ns)).count(),
-        claims_between: claims().filter(|one| (last..first).contains(&one.received_ns)).count(),
-        claims_late: claims().filter(|one| is_old(one.mac) && one.received_ns > first).count(),
+        both: new.iter().filter(|reply| answered.contains(&reply.sent_ns)).count(),
+        claims_between: claims().filter(|claim| (last..first).contains(&claim.received_ns)).count(),
+        claims_late: claims()
+            .filter(|claim| is_old(claim.mac) && claim.received_ns > first)
+            .count(),
     })
 }
 
@@ -370,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silence_between_the_two_is_measured_with_what_was_announced_in_it() {
+    fn a_handover_gap_is_measured_with_its_announcements() {
         let claims = [(5, OLD), (45, NEW), (70, OLD), (80, NEW)];
         let (seen, vip) = seen(&[(1, OLD), (11, OLD), (61, NEW)], &claims);
         let found = handover(&seen, vip, |mac| mac == OLD);
@@ -380,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn both_answering_is_no_silence_and_is_no_duplicate_within_one_of_them() {
+    fn an_overlap_with_keepalived_is_neither_a_gap_nor_a_cluster_duplicate() {
         let (seen, vip) = seen(&[(1, OLD), (11, NEW), (12, OLD), (21, OLD), (31, NEW)], &[]);
         let found = handover(&seen, vip, |mac| mac == OLD);
         assert_eq!(found, Some(Handover { both_ms: 10.0, both: 1, ..Handover::default() }));

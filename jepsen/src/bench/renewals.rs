@@ -29,7 +29,8 @@ impl Counted {
         let late = &status["node"]["lease_thread_late"];
         let read = || {
             let classes = late["up_to"].as_array()?.iter();
-            let class = |one: &Value| Some((one["le_us"].as_u64()?, one["count"].as_u64()?));
+            let class =
+                |bucket: &Value| Some((bucket["le_us"].as_u64()?, bucket["count"].as_u64()?));
             Some(Counted {
                 max_ns: late["max_ns"].as_u64()?,
                 count: late["count"].as_u64()?,
@@ -73,7 +74,7 @@ impl fmt::Display for Renewals {
 
 /// Formats a table cell. keepalived has no such figure, and gets a dash.
 pub(super) fn shown(renewals: Option<Renewals>) -> String {
-    renewals.map_or_else(|| "-".to_owned(), |one| one.to_string())
+    renewals.map_or_else(|| "-".to_owned(), |lateness| lateness.to_string())
 }
 
 #[cfg(test)]
@@ -86,19 +87,19 @@ mod tests {
     }
 
     #[test]
-    fn only_what_came_in_between_counts() {
+    fn only_wake_ups_between_the_two_readings_count() {
         let before = counted(5_000_000, [50, 60, 61]);
         let after = counted(5_000_000, [140, 159, 161]);
-        let late = after.since(&before).map(|one| one.to_string());
+        let late = after.since(&before).map(|lateness| lateness.to_string());
         assert_eq!(late.as_deref(), Some("<= 0.1 / <= 1.00"));
         let worse = counted(7_000_000, [140, 159, 160]);
-        let late = worse.since(&before).map(|one| one.to_string());
+        let late = worse.since(&before).map(|lateness| lateness.to_string());
         assert_eq!(late.as_deref(), Some("<= 0.1 / 7.00"));
         assert_eq!(after.since(&after), None);
     }
 
     #[test]
-    fn a_status_without_it_is_an_error() {
+    fn a_status_without_the_histogram_is_an_error() {
         assert!(Counted::read(&serde_json::json!({ "node": { "id": 1 } })).is_err());
     }
 }

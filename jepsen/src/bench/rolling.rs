@@ -52,13 +52,14 @@ impl Row {
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Row { ending, member, down_ns, silence_ns, frames, duplicates, summary } = self;
+        let Row { ending, member, down_ns, silence_ns: outage_ns, frames, duplicates, summary } =
+            self;
         let ending = match ending {
             Ending::Sigterm => "SIGTERM",
             Ending::DrainKill => "drain, SIGKILL",
         };
-        let (down, silence) = (down_ns / 1_000_000, silence_ns / 1_000_000);
-        write!(f, "| {ending} | {member} | {down} | {silence} | {frames} | {duplicates} |")?;
+        let (down, outage) = (down_ns / 1_000_000, outage_ns / 1_000_000);
+        write!(f, "| {ending} | {member} | {down} | {outage} | {frames} | {duplicates} |")?;
         summary.iter().try_for_each(|line| write!(f, "\n    {line}"))
     }
 }

@@ -64,10 +64,10 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     let mac = cluster.nodes()[holder].port.mac;
     // Probe only a sample: probing every VIP every 2 ms would measure the observer's own load.
     let step = addresses.len().div_ceil(16);
-    let mut asked: Vec<IpAddr> = addresses.iter().copied().step_by(step).collect();
-    asked.extend(addresses.last().filter(|last| !asked.contains(last)));
-    let observer = cluster.lan.observe(&cluster.client, &asked)?;
-    for vip in &asked {
+    let mut probed: Vec<IpAddr> = addresses.iter().copied().step_by(step).collect();
+    probed.extend(addresses.last().filter(|last| !probed.contains(last)));
+    let observer = cluster.lan.observe(&cluster.client, &probed)?;
+    for vip in &probed {
         observer.wait_for(*vip, Some(mac), SOON)?;
     }
     observer.stop()?;
@@ -79,12 +79,12 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     let elapsed = (now_ns() - from) as f64 / 1e9;
     let passed = Wire::of(&cluster.nodes()[holder].host)?;
     let netlink = netlink_rate(&cluster, holder)?;
-    let observer = cluster.lan.observe(&cluster.client, &asked)?;
+    let observer = cluster.lan.observe(&cluster.client, &probed)?;
     observer.wait_for_all(SOON)?;
     let rss = rss_mib(pid)?;
     let fault = now_ns();
     cluster.daemon(holder)?.kill(leasehold_lab::Signal::SIGKILL)?;
-    for vip in &asked {
+    for vip in &probed {
         observer.wait_for_other(*vip, mac, SOON)?;
     }
     let seen = observer.stop()?;

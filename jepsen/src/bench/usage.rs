@@ -19,8 +19,8 @@ impl Meter {
         // Take the time after listing the processes, which is slower than reading their counters.
         let (tree, at_ns) = (process.tree(), now_ns());
         // If a process exits meanwhile, its time is added to its parent's counters.
-        let one = |pid| Some((pid, ticks_with_ended(pid).ok()?));
-        Meter { at_ns, ticks: tree.into_iter().filter_map(one).collect() }
+        let read_ticks = |pid| Some((pid, ticks_with_ended(pid).ok()?));
+        Meter { at_ns, ticks: tree.into_iter().filter_map(read_ticks).collect() }
     }
 
     /// Percent of one CPU used since the start, including scripts that have exited.
@@ -69,7 +69,7 @@ fn times(pid: i32) -> Result<[u64; 4]> {
         .map_err(|error| LabError::Argument(format!("{path}: {error}")))?;
     let after_name = text.rsplit(')').next().unwrap_or_default();
     let fields: Vec<&str> = after_name.split_whitespace().collect();
-    let field = |nth: usize| fields.get(nth).and_then(|one| one.parse::<u64>().ok()).unwrap_or(0);
+    let field = |nth: usize| fields.get(nth).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
     Ok([field(11), field(12), field(13), field(14)])
 }
 

@@ -208,6 +208,6 @@ pub(crate) struct Balancing {
 }
 
 fn fault_named(name: &str) -> Result<Fault, String> {
-    let found = Fault::ALL.into_iter().find(|one| one.name() == name);
+    let found = Fault::ALL.into_iter().find(|fault| fault.name() == name);
     found.ok_or_else(|| format!("use one of {:?}", Fault::ALL.map(Fault::name)))
 }

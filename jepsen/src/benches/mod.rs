@@ -32,7 +32,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Changes { services, changes: count } => {
             rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))
         }
-        Bench::Narrow(asked) => cross_narrow_links(&binary, asked),
+        Bench::Narrow(args) => cross_narrow_links(&binary, args),
         Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
         Bench::RollingUpgrade { from, ending } => upgrade_under_flows(&from, &binary, &ending),
         Bench::Quorum { runs } => lose_quorum(&binary, runs),
@@ -103,8 +103,8 @@ fn lose_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
     Ok(duplicates == 0)
 }
 
-fn cross_narrow_links(binary: &Path, asked: Narrow) -> Result<bool, LabError> {
-    let Narrow { profile: profiles, up: ups, services, mbit, at_follower } = asked;
+fn cross_narrow_links(binary: &Path, args: Narrow) -> Result<bool, LabError> {
+    let Narrow { profile: profiles, up: ups, services, mbit, at_follower } = args;
     println!("{}", narrow::Row::HEAD);
     let mut good = true;
     for profile in profiles.into_iter().map(Profile::name) {

@@ -113,12 +113,12 @@ pub(super) fn judge(run: &Run) -> Judged {
 #[must_use]
 pub fn outages(run: &Run) -> Vec<Outage> {
     let seen = &run.observations;
-    let witnesses = if seen.echoes.is_empty() { &seen.neighbours } else { &seen.echoes };
+    let observers = if seen.echoes.is_empty() { &seen.neighbours } else { &seen.echoes };
     let events = events(run);
     let mut found = Vec::new();
     for (nth, event) in events.iter().enumerate() {
-        let next_ns = events[nth..].iter().map(|it| it.at_ns).find(|at| *at > event.at_ns);
-        for (witness, seen) in witnesses {
+        let next_ns = events[nth..].iter().map(|later| later.at_ns).find(|at| *at > event.at_ns);
+        for (observer, seen) in observers {
             let until_ns = next_ns.unwrap_or(Nanos::MAX).min(seen.ended_ns);
             let window_ns = until_ns.saturating_sub(event.at_ns);
             for (vip, record) in &seen.records {
@@ -126,7 +126,7 @@ pub fn outages(run: &Run) -> Vec<Outage> {
                 found.extend(gap.map(|(from_ns, until_ns, ended)| Outage {
                     event: event.clone(),
                     vip: *vip,
-                    witness: witness.clone(),
+                    witness: observer.clone(),
                     from_ns,
                     until_ns,
                     ended,
@@ -217,21 +217,21 @@ mod tests {
     /// A run in which ds1 replies until 1,000 ms, and again from `back_ms` to 3,000 ms. The VIP is
     /// probed every 2 ms. A fault lasts from 1,000 to 1,500 ms.
     fn run_back_at(back_ms: Nanos) -> Run {
-        let mut made = Made::default();
+        let mut builder = Made::default();
         let kill = Fault::new(1, "kill").with(Effect::down(&["ds1"]));
-        made.fault(&kill, 1_000 * MS, 1_500 * MS);
+        builder.fault(&kill, 1_000 * MS, 1_500 * MS);
         let answers = [reign(1, 100 * MS, 1_000 * MS), reign(1, back_ms * MS, 3_000 * MS)].concat();
         let mut observations = seen(&answers);
-        let witness = observations.neighbours.get_mut("client").expect("the fixture has it");
-        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
+        let observer = observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = observer.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns = (50..1_500).map(|nth| nth * 2 * MS).collect();
-        let mut run = run(made.history(), observations);
+        let mut run = run(builder.history(), observations);
         run.setup.limits.after_heal_ns = Some(500 * MS);
         run
     }
 
     #[test]
-    fn back_within_the_limit_is_lawful_and_each_event_has_its_row() {
+    fn recovery_within_the_limit_is_valid_and_each_event_has_a_row() {
         let run = run_back_at(1_900);
         let judged = judge(&run);
         assert_eq!(judged.verdict, Verdict::Valid);
@@ -247,24 +247,24 @@ mod tests {
     }
 
     #[test]
-    fn what_was_watched_for_less_than_the_limit_proves_nothing() {
+    fn an_event_observed_for_less_than_its_limit_is_not_judged() {
         let mut run = run_back_at(1_900);
         run.setup.limits.after_heal_ns = Some(2_000 * MS);
         assert!(matches!(judge(&run).verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
     }
 
     #[test]
-    fn back_too_late_is_proof() {
+    fn recovery_after_the_limit_is_a_violation() {
         let judged = judge(&run_back_at(2_100));
         let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
         assert!(violation.what.contains("without a reply for 192.0.2.1 after heal of kill"));
     }
 
     #[test]
-    fn what_the_observer_did_not_ask_is_a_doubt() {
+    fn a_long_outage_without_probes_is_inconclusive() {
         let mut run = run_back_at(2_100);
-        let witness = run.observations.neighbours.get_mut("client").expect("the fixture has it");
-        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
+        let observer = run.observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = observer.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns.retain(|at| !(1_600 * MS..2_100 * MS).contains(at));
         let Verdict::Unknown(Doubt::Unclear(why)) = judge(&run).verdict else {
             panic!("expected an unclear verdict")
@@ -273,13 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_has_the_limit_of_its_kind_and_only_alone() {
+    fn a_faults_limit_applies_only_while_no_other_fault_is_active() {
         let mut run = run_back_at(1_900);
         run.setup.limits.after_fault_ns = BTreeMap::from([("kill".to_owned(), 300 * MS)]);
         assert_eq!(violations(&judge(&run)).len(), 1);
-        let mut made = Made::default();
-        made.fault(&Fault::new(1, "kill"), 1_000 * MS, 1_500 * MS);
-        let mut ops = made.history();
+        let mut builder = Made::default();
+        builder.fault(&Fault::new(1, "kill"), 1_000 * MS, 1_500 * MS);
+        let mut ops = builder.history();
         let mut other = Made::default();
         other.at(900 * MS).invoke_start(&Fault::new(2, "loss"));
         ops.splice(0..0, other.history());
@@ -290,10 +290,10 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_ever_answered_for_is_out_all_the_time() {
+    fn a_vip_without_any_reply_is_down_for_the_whole_window() {
         let mut run = run_back_at(1_900);
-        let witness = run.observations.neighbours.get_mut("client").expect("the fixture has it");
-        witness.records.get_mut(&vip()).expect("the fixture has it").answers.clear();
+        let observer = run.observations.neighbours.get_mut("client").expect("the fixture has it");
+        observer.records.get_mut(&vip()).expect("the fixture has it").answers.clear();
         let judged = judge(&run);
         let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
         assert!(violation.what.starts_with("1498.5 ms without a reply"), "{violation}");

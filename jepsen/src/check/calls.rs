@@ -103,12 +103,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operation_ends_where_its_own_process_ends_it() {
-        let mut made = Made::default();
-        made.invoke_read(0);
-        made.invoke_write(1, 5);
-        made.ok_read(0, 1, 0);
-        let history = made.history();
+    fn an_invocation_is_paired_with_the_completion_of_its_process() {
+        let mut builder = Made::default();
+        builder.invoke_read(0);
+        builder.invoke_write(1, 5);
+        builder.ok_read(0, 1, 0);
+        let history = builder.history();
         let calls = calls(&history).expect("a history");
         assert_eq!((calls[0].after(), calls[0].before()), (0, 2));
         assert_eq!((calls[1].after(), calls[1].before()), (1, u64::MAX));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_history_is_refused() {
+    fn a_malformed_history_is_rejected() {
         let mut twice = Made::default();
         twice.invoke_read(0);
         twice.invoke_read(0);

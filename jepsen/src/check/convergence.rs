@@ -17,59 +17,59 @@ pub(super) fn judge(run: &Run) -> Judged {
         run.setup.vips.keys().chain(end.plan.holders.keys()).copied().collect();
     let mut violations = Vec::new();
     for kernel in &end.kernels {
-        let mut accuse = |what: String| {
+        let mut report = |what: String| {
             violations.push(Violation::new(kernel.taken_ns, format!("{}: {what}", kernel.node)));
         };
         for vip in &vips {
-            address(kernel, *vip, end, &mut accuse);
+            address(kernel, *vip, end, &mut report);
         }
         for stray in kernel.addresses.difference(&vips) {
-            accuse(format!("has {stray}, which is not a configured VIP"));
+            report(format!("has {stray}, which is not a configured VIP"));
         }
-        services(kernel, end, &mut accuse);
+        services(kernel, end, &mut report);
     }
-    let looked: BTreeSet<&str> = end.kernels.iter().map(|kernel| kernel.node.as_str()).collect();
+    let inspected: BTreeSet<&str> = end.kernels.iter().map(|kernel| kernel.node.as_str()).collect();
     let names = run.setup.directors.iter().map(|director| director.name.as_str());
     let unseen: Vec<String> = names
-        .filter(|name| !looked.contains(name))
+        .filter(|name| !inspected.contains(name))
         .map(|name| format!("the kernel state of {name} was not read"))
         .collect();
     let note = format!("{}, {}", plural(end.kernels.len(), "kernel"), plural(vips.len(), "VIP"));
     Judged::by(violations, &unseen, vec![note])
 }
 
-fn address(kernel: &Kernel, vip: IpAddr, end: &Final, accuse: &mut impl FnMut(String)) {
+fn address(kernel: &Kernel, vip: IpAddr, end: &Final, report: &mut impl FnMut(String)) {
     let holds = end.plan.holders.get(&vip) == Some(&kernel.node);
     let bound = kernel.addresses.contains(&vip);
     let gate = kernel.gates.get(&vip);
     let open = gate.is_some_and(|gate| gate.deadline_ns > kernel.taken_ns);
     match (holds, bound) {
         (true, false) => {
-            accuse(format!("holds the lease for {vip}, but has not bound the address"))
+            report(format!("holds the lease for {vip}, but has not bound the address"))
         }
-        (false, true) => accuse(format!("has {vip} bound, but does not hold its lease")),
+        (false, true) => report(format!("has {vip} bound, but does not hold its lease")),
         (true, true) | (false, false) => {}
     }
     match (holds, open) {
-        (true, false) => accuse(format!("keeps the fence closed for {vip}, but holds its lease")),
+        (true, false) => report(format!("keeps the fence closed for {vip}, but holds its lease")),
         (false, true) => {
-            accuse(format!("keeps the fence open for {vip}, but does not hold its lease"))
+            report(format!("keeps the fence open for {vip}, but does not hold its lease"))
         }
         (true, true) | (false, false) => {}
     }
     if bound && gate.is_none() {
-        accuse(format!("has {vip} bound without a fence"));
+        report(format!("has {vip} bound without a fence"));
     }
 }
 
-fn services(kernel: &Kernel, end: &Final, accuse: &mut impl FnMut(String)) {
+fn services(kernel: &Kernel, end: &Final, report: &mut impl FnMut(String)) {
     let none = BTreeSet::new();
     let planned = end.plan.services.get(&kernel.node).unwrap_or(&none);
     for missing in planned.difference(&kernel.services) {
-        accuse(format!("lacks the IPVS entry `{missing}`"));
+        report(format!("lacks the IPVS entry `{missing}`"));
     }
     for stray in kernel.services.difference(planned) {
-        accuse(format!("has the unexpected IPVS entry `{stray}`"));
+        report(format!("has the unexpected IPVS entry `{stray}`"));
     }
 }
 
@@ -91,7 +91,7 @@ mod tests {
         let kernel = |node: &str, gates: &[u64]| Kernel {
             node: node.to_owned(),
             taken_ns: 1_000,
-            gates: gates.iter().map(|it| (vip(), Gate { deadline_ns: *it })).collect(),
+            gates: gates.iter().map(|deadline| (vip(), Gate { deadline_ns: *deadline })).collect(),
             ..Kernel::default()
         };
         let mut holder = kernel("ds1", &[2_000]);
@@ -116,7 +116,7 @@ mod tests {
     type Deviation = (fn(&mut Final), &'static str);
 
     #[test]
-    fn as_planned_is_lawful() {
+    fn the_expected_final_state_is_valid() {
         assert_eq!(judged(good()).verdict, Verdict::Valid);
     }
 
@@ -152,12 +152,15 @@ mod tests {
             let mut end = good();
             deviate(&mut end);
             let judged = judged(end);
-            assert!(violations(&judged).iter().any(|it| it.what.contains(wanted)), "{judged:?}");
+            assert!(
+                violations(&judged).iter().any(|violation| violation.what.contains(wanted)),
+                "{judged:?}"
+            );
         }
     }
 
     #[test]
-    fn a_kernel_that_nobody_looked_at_leaves_a_doubt() {
+    fn an_unread_kernel_is_inconclusive() {
         let mut end = good();
         end.kernels.pop();
         assert!(matches!(judged(end).verdict, Verdict::Unknown(Doubt::Unclear(_))));

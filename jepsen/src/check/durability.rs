@@ -37,16 +37,16 @@ pub(super) fn judge(run: &Run) -> Judged {
         invented(member, &run.setup, &attempts, &mut violations);
     }
     for pair in end.members.windows(2) {
-        let [one, other] = pair else { continue };
-        if one.in_force != other.in_force {
+        let [first, second] = pair else { continue };
+        if first.in_force != second.in_force {
             violations.push(Violation::new(
                 0,
                 format!(
                     "{} ends at {}, but {} ends at {}",
-                    one.name,
-                    words(one.in_force),
-                    other.name,
-                    words(other.in_force)
+                    first.name,
+                    words(first.in_force),
+                    second.name,
+                    words(second.in_force)
                 ),
             ));
         }
@@ -65,28 +65,29 @@ pub(super) fn judge(run: &Run) -> Judged {
 
 fn proofs(calls: &[Call<'_>]) -> BTreeMap<Revision, Proof> {
     let mut proofs: BTreeMap<Revision, Proof> = BTreeMap::new();
-    let mut told = |revision: Revision, value: Option<u64>, acknowledged: bool, at_ns: Nanos| {
-        let proof = proofs.entry(revision).or_insert(Proof { value, at_ns, acknowledged });
-        proof.value = proof.value.or(value);
-        proof.acknowledged |= acknowledged;
-    };
+    let mut add_proof =
+        |revision: Revision, value: Option<u64>, acknowledged: bool, at_ns: Nanos| {
+            let proof = proofs.entry(revision).or_insert(Proof { value, at_ns, acknowledged });
+            proof.value = proof.value.or(value);
+            proof.acknowledged |= acknowledged;
+        };
     for call in calls {
         let at_ns = call.completed.unwrap_or(call.invoked).time_ns;
         match (call.f(), call.kind()) {
             (F::Read(Read { found: Some(found), .. }), Kind::Ok) => {
-                told(found.revision, Some(found.value), false, at_ns);
+                add_proof(found.revision, Some(found.value), false, at_ns);
             }
             (F::Write(write), Kind::Ok) => {
                 let Some(revision) = write.revision else { continue };
-                told(revision, Some(write.value), true, at_ns);
+                add_proof(revision, Some(write.value), true, at_ns);
             }
             (F::Cas(Cas { if_revision, value, revision }), Kind::Ok) => {
-                told(*if_revision, None, false, at_ns);
+                add_proof(*if_revision, None, false, at_ns);
                 let Some(revision) = revision else { continue };
-                told(*revision, Some(*value), true, at_ns);
+                add_proof(*revision, Some(*value), true, at_ns);
             }
             (F::Cas(Cas { revision: Some(found), .. }), Kind::Fail) => {
-                told(*found, None, false, at_ns);
+                add_proof(*found, None, false, at_ns);
             }
             (
                 F::Read(_)
@@ -123,13 +124,13 @@ fn lost(member: &Member, proofs: &BTreeMap<Revision, Proof>, violations: &mut Ve
         member.history.iter().map(|config| (config.revision, config.value)).collect();
     let in_force = member.in_force;
     kept.insert(in_force.revision, Some(in_force.value));
-    let mut accuse = |at_ns, what: String| {
+    let mut report = |at_ns, what: String| {
         violations.push(Violation::new(at_ns, format!("{}: {what}", member.name)));
     };
     if let Some((newest, _)) =
         kept.last_key_value().filter(|(newest, _)| **newest > in_force.revision)
     {
-        accuse(
+        report(
             0,
             format!(
                 "has revision {newest} in its history, but its current revision is only {}",
@@ -138,7 +139,7 @@ fn lost(member: &Member, proofs: &BTreeMap<Revision, Proof>, violations: &mut Ve
         );
     }
     if member.dropped_up_to >= in_force.revision {
-        accuse(
+        report(
             0,
             format!(
                 "reports that it dropped revisions up to {}, but its current revision is {}",
@@ -147,18 +148,18 @@ fn lost(member: &Member, proofs: &BTreeMap<Revision, Proof>, violations: &mut Ve
         );
     }
     for (revision, proof) in proofs {
-        let (at_ns, told) =
+        let (at_ns, evidence) =
             (proof.at_ns, if proof.acknowledged { "acknowledged" } else { "seen by a client" });
         match kept.get(revision) {
             None if *revision <= member.dropped_up_to && *revision < in_force.revision => {}
-            None => accuse(at_ns, format!("lacks revision {revision}, which was {told}")),
+            None => report(at_ns, format!("lacks revision {revision}, which was {evidence}")),
             Some(Some(value)) => {
-                if let Some(other) = proof.value.filter(|other| other != value) {
-                    accuse(
+                if let Some(expected) = proof.value.filter(|expected| expected != value) {
+                    report(
                         at_ns,
                         format!(
-                            "has value {value} in revision {revision}, which was {told} with \
-                             value {other}"
+                            "has value {value} in revision {revision}, which was {evidence} with \
+                             value {expected}"
                         ),
                     );
                 }
@@ -217,15 +218,15 @@ mod tests {
 
     /// Writes 10, 20 and 30 as revisions 1, 2 and 3; 40 is in doubt, 50 failed.
     fn judged(members: Vec<Member>) -> Judged {
-        let mut made = Made::default();
+        let mut builder = Made::default();
         for nth in 1..=3 {
-            made.write(0, nth * 10, nth);
+            builder.write(0, nth * 10, nth);
         }
-        made.invoke_write(1, 40);
-        made.info_write(1, 40);
-        made.invoke_write(0, 50);
-        made.fail_write(0, 50);
-        let mut run = run(made.history(), Observations::default());
+        builder.invoke_write(1, 40);
+        builder.info_write(1, 40);
+        builder.invoke_write(0, 50);
+        builder.fail_write(0, 50);
+        let mut run = run(builder.history(), Observations::default());
         run.end = Some(Final { members, ..Final::default() });
         judge(&run)
     }
@@ -233,7 +234,7 @@ mod tests {
     const ALL: [(u64, u64); 3] = [(1, 10), (2, 20), (3, 30)];
 
     #[test]
-    fn what_everybody_has_is_kept_also_a_write_in_doubt() {
+    fn complete_histories_are_valid_even_with_a_write_in_doubt() {
         let judged_all = judged(vec![member("ds1", &ALL, 0), member("ds2", &ALL, 0)]);
         assert_eq!(judged_all.verdict, Verdict::Valid, "{judged_all:?}");
         let late = [ALL.as_slice(), &[(7, 40)]].concat();
@@ -248,35 +249,36 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_a_conflict_named_was_in_force_and_may_not_be_lost() {
+    fn a_revision_that_a_cas_revealed_must_not_be_lost() {
         for kind in [Kind::Fail, Kind::Ok] {
-            let mut made = Made::default();
+            let mut builder = Made::default();
             // The `cas` either fails because revision 5 is current, or succeeds on revision 5.
             let (named, answer) = if kind == Kind::Fail { (1, 5) } else { (5, 6) };
-            made.invoke_write(1, 10);
-            made.info_write(1, 10);
-            made.cas_at_once(0, kind, (named, 20), Some(answer));
+            builder.invoke_write(1, 10);
+            builder.info_write(1, 10);
+            builder.cas_at_once(0, kind, (named, 20), Some(answer));
             let of = |revisions: &[(u64, u64)]| {
-                let mut run = run(made.history(), Observations::default());
+                let mut run = run(builder.history(), Observations::default());
                 let members = vec![member("ds1", revisions, 0)];
                 run.end = Some(Final { members, ..Final::default() });
                 judge(&run)
             };
             let judged = of(&[(6, 20)]);
-            let lacks =
-                |it: &Violation| it.what == "ds1: lacks revision 5, which was seen by a client";
+            let lacks = |violation: &Violation| {
+                violation.what == "ds1: lacks revision 5, which was seen by a client"
+            };
             assert!(violations(&judged).iter().any(lacks), "{judged:?}");
         }
     }
 
     #[test]
-    fn what_is_too_old_to_be_kept_was_superseded_unless_it_is_newer_than_what_is_in_force() {
+    fn only_revisions_older_than_the_current_one_may_be_dropped() {
         assert_eq!(judged(vec![member("ds1", &ALL[2..], 2)]).verdict, Verdict::Valid);
         assert!(!violations(&judged(vec![member("ds1", &ALL[..2], 3)])).is_empty());
     }
 
     #[test]
-    fn another_document_a_failed_one_and_one_from_nowhere_are_found() {
+    fn wrong_failed_and_unwritten_values_are_violations() {
         for (second, wanted) in [
             ((2, 21), "has value 21 in revision 2, which was acknowledged with value 20"),
             ((9, 50), "has value 50 in revision 9, but no client wrote"),
@@ -285,7 +287,10 @@ mod tests {
             let history: Vec<(u64, u64)> =
                 BTreeMap::from([ALL[0], ALL[1], ALL[2], second]).into_iter().collect();
             let judged = judged(vec![member("ds1", &history, 0)]);
-            assert!(violations(&judged).iter().any(|it| it.what.contains(wanted)), "{judged:?}");
+            assert!(
+                violations(&judged).iter().any(|violation| violation.what.contains(wanted)),
+                "{judged:?}"
+            );
         }
     }
 
@@ -298,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_end_there_is_no_verdict() {
+    fn without_the_final_state_there_is_no_verdict() {
         assert!(matches!(judged(Vec::new()).verdict, Verdict::Unknown(Doubt::Unclear(_))));
     }
 }

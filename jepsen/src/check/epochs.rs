@@ -13,95 +13,96 @@ use super::{Judged, Run, Violation, plural};
 use crate::history::{Source, Told, Word};
 
 pub(super) fn judge(run: &Run) -> Judged {
-    let told = &run.observations.told;
-    if told.is_empty() {
+    let reports = &run.observations.told;
+    if reports.is_empty() {
         return Judged::nothing("no member reported a grant");
     }
     let mut violations = Vec::new();
-    holders(told, &mut violations);
-    channels(told, &mut violations);
-    served(told, run.setup.error_bound_ns, &mut violations);
+    holders(reports, &mut violations);
+    channels(reports, &mut violations);
+    served(reports, run.setup.error_bound_ns, &mut violations);
     let mut epochs: Vec<(&str, u64)> =
-        told.iter().map(|told| (told.group.as_str(), told.epoch)).collect();
+        reports.iter().map(|report| (report.group.as_str(), report.epoch)).collect();
     epochs.sort_unstable();
     epochs.dedup();
-    let groups = epochs.chunk_by(|one, next| one.0 == next.0).count();
+    let groups = epochs.chunk_by(|previous, next| previous.0 == next.0).count();
     let note = format!(
         "{} of {}, in {}",
         plural(epochs.len(), "epoch"),
         plural(groups, "group"),
-        plural(told.len(), "report")
+        plural(reports.len(), "report")
     );
     Judged::by(violations, &[], vec![note])
 }
 
-fn holders(told: &[Told], violations: &mut Vec<Violation>) {
+fn holders(reports: &[Told], violations: &mut Vec<Violation>) {
     let mut holders: BTreeMap<(&str, u64), &Told> = BTreeMap::new();
-    for told in told {
-        let first = holders.entry((&told.group, told.epoch)).or_insert(told);
-        if first.holder != told.holder {
+    for report in reports {
+        let first = holders.entry((&report.group, report.epoch)).or_insert(report);
+        if first.holder != report.holder {
             let what = format!(
                 "epoch {} of {} is held by {} according to {}, but by {} according to {}",
-                told.epoch,
-                told.group,
+                report.epoch,
+                report.group,
                 first.holder,
                 name(&first.source),
-                told.holder,
-                name(&told.source)
+                report.holder,
+                name(&report.source)
             );
-            violations.push(Violation::new(told.seen_ns, what));
+            violations.push(Violation::new(report.seen_ns, what));
         }
     }
 }
 
-fn channels(told: &[Told], violations: &mut Vec<Violation>) {
+fn channels(reports: &[Told], violations: &mut Vec<Violation>) {
     let mut last: BTreeMap<(&Source, &str), u64> = BTreeMap::new();
     let mut served: BTreeMap<(&Source, &str), u64> = BTreeMap::new();
-    for told in told {
-        let key = (&told.source, told.group.as_str());
-        let newest = last.entry(key).or_insert(told.epoch);
-        if told.epoch < *newest {
+    for report in reports {
+        let key = (&report.source, report.group.as_str());
+        let newest = last.entry(key).or_insert(report.epoch);
+        if report.epoch < *newest {
             let what = format!(
                 "{} reported epoch {} of {} after epoch {newest}",
-                name(&told.source),
-                told.epoch,
-                told.group
+                name(&report.source),
+                report.epoch,
+                report.group
             );
-            violations.push(Violation::new(told.seen_ns, what));
+            violations.push(Violation::new(report.seen_ns, what));
         }
-        *newest = told.epoch.max(*newest);
-        let again = match told.word {
-            Word::Serves => served.insert(key, told.epoch) == Some(told.epoch),
+        *newest = report.epoch.max(*newest);
+        let again = match report.word {
+            Word::Serves => served.insert(key, report.epoch) == Some(report.epoch),
             Word::Holds | Word::Ended => false,
         };
         if again {
             let what = format!(
                 "{} began to serve {} twice in epoch {}",
-                name(&told.source),
-                told.group,
-                told.epoch
+                name(&report.source),
+                report.group,
+                report.epoch
             );
-            violations.push(Violation::new(told.seen_ns, what));
+            violations.push(Violation::new(report.seen_ns, what));
         }
     }
 }
 
-fn served(told: &[Told], error_ns: u64, violations: &mut Vec<Violation>) {
-    let mut serves: Vec<&Told> = told.iter().filter(|it| it.word == Word::Serves).collect();
-    serves.sort_by_key(|it| (it.seen_ns, it.epoch));
+fn served(reports: &[Told], error_ns: u64, violations: &mut Vec<Violation>) {
+    let mut serves: Vec<&Told> =
+        reports.iter().filter(|report| report.word == Word::Serves).collect();
+    serves.sort_by_key(|report| (report.seen_ns, report.epoch));
     let mut newest: BTreeMap<&str, &Told> = BTreeMap::new();
-    for told in serves {
-        let last = newest.entry(&told.group).or_insert(told);
-        let apart_ns = told.seen_ns.saturating_sub(last.seen_ns);
-        if told.epoch < last.epoch && apart_ns > error_ns {
+    for report in serves {
+        let last = newest.entry(&report.group).or_insert(report);
+        let apart_ns = report.seen_ns.saturating_sub(last.seen_ns);
+        if report.epoch < last.epoch && apart_ns > error_ns {
             let what = format!(
                 "{} began to serve {} in epoch {} after {} had served it in epoch {}",
-                told.holder, told.group, told.epoch, last.holder, last.epoch
+                report.holder, report.group, report.epoch, last.holder, last.epoch
             );
-            violations.push(Violation::new(told.seen_ns, what));
+            violations.push(Violation::new(report.seen_ns, what));
         }
-        if told.epoch > last.epoch {
-            *last = told;
+        if report.epoch > last.epoch {
+            *last = report;
         }
     }
 }
@@ -117,12 +118,12 @@ mod tests {
     use crate::check::{Doubt, Verdict};
     use crate::history::Observations;
 
-    fn judged(told: Vec<Told>) -> Judged {
-        judge(&run(Vec::new(), Observations { told, ..Observations::default() }))
+    fn judged(reports: Vec<Told>) -> Judged {
+        judge(&run(Vec::new(), Observations { told: reports, ..Observations::default() }))
     }
 
     #[test]
-    fn a_member_that_lags_behind_another_is_lawful() {
+    fn a_member_that_lags_behind_another_is_valid() {
         let judged = judged(vec![
             told(1, "ds1", Word::Holds, 5, "ds1"),
             told(10 * MS, "ds2", Word::Serves, 8, "ds2"),
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_that_goes_back_is_found_and_a_daemon_that_restarts_is_not() {
+    fn a_decreasing_epoch_is_a_violation_unless_the_daemon_restarted() {
         let mut back =
             vec![told(1, "ds1", Word::Holds, 8, "ds2"), told(2, "ds1", Word::Holds, 5, "ds1")];
         let judged_back = judged(back.clone());
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn service_out_of_order_is_found_beyond_the_error_of_its_dating() {
+    fn serving_out_of_order_is_a_violation_beyond_the_timestamp_error() {
         let of = |apart_ns| {
             judged(vec![
                 told(5 * MS, "ds2", Word::Serves, 8, "ds2"),

@@ -73,8 +73,8 @@ mod tests {
     use super::*;
     use crate::history::{Effect, Outcome};
 
-    fn one(made: &Made) -> Span {
-        let spans = spans(&made.history());
+    fn one(builder: &Made) -> Span {
+        let spans = spans(&builder.history());
         let [span] = spans.as_slice() else { panic!("expected one span, not {spans:?}") };
         span.clone()
     }
@@ -84,35 +84,35 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_certain_from_its_proof_to_the_beginning_of_its_heal() {
-        let mut made = Made::default();
-        made.at(10).invoke_start(&fault());
-        made.at(20).done_start(&fault(), Outcome::Installed);
-        made.at(30).invoke_stop(&fault());
-        made.at(40).done_stop(&fault(), Outcome::Installed);
-        let span = one(&made);
+    fn a_fault_is_certain_from_its_confirmation_until_its_heal_begins() {
+        let mut builder = Made::default();
+        builder.at(10).invoke_start(&fault());
+        builder.at(20).done_start(&fault(), Outcome::Installed);
+        builder.at(30).invoke_stop(&fault());
+        builder.at(40).done_stop(&fault(), Outcome::Installed);
+        let span = one(&builder);
         assert_eq!((span.certain, span.possible, span.healed_ns), (Some(20..30), 10..40, Some(40)));
     }
 
     #[test]
-    fn what_was_skipped_never_was_and_what_is_in_doubt_only_may_have_been() {
+    fn a_skipped_fault_has_no_span_and_one_in_doubt_is_only_possible() {
         let skipped = || Outcome::Skipped { reason: "no such node".to_owned() };
         let doubt = || Outcome::Indeterminate { reason: "timeout".to_owned() };
-        let mut made = Made::default();
-        made.at(10).invoke_start(&fault());
-        made.at(20).done_start(&fault(), skipped());
-        made.at(30).invoke_stop(&fault());
-        assert_eq!(spans(&made.history()), []);
-        let mut made = Made::default();
-        made.at(10).invoke_start(&fault());
-        made.at(20).done_start(&fault(), doubt());
-        assert_eq!((one(&made).certain, one(&made).possible), (None, 10..Nanos::MAX));
-        let mut made = Made::default();
-        made.at(10).invoke_start(&fault());
-        made.at(20).done_start(&fault(), Outcome::Installed);
-        made.at(30).invoke_stop(&fault());
-        made.at(40).done_stop(&fault(), doubt());
-        let span = one(&made);
+        let mut builder = Made::default();
+        builder.at(10).invoke_start(&fault());
+        builder.at(20).done_start(&fault(), skipped());
+        builder.at(30).invoke_stop(&fault());
+        assert_eq!(spans(&builder.history()), []);
+        let mut builder = Made::default();
+        builder.at(10).invoke_start(&fault());
+        builder.at(20).done_start(&fault(), doubt());
+        assert_eq!((one(&builder).certain, one(&builder).possible), (None, 10..Nanos::MAX));
+        let mut builder = Made::default();
+        builder.at(10).invoke_start(&fault());
+        builder.at(20).done_start(&fault(), Outcome::Installed);
+        builder.at(30).invoke_stop(&fault());
+        builder.at(40).done_stop(&fault(), doubt());
+        let span = one(&builder);
         let wanted = (Some(20..30), 10..Nanos::MAX, None);
         assert_eq!((span.certain, span.possible, span.healed_ns), wanted, "a heal in doubt");
     }

@@ -138,7 +138,7 @@ fn is_linearizable(start: Register, answered: &[Step], doubtful: &[Step]) -> boo
 
 /// The value of each revision, as far as replies revealed it.
 fn values(answered: &[Step]) -> BTreeMap<Revision, u64> {
-    let told = answered.iter().filter_map(|step| match (step.ask, step.answer?) {
+    let revealed = answered.iter().filter_map(|step| match (step.ask, step.answer?) {
         (Ask::Read, Answer::Read(version)) => Some((version.revision, version.value)),
         (Ask::Write { value } | Ask::Cas { value, .. }, Answer::Made(revision)) => {
             Some((revision, value))
@@ -146,17 +146,18 @@ fn values(answered: &[Step]) -> BTreeMap<Revision, u64> {
         (Ask::Read, Answer::Made(_) | Answer::Refused(_))
         | (Ask::Write { .. } | Ask::Cas { .. }, Answer::Read(_) | Answer::Refused(_)) => None,
     });
-    told.collect()
+    revealed.collect()
 }
 
 /// The operations in doubt that may have made a revision which the window mentions. A write that no
 /// client saw is never needed to explain the window.
 fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>) -> Vec<Step> {
-    let spoken: BTreeSet<Revision> = window.iter().flat_map(Step::revisions).collect();
-    let told: BTreeSet<Option<u64>> = spoken.iter().map(|it| values.get(it).copied()).collect();
+    let mentioned: BTreeSet<Revision> = window.iter().flat_map(Step::revisions).collect();
+    let revealed: BTreeSet<Option<u64>> =
+        mentioned.iter().map(|revision| values.get(revision).copied()).collect();
     let last = window.iter().filter_map(|step| step.before).max().unwrap_or(0);
     let begun = doubtful.iter().filter(|step| step.after < last);
-    let explains = |step: &&Step| told.contains(&None) || told.contains(&step.ask.value());
+    let explains = |step: &&Step| revealed.contains(&None) || revealed.contains(&step.ask.value());
     let some: Vec<Step> = begun.clone().filter(explains).cloned().collect();
     // A `cas` on a revision whose value is unknown may follow any other operation in doubt.
     let follows_another = some.iter().any(|step| match step.ask {
@@ -169,7 +170,7 @@ fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>
 impl Step {
     /// Converts a call on the cluster's configuration; `None` if the call gives no information.
     fn of(call: &Call<'_>) -> Option<Step> {
-        let (ask, answer) = match (call.f(), call.kind()) {
+        let (request, answer) = match (call.f(), call.kind()) {
             (F::Read(Read { local: None, found: Some(found) }), Kind::Ok) => {
                 (Ask::Read, Some(Answer::Read(*found)))
             }
@@ -177,12 +178,12 @@ impl Step {
                 (Ask::Write { value: write.value }, write.revision.map(Answer::Made))
             }
             (F::Cas(Cas { if_revision, value, revision }), Kind::Ok | Kind::Info) => {
-                let ask = Ask::Cas { if_revision: *if_revision, value: *value };
-                (ask, revision.map(Answer::Made))
+                let request = Ask::Cas { if_revision: *if_revision, value: *value };
+                (request, revision.map(Answer::Made))
             }
             (F::Cas(Cas { if_revision, value, revision: Some(found) }), Kind::Fail) => {
-                let ask = Ask::Cas { if_revision: *if_revision, value: *value };
-                (ask, Some(Answer::Refused(*found)))
+                let request = Ask::Cas { if_revision: *if_revision, value: *value };
+                (request, Some(Answer::Refused(*found)))
             }
             (
                 F::Read(_)
@@ -200,7 +201,7 @@ impl Step {
         let answer = answer.filter(|_| call.kind() != Kind::Info);
         let before = answer.and(Some(call.before()));
         let at_ns = call.invoked.time_ns;
-        Some(Step { after: call.after(), before, ask, answer, at_ns })
+        Some(Step { after: call.after(), before, ask: request, answer, at_ns })
     }
 
     /// The revisions that this step proves to exist.
@@ -211,12 +212,12 @@ impl Step {
             }
             Ask::Cas { .. } | Ask::Read | Ask::Write { .. } => None,
         };
-        let told = self.answer.map(|answer| match answer {
+        let revealed = self.answer.map(|answer| match answer {
             Answer::Read(Version { revision, .. })
             | Answer::Made(revision)
             | Answer::Refused(revision) => revision,
         });
-        named.into_iter().chain(told).collect()
+        named.into_iter().chain(revealed).collect()
     }
 
     fn newest(&self) -> Option<Revision> {

@@ -154,7 +154,7 @@ pub(super) fn setup() -> Setup {
         ttl_ns: 1_000 * MS,
         drift_ppm: 10_000,
         error_bound_ns: MS,
-        directors: (1..=3).map(|it| Director { name: name(it), macs: vec![mac(it)] }).collect(),
+        directors: (1..=3).map(|nth| Director { name: name(nth), macs: vec![mac(nth)] }).collect(),
         voters: (1..=3).map(name).collect(),
         vips: BTreeMap::from([(vip(), "VI_1".to_owned())]),
         grants_complete: true,

@@ -58,8 +58,8 @@ struct Found {
 }
 
 pub(super) fn judge(run: &Run) -> Judged {
-    let witnesses = &run.observations.neighbours;
-    let records = witnesses.values().flat_map(|seen| &seen.records);
+    let observers = &run.observations.neighbours;
+    let records = observers.values().flat_map(|seen| &seen.records);
     let known = records.filter(|(vip, _)| run.setup.vips.contains_key(vip));
     let (mut answers, mut shared, mut misdated) = (0_usize, 0_usize, 0_usize);
     for answer in known.flat_map(|(_, record)| &record.answers) {
@@ -78,7 +78,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         found.doubts.extend(of_vip.doubts);
         found.unfenced += of_vip.unfenced;
     }
-    for (name, seen) in witnesses {
+    for (name, seen) in observers {
         if seen.frames_lost > 0 {
             found
                 .doubts
@@ -92,8 +92,8 @@ pub(super) fn judge(run: &Run) -> Judged {
         plural(run.setup.vips.len(), "VIP"),
         ms(run.setup.error_bound_ns)
     ));
-    let grains = witnesses.iter().map(|(name, seen)| grain(name, seen));
-    let notes = notes.chain(grains).chain(frames::note(run, found.unfenced));
+    let resolutions = observers.iter().map(|(name, seen)| grain(name, seen));
+    let notes = notes.chain(resolutions).chain(frames::note(run, found.unfenced));
     Judged::by(found.violations, &found.doubts, notes.collect())
 }
 
@@ -142,8 +142,8 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
 
 /// The replies seen by all observers, sorted by when the probe was sent.
 fn answers_of(run: &Run, vip: IpAddr) -> Vec<Answer> {
-    let witnesses = run.observations.neighbours.values();
-    let records = witnesses.filter_map(|seen| seen.records.get(&vip));
+    let observers = run.observations.neighbours.values();
+    let records = observers.filter_map(|seen| seen.records.get(&vip));
     let mut answers: Vec<Answer> = records
         .flat_map(|record| &record.answers)
         .filter(|answer| !is_shared(answer.mac) && !is_misdated(answer))
@@ -169,7 +169,7 @@ pub fn doubled(run: &Run) -> Vec<Doubled> {
         .flat_map(|vip| run.observations.neighbours.values().map(move |seen| (*vip, seen)))
     {
         let (incidents, _) = same_question(&run.setup, seen, vip, &faults);
-        found.extend(incidents.iter().map(|one| one.in_figures(vip)));
+        found.extend(incidents.iter().map(|incident| incident.in_figures(vip)));
     }
     found
 }
@@ -193,26 +193,28 @@ fn same_question(
         answers.sort_unstable();
         let Some(&(first_ns, first)) = answers.first() else { continue };
         for &(received_ns, mac) in &answers[1..] {
-            let (one, other) = (name(setup, first), name(setup, mac));
+            let (first_name, second_name) = (name(setup, first), name(setup, mac));
             let may = |wanted: fn(&Span) -> bool| {
                 faults
                     .iter()
                     .filter(|span| wanted(span))
                     .any(|span| span.possible.start <= received_ns && sent_ns <= span.possible.end)
             };
-            let excused = if one == other {
+            let excused = if first_name == second_name {
                 // A second reply from one director is harmless, unless the MAC is a shared one.
                 !is_shared(mac) || may(|span| span.fault.effect.duplicates)
             } else {
                 may(|span| span.fault.effect.delay_ns > 0)
             };
-            if one != other && excused {
+            if first_name != second_name && excused {
                 held_back += 1;
             } else if !excused {
                 let after = |at_ns: Nanos| ms(at_ns.saturating_sub(sent_ns));
-                incident::add(&mut incidents, [one.clone(), other.clone()], sent_ns, || {
+                let who = [first_name.clone(), second_name.clone()];
+                incident::add(&mut incidents, who, sent_ns, || {
                     format!(
-                        "{vip}: one probe was answered by {one} after {} and by {other} after {}",
+                        "{vip}: one probe was answered by {first_name} after {} and by \
+                         {second_name} after {}",
                         after(first_ns),
                         after(received_ns)
                     )

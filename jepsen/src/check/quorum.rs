@@ -30,17 +30,19 @@ pub(super) fn judge(run: &Run) -> Judged {
                 for (vip, record) in &seen.records {
                     asked +=
                         record.sent_ns.iter().filter(|at| (from_ns..cut.end).contains(at)).count();
-                    let own = record.answers.iter().filter(|it| director.macs.contains(&it.mac));
+                    let own =
+                        record.answers.iter().filter(|reply| director.macs.contains(&reply.mac));
                     let inside: Vec<_> = own
-                        .filter(|it| it.sent_ns >= cut.start)
-                        .filter(|it| it.received_ns + setup.error_bound_ns < cut.end)
+                        .filter(|reply| reply.sent_ns >= cut.start)
+                        .filter(|reply| reply.received_ns + setup.error_bound_ns < cut.end)
                         // Skip replies misdated by a wall clock step: they may have arrived after
                         // the heal.
-                        .filter(|it| it.received_ns >= it.sent_ns)
+                        .filter(|reply| reply.received_ns >= reply.sent_ns)
                         .collect();
-                    let last_ns = inside.iter().map(|it| it.sent_ns - cut.start).max();
+                    let last_ns = inside.iter().map(|reply| reply.sent_ns - cut.start).max();
                     latest_ns = latest_ns.max(last_ns.unwrap_or(0));
-                    let late: Vec<_> = inside.iter().filter(|it| it.sent_ns > from_ns).collect();
+                    let late: Vec<_> =
+                        inside.iter().filter(|reply| reply.sent_ns > from_ns).collect();
                     if let (Some(first), Some(last)) = (late.first(), late.last()) {
                         violations.push(Violation::new(
                             first.sent_ns,
@@ -130,8 +132,8 @@ fn without_quorum(
             cut.extend(&span.fault.effect.cut);
         }
         let sets = electorates.iter().rev().find(|(at, _)| *at <= from_ns).map(|(_, sets)| sets);
-        let lost =
-            sets.is_some_and(|sets| sets.iter().all(|it| !can_renew(holder, it, &down, &cut)));
+        let lost = sets
+            .is_some_and(|sets| sets.iter().all(|voters| !can_renew(holder, voters, &down, &cut)));
         match found.last_mut() {
             Some(last) if lost && last.end == from_ns => last.end = until_ns,
             Some(_) | None if lost => found.push(from_ns..until_ns),
@@ -149,9 +151,9 @@ fn can_renew(
     down: &BTreeSet<&str>,
     cut: &BTreeSet<&Direction>,
 ) -> bool {
-    let open = |one: &str, other: &str| {
-        let (there, back) = (Direction::new(one, other), Direction::new(other, one));
-        one == other || !(cut.contains(&there) || cut.contains(&back))
+    let open = |node: &str, other: &str| {
+        let (there, back) = (Direction::new(node, other), Direction::new(other, node));
+        node == other || !(cut.contains(&there) || cut.contains(&back))
     };
     let alive = |node: &str| !down.contains(node);
     let leads = |leader: &String| {
@@ -179,36 +181,36 @@ mod tests {
     }
 
     fn judged(fault: &Fault, until_ns: Nanos) -> Judged {
-        let mut made = Made::default();
-        made.fault(fault, CUT, HEAL);
-        judge_made(&made, until_ns)
+        let mut builder = Made::default();
+        builder.fault(fault, CUT, HEAL);
+        judge_made(&builder, until_ns)
     }
 
     /// Checks a run in which ds1 replies until `until_ns`, and the probes continue after that.
-    fn judge_made(made: &Made, until_ns: Nanos) -> Judged {
+    fn judge_made(builder: &Made, until_ns: Nanos) -> Judged {
         let mut observations = seen(&reign(1, 4_000 * MS, until_ns));
-        let witness = observations.neighbours.get_mut("client").expect("the fixture has it");
-        let record = witness.records.get_mut(&vip()).expect("the fixture has it");
-        record.sent_ns = (2_000..5_000).map(|it| it * 2 * MS).collect();
-        judge(&run(made.history(), observations))
+        let observed = observations.neighbours.get_mut("client").expect("the fixture has it");
+        let record = observed.records.get_mut(&vip()).expect("the fixture has it");
+        record.sent_ns = (2_000..5_000).map(|nth| nth * 2 * MS).collect();
+        judge(&run(builder.history(), observations))
     }
 
     #[test]
-    fn silence_in_time_is_lawful() {
+    fn stopping_within_the_limit_is_valid() {
         let judged = judged(&isolated(), LAST - MS);
         assert_eq!(judged.verdict, Verdict::Valid);
         assert!(judged.notes[0].starts_with("1 period in"), "{:?}", judged.notes);
     }
 
     #[test]
-    fn an_answer_after_the_lease_is_proof() {
+    fn a_reply_after_the_lease_expired_is_a_violation() {
         let judged = judged(&isolated(), LAST + 10 * MS);
         let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
         assert!(violation.what.contains("the limit is 1011.0 ms"), "{violation}");
     }
 
     #[test]
-    fn whoever_keeps_a_majority_answers_on() {
+    fn a_director_with_a_majority_may_keep_replying() {
         let other = Fault::new(1, "other-side").with(Effect::split(&["ds3"], &["ds1", "ds2"]));
         let others = judged(&other, HEAL);
         assert_eq!(
@@ -223,63 +225,63 @@ mod tests {
     }
 
     #[test]
-    fn one_way_is_no_way() {
+    fn a_one_way_partition_counts_as_loss_of_quorum() {
         let deaf = Fault::new(1, "deaf").with(Effect::one_way(&["ds2", "ds3"], &["ds1"]));
         assert_eq!(violations(&judged(&deaf, HEAL - 10 * MS)).len(), 1);
     }
 
     #[test]
-    fn two_faults_together_take_what_neither_takes_alone() {
-        let mut made = Made::default();
+    fn two_faults_together_can_remove_the_quorum() {
+        let mut builder = Made::default();
         let cut = Fault::new(1, "cut").with(Effect::split(&["ds1"], &["ds2"]));
         let kill = Fault::new(2, "kill").with(Effect::down(&["ds3"]));
-        made.at(1_000 * MS).invoke_start(&cut);
-        made.done_start(&cut, Outcome::Installed);
-        made.at(CUT).invoke_start(&kill);
-        made.done_start(&kill, Outcome::Installed);
-        assert!(matches!(judge_made(&made, LAST - MS).verdict, Verdict::Valid));
-        assert_eq!(violations(&judge_made(&made, LAST + 10 * MS)).len(), 1);
+        builder.at(1_000 * MS).invoke_start(&cut);
+        builder.done_start(&cut, Outcome::Installed);
+        builder.at(CUT).invoke_start(&kill);
+        builder.done_start(&kill, Outcome::Installed);
+        assert!(matches!(judge_made(&builder, LAST - MS).verdict, Verdict::Valid));
+        assert_eq!(violations(&judge_made(&builder, LAST + 10 * MS)).len(), 1);
     }
 
     #[test]
-    fn other_faults_that_begin_and_end_meanwhile_do_not_divide_the_time() {
-        let mut made = Made::default();
-        made.at(CUT).invoke_start(&isolated());
-        made.done_start(&isolated(), Outcome::Installed);
+    fn unrelated_faults_do_not_split_a_period_without_quorum() {
+        let mut builder = Made::default();
+        builder.at(CUT).invoke_start(&isolated());
+        builder.done_start(&isolated(), Outcome::Installed);
         for nth in 1..=20 {
             let from_ns = CUT + nth * 150 * MS;
-            made.fault(&Fault::new(1 + nth, "loss"), from_ns, from_ns + 50 * MS);
+            builder.fault(&Fault::new(1 + nth, "loss"), from_ns, from_ns + 50 * MS);
         }
-        made.at(HEAL).invoke_stop(&isolated());
-        assert_eq!(violations(&judge_made(&made, LAST + 10 * MS)).len(), 1);
+        builder.at(HEAL).invoke_stop(&isolated());
+        assert_eq!(violations(&judge_made(&builder, LAST + 10 * MS)).len(), 1);
     }
 
     #[test]
     fn a_fault_in_doubt_or_an_answer_under_way_at_the_heal_proves_nothing() {
-        let mut made = Made::default();
-        made.at(CUT).invoke_start(&isolated());
-        made.done_start(&isolated(), Outcome::Indeterminate { reason: "timeout".to_owned() });
-        let judged = judge_made(&made, HEAL);
+        let mut builder = Made::default();
+        builder.at(CUT).invoke_start(&isolated());
+        builder.done_start(&isolated(), Outcome::Indeterminate { reason: "timeout".to_owned() });
+        let judged = judge_made(&builder, HEAL);
         assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
-        let mut made = Made::default();
-        made.fault(&isolated(), CUT, HEAL);
+        let mut builder = Made::default();
+        builder.fault(&isolated(), CUT, HEAL);
         for arrival_ns in [HEAL + MS, HEAL - 2 * MS] {
             let observations = seen(&[(HEAL - MS, arrival_ns, 1)]);
-            assert_eq!(judge(&run(made.history(), observations)).verdict, Verdict::Valid);
+            assert_eq!(judge(&run(builder.history(), observations)).verdict, Verdict::Valid);
         }
     }
 
     #[test]
     fn while_voters_change_either_majority_will_do() {
         // ds1 may already be the only voter, and then needs no other member.
-        let mut made = Made::default();
-        made.at(MS).voters(Kind::Invoke, &["ds1"]);
-        made.fault(&isolated(), CUT, HEAL);
-        let of = |made: &Made| {
-            let witness = seen(&reign(1, 4_000 * MS, HEAL));
-            judge(&run(made.history(), witness))
+        let mut builder = Made::default();
+        builder.at(MS).voters(Kind::Invoke, &["ds1"]);
+        builder.fault(&isolated(), CUT, HEAL);
+        let of = |builder: &Made| {
+            let observed = seen(&reign(1, 4_000 * MS, HEAL));
+            judge(&run(builder.history(), observed))
         };
-        assert!(matches!(of(&made).verdict, Verdict::Unknown(_) | Verdict::Valid));
+        assert!(matches!(of(&builder).verdict, Verdict::Unknown(_) | Verdict::Valid));
         let mut changed = Made::default();
         changed.at(MS).voters(Kind::Invoke, &["ds2", "ds3", "w1"]);
         changed.at(2 * MS).voters(Kind::Ok, &["ds2", "ds3", "w1"]);

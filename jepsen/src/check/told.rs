@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_verdict_counts_and_none_is_no_good_one() {
+    fn the_worst_verdict_counts_and_no_verdict_is_inconclusive() {
         let nothing = Verdict::Unknown(Doubt::NothingToJudge("no fault".to_owned()));
         let unclear = Verdict::Unknown(Doubt::Unclear("frames lost".to_owned()));
         let sum_of = |verdicts: &[&Verdict]| {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_are_told_with_their_grounds_and_not_without_end() {
+    fn verdicts_are_printed_with_notes_and_a_limited_number_of_violations() {
         let text = tell(&[judged(broken())]);
         assert!(
             text.starts_with("one-answerer  INVALID, 25 violations\n    2 answers\n"),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_run_is_judged_by_nobody() {
+    fn an_empty_run_gives_every_checker_nothing_to_judge() {
         for (checker, judged) in all(&Run::default()) {
             let nothing = matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_)));
             assert!(nothing, "{}: {judged:?}", checker.name);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_history_makes_no_verdict_good() {
+    fn a_full_history_makes_a_valid_verdict_inconclusive() {
         let mut run = super::super::made::run(Vec::new(), super::super::made::seen(&[(10, 20, 1)]));
         assert_eq!(all(&run)[0].1.verdict, Verdict::Valid);
         run.setup.refused = 3;
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_judge_that_stumbles_has_no_verdict() {
+    fn a_checker_that_panics_is_inconclusive() {
         fn stumble(_: &Run) -> Judged {
             panic!("planted")
         }

@@ -180,12 +180,12 @@ impl<'a> Order<'a> {
 
     fn judge(&mut self) {
         let latest = self.latest();
-        let accusations: Vec<(Call<'a>, String)> = makers::choose(self, &latest)
+        let violations: Vec<(Call<'a>, String)> = makers::choose(self, &latest)
             .into_iter()
             .chain(self.out_of_order(&latest))
             .chain(self.interlopers())
             .collect();
-        accusations.into_iter().for_each(|(call, what)| self.accuse(call, what));
+        violations.into_iter().for_each(|(call, what)| self.accuse(call, what));
     }
 
     /// For each revision except the first, finds the earliest-ending call that saw this revision or
@@ -244,7 +244,8 @@ impl<'a> Order<'a> {
             }
             let maker = known.said.iter().find(|(part, _)| *part == Part::Made);
             found.extend(maker.map(|(_, call)| {
-                let between = between.map_or_else(|| "none".to_owned(), |it| it.to_string());
+                let between =
+                    between.map_or_else(|| "none".to_owned(), |number| number.to_string());
                 (
                     *call,
                     format!(

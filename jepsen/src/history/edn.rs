@@ -63,8 +63,10 @@ fn value(f: &F) -> String {
 fn extras(f: &F) -> Vec<(&'static str, String)> {
     match f {
         F::Read(read) => read.local.iter().map(|node| ("local", text(node))).collect(),
-        F::Write(write) => write.revision.iter().map(|it| ("revision", it.to_string())).collect(),
-        F::Cas(cas) => cas.revision.iter().map(|it| ("revision", it.to_string())).collect(),
+        F::Write(write) => {
+            write.revision.iter().map(|number| ("revision", number.to_string())).collect()
+        }
+        F::Cas(cas) => cas.revision.iter().map(|number| ("revision", number.to_string())).collect(),
         F::Get(get) => get.by.iter().map(|by| ("by", text(by))).collect(),
         F::Command(command) => command.node.iter().map(|node| ("node", text(node))).collect(),
         F::Start(_) | F::Stop(_) | F::Voters(_) => Vec::new(),
@@ -107,8 +109,8 @@ fn list(words: &[String]) -> String {
 /// control characters.
 fn text(plain: &str) -> String {
     let mut out = String::from("\"");
-    for one in plain.chars() {
-        match one {
+    for character in plain.chars() {
+        match character {
             '"' => out.push_str("\\\""),
             '\\' => out.push_str("\\\\"),
             '\n' => out.push_str("\\n"),

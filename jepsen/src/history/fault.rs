@@ -114,10 +114,10 @@ impl Effect {
 
     /// All packets between the two sides are dropped, in both directions.
     #[must_use]
-    pub fn split(one: &[&str], other: &[&str]) -> Effect {
+    pub fn split(left: &[&str], right: &[&str]) -> Effect {
         let mut cut = Vec::new();
-        for from in one {
-            for to in other {
+        for from in left {
+            for to in right {
                 cut.push(Direction::new(from, to));
                 cut.push(Direction::new(to, from));
             }
@@ -128,8 +128,8 @@ impl Effect {
     /// Packets from the nodes in `from` to those in `to` are dropped. The reverse direction works.
     #[must_use]
     pub fn one_way(from: &[&str], to: &[&str]) -> Effect {
-        let ways = from.iter().flat_map(|from| to.iter().map(move |to| Direction::new(from, to)));
-        Effect { cut: ways.collect(), ..Effect::default() }
+        let paths = from.iter().flat_map(|from| to.iter().map(move |to| Direction::new(from, to)));
+        Effect { cut: paths.collect(), ..Effect::default() }
     }
 
     /// The daemons of `nodes` do not run.

@@ -64,17 +64,17 @@ impl Observations {
     #[must_use]
     pub fn to_lines(&self) -> String {
         let mut out = String::new();
-        for (medium, witnesses) in
+        for (medium, observers) in
             [(Medium::Neighbours, &self.neighbours), (Medium::Echoes, &self.echoes)]
         {
-            for (by, seen) in witnesses {
+            for (by, seen) in observers {
                 for line in lines_of(by, medium, seen) {
                     push(&mut out, &line);
                 }
             }
         }
-        for told in &self.told {
-            push(&mut out, &Line::Told(told.clone()));
+        for report in &self.told {
+            push(&mut out, &Line::Told(report.clone()));
         }
         out
     }
@@ -90,8 +90,8 @@ impl Observations {
                 serde_json::from_str(line).map_err(|error| LineError::new(number, &error))?;
             read.add(line);
         }
-        let witnesses = read.neighbours.values_mut().chain(read.echoes.values_mut());
-        for record in witnesses.flat_map(|seen| seen.records.values_mut()) {
+        let observers = read.neighbours.values_mut().chain(read.echoes.values_mut());
+        for record in observers.flat_map(|seen| seen.records.values_mut()) {
             record.frames.sort_unstable();
         }
         Ok(read)
@@ -128,7 +128,7 @@ impl Observations {
                 });
                 self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
-            Line::Told(told) => self.told.push(told),
+            Line::Told(report) => self.told.push(report),
         }
     }
 
@@ -220,22 +220,22 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
             // An empty entry keeps a VIP that was never probed in the record.
             lines.push(Line::Asked { by: by(), medium, vip, sent_ns: Vec::new() });
         }
-        for run in record.answers.chunk_by(|one, next| one.mac == next.mac) {
+        for run in record.answers.chunk_by(|previous, next| previous.mac == next.mac) {
             lines.extend(run.chunks(INSTANTS_PER_LINE).map(|some| Line::Answered {
                 by: by(),
                 medium,
                 vip,
                 mac: some[0].mac,
-                times_ns: some.iter().map(|one| [one.sent_ns, one.received_ns]).collect(),
+                times_ns: some.iter().map(|answer| [answer.sent_ns, answer.received_ns]).collect(),
             }));
         }
-        for run in record.claims.chunk_by(|one, next| one.mac == next.mac) {
+        for run in record.claims.chunk_by(|previous, next| previous.mac == next.mac) {
             lines.extend(run.chunks(INSTANTS_PER_LINE).map(|some| Line::Claimed {
                 by: by(),
                 medium,
                 vip,
                 mac: some[0].mac,
-                times_ns: some.iter().map(|one| one.received_ns).collect(),
+                times_ns: some.iter().map(|claim| claim.received_ns).collect(),
             }));
         }
         let mut frames = record.frames.clone();

@@ -37,9 +37,9 @@ impl Recorder {
     /// Allocates a process number for a new client, or for a client whose last operation ended in
     /// doubt.
     pub fn fresh_process(&self) -> Process {
-        let mut book = self.book();
-        book.processes += 1;
-        Process::Client(book.processes - 1)
+        let mut state = self.book();
+        state.processes += 1;
+        Process::Client(state.processes - 1)
     }
 
     /// Records that an operation begins. Call this before sending the request.
@@ -103,13 +103,13 @@ impl Recorder {
         f: F,
         error: Option<String>,
     ) -> Result<(), Refused> {
-        let mut book = self.book();
-        if book.ops.len() >= self.limit {
-            book.refused += 1;
+        let mut state = self.book();
+        if state.ops.len() >= self.limit {
+            state.refused += 1;
             return Err(Refused { limit: self.limit });
         }
-        let index = book.ops.len() as u64;
-        book.ops.push(Op { index, time_ns: (self.clock)(), process, kind, f, error });
+        let index = state.ops.len() as u64;
+        state.ops.push(Op { index, time_ns: (self.clock)(), process, kind, f, error });
         Ok(())
     }
 

@@ -22,8 +22,8 @@ fn ticking() -> Nanos {
 /// A history with an operation of every kind, and with the optional fields set.
 fn everything() -> Vec<Op> {
     let recorder = Recorder::new(100, ticking);
-    let one = recorder.fresh_process();
-    assert_eq!(one, ONE);
+    let client = recorder.fresh_process();
+    assert_eq!(client, ONE);
     let fault = || {
         let effect = Effect {
             down: vec!["ds3".to_owned()],
@@ -42,17 +42,17 @@ fn everything() -> Vec<Op> {
     let write = || {
         recorder.invoke(Process::Nemesis, voters())?;
         recorder.ok(Process::Nemesis, voters())?;
-        recorder.invoke(one, F::Read(Read { local: Some("ds1".to_owned()), found: None }))?;
-        recorder.ok(one, F::Read(Read { local: None, found: Some(version) }))?;
-        recorder.invoke(one, F::Write(Write { value: 13, revision: None }))?;
-        recorder.ok(one, F::Write(Write { value: 13, revision: Some(6) }))?;
-        recorder.invoke(one, F::Cas(Cas { if_revision: 4, value: 14, revision: None }))?;
+        recorder.invoke(client, F::Read(Read { local: Some("ds1".to_owned()), found: None }))?;
+        recorder.ok(client, F::Read(Read { local: None, found: Some(version) }))?;
+        recorder.invoke(client, F::Write(Write { value: 13, revision: None }))?;
+        recorder.ok(client, F::Write(Write { value: 13, revision: Some(6) }))?;
+        recorder.invoke(client, F::Cas(Cas { if_revision: 4, value: 14, revision: None }))?;
         let conflict = F::Cas(Cas { if_revision: 4, value: 14, revision: Some(6) });
-        recorder.fail(one, conflict, "the configuration is at revision 6, not 4")?;
+        recorder.fail(client, conflict, "the configuration is at revision 6, not 4")?;
         recorder.invoke(Process::Nemesis, F::Start(fault()))?;
         recorder.done(F::Start(fault().told(Outcome::Installed)))?;
-        recorder.invoke(one, F::Get(Get { vip, by: None }))?;
-        recorder.info(one, F::Get(Get { vip, by: Some("rs1".to_owned()) }), "timeout")?;
+        recorder.invoke(client, F::Get(Get { vip, by: None }))?;
+        recorder.info(client, F::Get(Get { vip, by: Some("rs1".to_owned()) }), "timeout")?;
         recorder.invoke(Process::Nemesis, F::Stop(Fault::new(7, "partition-halves")))?;
         recorder.done(F::Stop(Fault::new(7, "partition-halves").told(skipped)))?;
         recorder.done(F::Stop(Fault::new(7, "partition-halves").told(doubt)))?;
@@ -67,7 +67,7 @@ fn everything() -> Vec<Op> {
 }
 
 #[test]
-fn json_lines_are_read_again_as_they_were() {
+fn json_lines_round_trip() {
     let history = everything();
     let text = to_lines(&history);
     assert_eq!(text.lines().count(), history.len());
@@ -75,7 +75,7 @@ fn json_lines_are_read_again_as_they_were() {
 }
 
 #[test]
-fn edn_is_jepsens() {
+fn edn_matches_jepsens_format() {
     let text = to_edn(&everything());
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
@@ -100,7 +100,7 @@ fn edn_is_jepsens() {
 }
 
 #[test]
-fn a_history_with_a_hole_a_foreign_line_or_time_that_runs_back_is_refused() {
+fn a_history_with_a_gap_an_invalid_line_or_decreasing_time_is_rejected() {
     let text = to_lines(&everything());
     let mut lines: Vec<&str> = text.lines().collect();
     lines.remove(3);
@@ -115,7 +115,7 @@ fn a_history_with_a_hole_a_foreign_line_or_time_that_runs_back_is_refused() {
 }
 
 #[test]
-fn a_full_recorder_refuses_and_says_how_often() {
+fn a_full_recorder_refuses_entries_and_counts_them() {
     let recorder = Recorder::new(1, ticking);
     let read = || F::Read(Read::default());
     assert_eq!(recorder.invoke(ONE, read()), Ok(()));
@@ -124,7 +124,7 @@ fn a_full_recorder_refuses_and_says_how_often() {
 }
 
 #[test]
-fn many_threads_make_one_order() {
+fn concurrent_threads_record_one_ordered_history() {
     let recorder = Recorder::new(10_000, leasehold_lab::now_ns);
     std::thread::scope(|scope| {
         for _ in 0..8 {
@@ -144,7 +144,7 @@ fn many_threads_make_one_order() {
 }
 
 #[test]
-fn observations_are_read_again_as_they_were() {
+fn observations_round_trip() {
     let mac = |last| Mac([2, 0, 0, 0, 0, last]);
     let answer = |sent_ns, last| Answer { sent_ns, received_ns: sent_ns + 3, mac: mac(last) };
     let many = (0..700).map(|at| answer(at * 10, 1));
@@ -170,7 +170,7 @@ fn observations_are_read_again_as_they_were() {
         BTreeMap::from([(vip("192.0.2.1"), record), (vip("2001:db8::1"), Record::default())]);
     let seen = Observation { started_ns: 1, ended_ns: 9_000, frames_lost: 2, records };
     let source = Source { node: "ds1".to_owned(), run: 3, channel: "status".to_owned() };
-    let told = Told {
+    let report = Told {
         seen_ns: 5,
         source,
         word: Word::Serves,
@@ -181,7 +181,7 @@ fn observations_are_read_again_as_they_were() {
     let all = Observations {
         neighbours: BTreeMap::from([("client".to_owned(), seen.clone())]),
         echoes: BTreeMap::from([("client".to_owned(), Observation { frames_lost: 0, ..seen })]),
-        told: vec![told],
+        told: vec![report],
     };
     assert_eq!(Observations::from_lines(&all.to_lines()), Ok(all));
     let error = Observations::from_lines("{\"line\":\"x\"}").expect_err("no such line");
@@ -189,7 +189,7 @@ fn observations_are_read_again_as_they_were() {
 }
 
 #[test]
-fn a_folder_keeps_a_run() -> Result<(), Box<dyn std::error::Error>> {
+fn a_run_round_trips_through_its_folder() -> Result<(), Box<dyn std::error::Error>> {
     let place = tempfile::tempdir()?;
     let folder = Folder::new(place.path().join("run"));
     let setup = Setup {

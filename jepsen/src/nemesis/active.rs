@@ -42,27 +42,27 @@ impl Active {
     /// # Errors
     /// If the history is full. A fault that was already injected stays active, and will be healed.
     pub fn inject(&mut self, planned: Planned, world: &mut World) -> Result<(), LabError> {
-        let Planned { kind, length, mut package, .. } = planned;
+        let Planned { kind, length, package: mut injector, .. } = planned;
         let id = self.noted.len() as u64;
         let mut fault = Fault::new(id, &kind.name());
-        fault.detail = format!("{}, {} ms", package.legend(), length.as_millis());
+        fault.detail = format!("{}, {} ms", injector.legend(), length.as_millis());
         let from_ns = now_ns();
         write(world.recorder.invoke(Process::Nemesis, F::Start(fault.clone())))?;
-        let broken = package.inject(world).unwrap_or_else(Broken::from);
-        (fault.nodes, fault.effect) = (broken.nodes.clone(), broken.effect);
-        let told = fault.clone().told(broken.outcome.clone());
+        let injected = injector.inject(world).unwrap_or_else(Broken::from);
+        (fault.nodes, fault.effect) = (injected.nodes.clone(), injected.effect);
+        let completed = fault.clone().told(injected.outcome.clone());
         let legend = fault.detail.clone();
-        let (nodes, outcome) = (broken.nodes, broken.outcome);
-        let noted = Noted { id, kind, legend, nodes, outcome, from_ns, until_ns: 0 };
-        if let Outcome::Skipped { .. } = noted.outcome {
-            self.noted.push(Noted { until_ns: now_ns(), ..noted });
+        let (nodes, outcome) = (injected.nodes, injected.outcome);
+        let record = Noted { id, kind, legend, nodes, outcome, from_ns, until_ns: 0 };
+        if let Outcome::Skipped { .. } = record.outcome {
+            self.noted.push(Noted { until_ns: now_ns(), ..record });
         } else {
-            self.noted.push(noted);
+            self.noted.push(record);
             let heal_ns = now_ns() + nanos(length);
-            let tick_ns = package.every().map(|wait| now_ns() + nanos(wait));
-            self.lasting.push(Lasting { fault, package, heal_ns, tick_ns });
+            let tick_ns = injector.every().map(|wait| now_ns() + nanos(wait));
+            self.lasting.push(Lasting { fault, package: injector, heal_ns, tick_ns });
         }
-        write(world.recorder.done(F::Start(told)))
+        write(world.recorder.done(F::Start(completed)))
     }
 
     /// Heals the faults whose time is up, and runs the periodic work that is due.
@@ -76,10 +76,10 @@ impl Active {
                 self.heal(place, world)?;
                 continue;
             }
-            let one = &mut self.lasting[place];
-            if one.tick_ns.is_some_and(|at| at <= now) {
-                one.package.tick(world);
-                one.tick_ns = one.package.every().map(|wait| now_ns() + nanos(wait));
+            let active = &mut self.lasting[place];
+            if active.tick_ns.is_some_and(|at| at <= now) {
+                active.package.tick(world);
+                active.tick_ns = active.package.every().map(|wait| now_ns() + nanos(wait));
             }
         }
         Ok(())
@@ -100,10 +100,10 @@ impl Active {
     }
 
     fn heal(&mut self, place: usize, world: &mut World) -> Result<(), LabError> {
-        let mut one = self.lasting.remove(place);
-        one.fault.effect = crate::history::Effect::default();
-        let begun = world.recorder.invoke(Process::Nemesis, F::Stop(one.fault.clone()));
-        let healed = one.package.heal(world);
+        let mut active = self.lasting.remove(place);
+        active.fault.effect = crate::history::Effect::default();
+        let begun = world.recorder.invoke(Process::Nemesis, F::Stop(active.fault.clone()));
+        let healed = active.package.heal(world);
         // The history records whether the heal worked; the report, whether the fault took effect.
         let (stopped, outcome) = match &healed {
             Ok(outcome) => (Outcome::Installed, outcome.clone()),
@@ -112,15 +112,15 @@ impl Active {
                 (doubt.clone(), doubt)
             }
         };
-        if let Some(noted) = self.noted.iter_mut().find(|noted| noted.id == one.fault.id) {
-            noted.until_ns = now_ns();
+        if let Some(record) = self.noted.iter_mut().find(|record| record.id == active.fault.id) {
+            record.until_ns = now_ns();
             // For some faults, only the heal reveals whether they took effect.
-            if noted.outcome == Outcome::Installed && outcome != Outcome::Installed {
-                noted.outcome = outcome;
+            if record.outcome == Outcome::Installed && outcome != Outcome::Installed {
+                record.outcome = outcome;
             }
         }
         write(begun)?;
-        write(world.recorder.done(F::Stop(one.fault.told(stopped))))?;
+        write(world.recorder.done(F::Stop(active.fault.told(stopped))))?;
         healed.map(drop)
     }
 }

@@ -10,25 +10,25 @@ use super::{Broken, Package, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
 pub(super) fn full(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    ill(Ill::Full, random, site)
+    faulty_disk(Ill::Full, random, site)
 }
 
 pub(super) fn stall(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    ill(Ill::Stalled, random, site)
+    faulty_disk(Ill::Stalled, random, site)
 }
 
 pub(super) fn slow(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let take = random.between(site.ttl / 50, site.ttl);
-    ill(Ill::SlowSyncs(take), random, site)
+    faulty_disk(Ill::SlowSyncs(take), random, site)
 }
 
 pub(super) fn failing(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let syncs = if random.chance(50) { Syncs::Fail } else { Syncs::FailForGood };
-    ill(Ill::FailingSyncs(syncs), random, site)
+    faulty_disk(Ill::FailingSyncs(syncs), random, site)
 }
 
 pub(super) fn unreadable(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    ill(Ill::FailingReads, random, site)
+    faulty_disk(Ill::FailingReads, random, site)
 }
 
 pub(super) fn torn(random: &mut Random, site: &Site) -> Box<dyn Package> {
@@ -42,8 +42,8 @@ pub(super) fn reboot(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(Cut { unsynced, machine: true, target: Target::draw(random, site), member: None })
 }
 
-fn ill(ill: Ill, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    Box::new(IllDisk { ill, target: Target::draw(random, site), member: None, failed: 0 })
+fn faulty_disk(fault: Ill, random: &mut Random, site: &Site) -> Box<dyn Package> {
+    Box::new(IllDisk { ill: fault, target: Target::draw(random, site), member: None, failed: 0 })
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -166,11 +166,11 @@ impl Package for Cut {
             world.cluster.crash_disk(member, self.unsynced)
         };
         let names = vec![world.name(member)];
-        let mut broken = Broken::by(cut.map(drop), names.clone());
-        if broken.outcome == Outcome::Installed {
-            broken.effect = Effect { down: names, ..Effect::default() };
+        let mut injected = Broken::by(cut.map(drop), names.clone());
+        if injected.outcome == Outcome::Installed {
+            injected.effect = Effect { down: names, ..Effect::default() };
         }
-        Ok(broken)
+        Ok(injected)
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {

@@ -14,7 +14,7 @@ use crate::history::{Effect, Outcome};
 
 pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Package> {
     let late = random.between(site.ttl / 8, site.ttl / 3);
-    let then = match random.below(4) {
+    let follow_up = match random.below(4) {
         0 | 1 => Then::CutOff,
         2 => Then::StopDaemon,
         _ => Then::StopAll,
@@ -24,7 +24,7 @@ pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Package> {
     Box::new(LateAnswers {
         target,
         late,
-        then,
+        then: follow_up,
         after,
         seed,
         member: None,
@@ -64,12 +64,12 @@ impl LateAnswers {
     fn slow_down(&mut self, world: &World, member: usize) -> Result<(), LabError> {
         let others = world.others(member);
         let peers: Vec<&Host> = others.iter().map(|other| world.host(*other)).collect();
-        let (one, lan) = (world.host(member), &world.cluster.lan);
+        let (holder, lan) = (world.host(member), &world.cluster.lan);
         let manners = Manners { delay: self.late, ..Manners::default() };
         for (nth, peer) in (1_u64..).zip(&peers) {
-            self.back.push(lan.relay(peer, &[one], manners, self.seed.wrapping_add(nth))?);
+            self.back.push(lan.relay(peer, &[holder], manners, self.seed.wrapping_add(nth))?);
         }
-        self.out.push(lan.relay(one, &peers, Manners::default(), self.seed)?);
+        self.out.push(lan.relay(holder, &peers, Manners::default(), self.seed)?);
         Ok(())
     }
 }

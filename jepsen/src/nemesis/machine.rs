@@ -84,9 +84,9 @@ impl Package for Scarce {
             return Err(Skipped::because("nothing of it runs"));
         };
         let name = format!("leasehold-jepsen-{}-{}", std::process::id(), daemon.pid());
-        let cage = Cage::make(self.what, &name)?;
-        let caught = daemon.tree().iter().filter(|pid| cage.take(**pid)).count();
-        self.cage = Some((member, cage));
+        let cgroup = Cage::make(self.what, &name)?;
+        let caught = daemon.tree().iter().filter(|pid| cgroup.take(**pid)).count();
+        self.cage = Some((member, cgroup));
         let names = vec![world.name(member)];
         if caught == 0 {
             return Ok(Broken::in_doubt(names, &"no process could be put under the limit"));
@@ -95,8 +95,8 @@ impl Package for Scarce {
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
-        if let Some((member, cage)) = self.cage.take() {
-            drop(cage);
+        if let Some((member, cgroup)) = self.cage.take() {
+            drop(cgroup);
             // The OOM killer may have killed the daemon.
             world.revive(member)?;
         }
@@ -112,11 +112,11 @@ struct Cage {
 }
 
 impl Cage {
-    fn make(what: What, name: &str) -> Result<Cage, String> {
-        let [first, second] = what.limits();
+    fn make(resource: What, name: &str) -> Result<Cage, String> {
+        let [first, second] = resource.limits();
         let mut why = "no cgroup of this controller can be written".to_owned();
         for (root, (file, limit)) in [
-            (Path::new("/sys/fs/cgroup").join(what.controller()), first),
+            (Path::new("/sys/fs/cgroup").join(resource.controller()), first),
             (PathBuf::from("/sys/fs/cgroup"), second),
         ] {
             if !root.join("cgroup.procs").exists() {
@@ -127,10 +127,10 @@ impl Cage {
                 why = format!("{}: {error}", inside.display());
                 continue;
             }
-            let cage = Cage { outside: root, inside };
-            match fs::write(cage.inside.join(file), limit) {
-                Ok(()) => return Ok(cage),
-                Err(error) => why = format!("{}: {error}", cage.inside.join(file).display()),
+            let cgroup = Cage { outside: root, inside };
+            match fs::write(cgroup.inside.join(file), limit) {
+                Ok(()) => return Ok(cgroup),
+                Err(error) => why = format!("{}: {error}", cgroup.inside.join(file).display()),
             }
         }
         Err(why)
@@ -167,7 +167,7 @@ struct ClockJump {
 impl Package for ClockJump {
     fn legend(&self) -> String {
         let sign = if self.backwards { "-" } else { "+" };
-        let whose = self.target.map_or_else(|| "all".to_owned(), |one| format!("{one:?}"));
+        let whose = self.target.map_or_else(|| "all".to_owned(), |member| format!("{member:?}"));
         let by = self.by.as_millis();
         format!("time of day of {whose} by {sign}{by} ms and back").to_lowercase()
     }

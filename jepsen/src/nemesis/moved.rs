@@ -48,16 +48,16 @@ enum Phase {
 
 impl Moved {
     fn cut_off(&self, world: &mut World) -> Phase {
-        let ways = match network::ways_of(Target::Holder(self.from), world) {
-            Ok(ways) => ways,
+        let paths = match network::ways_of(Target::Holder(self.from), world) {
+            Ok(paths) => paths,
             Err(why) => return Phase::Failed(why),
         };
-        let order = world.cut(&ways).map_err(|error| error.to_string()).and_then(|()| {
+        let order = world.cut(&paths).map_err(|error| error.to_string()).and_then(|()| {
             let orders = world.orders.as_ref();
             let order = orders.and_then(|all| all.place(Change::Wander { to: Some(self.to) }));
             order.ok_or_else(|| "too many changes wait already".to_owned())
         });
-        Phase::CutOff { ways, order }
+        Phase::CutOff { ways: paths, order }
     }
 }
 
@@ -98,8 +98,8 @@ impl Package for Moved {
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         let reason = match std::mem::replace(&mut self.phase, Phase::Begun) {
-            Phase::CutOff { ways, order } => {
-                world.mend(&ways)?;
+            Phase::CutOff { ways: paths, order } => {
+                world.mend(&paths)?;
                 match order {
                     Ok(order) if order.is_done() => return Ok(Outcome::Installed),
                     Ok(_) => "the address did not move meanwhile".to_owned(),

@@ -108,31 +108,31 @@ enum Shape {
 
 impl Shape {
     fn ways(&self, world: &World) -> Result<Vec<(usize, usize)>, String> {
-        let both = |one: &[usize], other: &[usize]| {
-            let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b)));
+        let both = |left: &[usize], right: &[usize]| {
+            let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b)));
             pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect::<Vec<_>>()
         };
         match self {
             Shape::Halves(order) => {
-                let (one, other) = order.split_at(order.len() / 2);
-                Ok(both(one, other))
+                let (left, right) = order.split_at(order.len() / 2);
+                Ok(both(left, right))
             }
             Shape::Bridge(order) => {
                 let sides = &order[1..];
-                let (one, other) = sides.split_at(sides.len() / 2);
-                Ok(both(one, other))
+                let (left, right) = sides.split_at(sides.len() / 2);
+                Ok(both(left, right))
             }
             Shape::Alone(target) => {
-                let one = world.resolve(*target)?;
-                Ok(both(&[one], &world.others(one)))
+                let member = world.resolve(*target)?;
+                Ok(both(&[member], &world.others(member)))
             }
             Shape::Out(target) => {
-                let one = world.resolve(*target)?;
-                Ok(world.others(one).into_iter().map(|other| (one, other)).collect())
+                let member = world.resolve(*target)?;
+                Ok(world.others(member).into_iter().map(|other| (member, other)).collect())
             }
             Shape::In(target) => {
-                let one = world.resolve(*target)?;
-                Ok(world.others(one).into_iter().map(|other| (other, one)).collect())
+                let member = world.resolve(*target)?;
+                Ok(world.others(member).into_iter().map(|other| (other, member)).collect())
             }
         }
     }
@@ -195,9 +195,10 @@ impl Package for Partition {
     }
 }
 
-fn cut(world: &World, ways: &[(usize, usize)]) -> Effect {
-    let way = |(from, to): &(usize, usize)| Direction::new(&world.name(*from), &world.name(*to));
-    Effect { cut: ways.iter().map(way).collect(), ..Effect::default() }
+fn cut(world: &World, paths: &[(usize, usize)]) -> Effect {
+    let direction =
+        |(from, to): &(usize, usize)| Direction::new(&world.name(*from), &world.name(*to));
+    Effect { cut: paths.iter().map(direction).collect(), ..Effect::default() }
 }
 
 /// Drops frames between a member and its peers at random.
@@ -212,9 +213,9 @@ impl Loss {
     fn set(&self, world: &World, member: usize, percent: u8) -> Result<(), LabError> {
         let others = world.others(member);
         let others: Vec<&Host> = others.iter().map(|other| world.host(*other)).collect();
-        let one = world.host(member);
-        world.cluster.lan.lose(&[one], &others, percent)?;
-        world.cluster.lan.lose(&others, &[one], percent)
+        let host = world.host(member);
+        world.cluster.lan.lose(&[host], &others, percent)?;
+        world.cluster.lan.lose(&others, &[host], percent)
     }
 }
 
@@ -256,11 +257,11 @@ impl Package for Slow {
         let others = world.others(member);
         let lan = &world.cluster.lan;
         let peers: Vec<&Host> = others.iter().map(|other| world.host(*other)).collect();
-        let one = world.host(member);
+        let host = world.host(member);
         let names = vec![world.name(member)];
-        let ways = std::iter::once((one, peers.clone()));
-        let ways = ways.chain(peers.iter().map(|peer| (*peer, vec![one])));
-        for (nth, (from, to)) in (0_u64..).zip(ways) {
+        let paths = std::iter::once((host, peers.clone()));
+        let paths = paths.chain(peers.iter().map(|peer| (*peer, vec![host])));
+        for (nth, (from, to)) in (0_u64..).zip(paths) {
             match lan.relay(from, &to, self.manners, self.seed.wrapping_add(nth)) {
                 Ok(relay) => self.relays.push(relay),
                 Err(error) => return Ok(Broken::in_doubt(names, &error)),

@@ -134,9 +134,9 @@ impl Package for Drain {
 
 /// Undoes a drain. It is repeated at the end of the run if it fails, or if the drain itself was not
 /// answered and may still be carried out.
-pub(super) fn undrain(world: &mut World, director: usize, word: u64, drain_answered: bool) {
+pub(super) fn undrain(world: &mut World, director: usize, choice: u64, drain_answered: bool) {
     let words = ["undrain".to_owned(), world.name(director)];
-    let asked = world.desk(word).ok().map(|(member, desk)| {
+    let asked = world.desk(choice).ok().map(|(member, desk)| {
         say(&desk, &world.recorder, world.name(member), &[&words[0], &words[1]])
     });
     let undone = matches!(asked.and_then(|errand| errand.answer(UNDRAIN_WITHIN)), Some(Ok(_)));

@@ -49,15 +49,15 @@ enum Whom {
 impl Whom {
     fn resolve(self, world: &World) -> Result<Vec<usize>, String> {
         match self {
-            Whom::One(target) => world.resolve(target).map(|one| vec![one]),
+            Whom::One(target) => world.resolve(target).map(|member| vec![member]),
             Whom::Everyone => Ok((0..world.site.members).collect()),
         }
     }
 }
 
 pub(super) fn kill(part: Part, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let whom = Whom::One(Target::draw(random, site));
-    Box::new(Kill { part, whom, down: Vec::new() })
+    let targets = Whom::One(Target::draw(random, site));
+    Box::new(Kill { part, whom: targets, down: Vec::new() })
 }
 
 pub(super) fn kill_all() -> Box<dyn Package> {
@@ -65,8 +65,8 @@ pub(super) fn kill_all() -> Box<dyn Package> {
 }
 
 pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let whom = Whom::One(Target::draw(random, site));
-    Box::new(Stop { part, whom, stopped: Vec::new() })
+    let targets = Whom::One(Target::draw(random, site));
+    Box::new(Stop { part, whom: targets, stopped: Vec::new() })
 }
 
 /// Freezes every member, as when the host of their virtual machines pauses.
@@ -75,14 +75,14 @@ pub(super) fn stop_all() -> Box<dyn Package> {
 }
 
 pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let whom = Whom::One(Target::draw(random, site));
-    Box::new(Restart { whom, down: Vec::new() })
+    let targets = Whom::One(Target::draw(random, site));
+    Box::new(Restart { whom: targets, down: Vec::new() })
 }
 
 /// Stops a holder with SIGTERM, so that its open flows reach a host without a daemon.
 pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let whom = Whom::One(Target::Holder(random.below(site.instances)));
-    Box::new(Restart { whom, down: Vec::new() })
+    let targets = Whom::One(Target::Holder(random.below(site.instances)));
+    Box::new(Restart { whom: targets, down: Vec::new() })
 }
 
 pub(super) fn rolling() -> Box<dyn Package> {
@@ -120,7 +120,8 @@ impl Package for Kill {
             for member in &killed {
                 world.hold(*member);
                 self.down.push(*member);
-                let gone = world.cluster.daemon(*member).and_then(|it| it.wait(DEAD_WITHIN));
+                let gone =
+                    world.cluster.daemon(*member).and_then(|daemon| daemon.wait(DEAD_WITHIN));
                 doubt = gone.err().or(doubt);
             }
         }
@@ -207,8 +208,9 @@ impl Package for Restart {
     fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
         let members = self.whom.resolve(world)?;
         for member in members {
-            let told = world.cluster.daemon(member).and_then(|it| it.kill(Signal::SIGTERM));
-            if told.is_ok() {
+            let signalled =
+                world.cluster.daemon(member).and_then(|daemon| daemon.kill(Signal::SIGTERM));
+            if signalled.is_ok() {
                 world.hold(member);
                 self.down.push(member);
             }
@@ -222,7 +224,8 @@ impl Package for Restart {
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         for member in &self.down {
-            let ended = world.cluster.daemon(*member).and_then(|it| it.wait(HANDOVER_WITHIN));
+            let ended =
+                world.cluster.daemon(*member).and_then(|daemon| daemon.wait(HANDOVER_WITHIN));
             if ended.is_err() {
                 // Kill a daemon that does not exit in time, as a service manager would.
                 if let Ok(daemon) = world.cluster.daemon(*member) {

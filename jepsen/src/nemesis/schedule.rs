@@ -49,14 +49,14 @@ impl Generator {
         let mut kinds = vec![first];
         if !first.stands_alone() {
             // Half of the steps have one fault, 40 % have two, and 10 % have three.
-            let company = match self.random.below(10) {
+            let extra_faults = match self.random.below(10) {
                 0..=4 => 0,
                 5..=8 => 1,
                 _ => 2,
             };
-            let sociable: Vec<Kind> =
+            let combinable: Vec<Kind> =
                 self.kinds.iter().copied().filter(|kind| !kind.stands_alone()).collect();
-            kinds.extend((0..company).map(|_| self.random.pick(&sociable)));
+            kinds.extend((0..extra_faults).map(|_| self.random.pick(&combinable)));
         }
         let faults = (0..).zip(kinds).map(|(nth, kind)| self.plan(nth, kind)).collect();
         let ttl = self.site.ttl;
@@ -76,8 +76,8 @@ impl Generator {
             _ => self.random.between(Duration::ZERO, self.site.ttl * 2),
         };
         let length = kind.length(&mut self.random, &self.site);
-        let package = kind.draw(&mut self.random, &self.site);
-        Planned { kind, after, length, package }
+        let injector = kind.draw(&mut self.random, &self.site);
+        Planned { kind, after, length, package: injector }
     }
 
     fn next_kind(&mut self) -> Kind {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_has_its_turn_in_each_round_and_company_comes_in_twos_and_threes() {
+    fn each_round_has_every_kind_and_steps_have_one_to_three_faults() {
         let steps = steps(1, Kind::all().len());
         let mut first: Vec<Kind> = steps.iter().map(|step| step.faults[0].kind).collect();
         first.sort_unstable();
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_alone_has_no_company() {
+    fn an_exclusive_fault_is_never_combined() {
         for step in steps(5, 300) {
             let alone = step.faults.iter().any(|fault| fault.kind.stands_alone());
             assert!(!alone || step.faults.len() == 1, "{step:?}");

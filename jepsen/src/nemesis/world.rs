@@ -117,7 +117,8 @@ impl World {
     /// The members that run and that no fault holds down.
     pub(super) fn answering(&self) -> Vec<usize> {
         let all = 0..self.site.members;
-        all.filter(|one| self.cluster.is_up(*one) && !self.held.contains_key(one)).collect()
+        all.filter(|member| self.cluster.is_up(*member) && !self.held.contains_key(member))
+            .collect()
     }
 
     /// The status from the first member that replies in time.
@@ -150,18 +151,18 @@ impl World {
                 let status = self.status().ok_or_else(silent)?;
                 let name = &self.subjects[nth].name;
                 let all = status["instances"].as_array();
-                let one = all.and_then(|all| all.iter().find(|one| one["name"] == **name));
-                named(one.and_then(|one| one["holder"].as_str()), "no holder")
+                let instance = all.and_then(|all| all.iter().find(|entry| entry["name"] == **name));
+                named(instance.and_then(|entry| entry["holder"].as_str()), "no holder")
             }
         }
     }
 
     /// Picks a running member to send a command to, by the random number `choice`.
-    pub(super) fn desk(&self, word: u64) -> Result<(usize, Desk), String> {
+    pub(super) fn desk(&self, choice: u64) -> Result<(usize, Desk), String> {
         let up = self.answering();
-        let one = up.get(usize::try_from(word).unwrap_or(0) % up.len().max(1));
-        let one = one.ok_or_else(|| "no member runs".to_owned())?;
-        Ok((*one, self.cluster.desk(*one)))
+        let picked = up.get(usize::try_from(choice).unwrap_or(0) % up.len().max(1));
+        let member = picked.ok_or_else(|| "no member runs".to_owned())?;
+        Ok((*member, self.cluster.desk(*member)))
     }
 
     /// Marks a member as held down by a fault, so that it is not restarted until it is released.
@@ -205,28 +206,28 @@ impl World {
     }
 
     /// Drops all packets on these paths, in addition to those that other faults have cut.
-    pub(super) fn cut(&mut self, ways: &[(usize, usize)]) -> Result<(), LabError> {
-        for way in ways {
-            *self.cuts.entry(*way).or_default() += 1;
+    pub(super) fn cut(&mut self, paths: &[(usize, usize)]) -> Result<(), LabError> {
+        for path in paths {
+            *self.cuts.entry(*path).or_default() += 1;
         }
-        self.cluster.lan.change_ways(&self.ends(ways), &[])
+        self.cluster.lan.change_ways(&self.ends(paths), &[])
     }
 
     /// Restores these paths, except those that another fault still cuts.
-    pub(super) fn mend(&mut self, ways: &[(usize, usize)]) -> Result<(), LabError> {
+    pub(super) fn mend(&mut self, paths: &[(usize, usize)]) -> Result<(), LabError> {
         let mut free = Vec::new();
-        for way in ways {
-            let count = self.cuts.entry(*way).or_default();
+        for path in paths {
+            let count = self.cuts.entry(*path).or_default();
             *count = count.saturating_sub(1);
             if *count == 0 {
-                self.cuts.remove(way);
-                free.push(*way);
+                self.cuts.remove(path);
+                free.push(*path);
             }
         }
         self.cluster.lan.change_ways(&[], &self.ends(&free))
     }
 
-    fn ends(&self, ways: &[(usize, usize)]) -> Vec<(&Host, &Host)> {
-        ways.iter().map(|(from, to)| (self.host(*from), self.host(*to))).collect()
+    fn ends(&self, paths: &[(usize, usize)]) -> Vec<(&Host, &Host)> {
+        paths.iter().map(|(from, to)| (self.host(*from), self.host(*to))).collect()
     }
 }

@@ -58,14 +58,14 @@ impl Svg {
 /// (section 2.2).
 pub(super) fn escape(plain: &str) -> String {
     let mut out = String::with_capacity(plain.len());
-    for one in plain.chars() {
-        match one {
+    for character in plain.chars() {
+        match character {
             '&' => out.push_str("&amp;"),
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
-            '\t' | '\n' | '\r' => out.push(one),
+            '\t' | '\n' | '\r' => out.push(character),
             '\u{fffe}' | '\u{ffff}' => out.push('\u{fffd}'),
             control if control.is_control() => out.push('\u{fffd}'),
             plain => out.push(plain),

@@ -112,7 +112,7 @@ fn every_element_of_the_picture_is_closed() {
 }
 
 #[test]
-fn a_long_history_is_thinned_but_never_of_what_went_wrong() {
+fn a_long_history_is_sampled_but_keeps_every_failure() {
     let mut run = Run::default();
     for nth in 0..50_000_u64 {
         let process = Process::Client(nth);

@@ -97,14 +97,14 @@ fn axis(svg: &mut Svg, scale: &Scale, (top, bottom): (f64, f64)) {
 /// Draws a strip for each VIP and observer, coloured by the director that replied. Outages are
 /// pale.
 fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
-    for (witness, seen) in &run.observations.neighbours {
+    for (observer, seen) in &run.observations.neighbours {
         let vips: Vec<&IpAddr> = seen.records.keys().collect();
         for vip in vips {
-            svg.text(4.0, y + BAR, "", &format!("{vip} by {witness}"));
+            svg.text(4.0, y + BAR, "", &format!("{vip} by {observer}"));
             svg.rect(scale.bar(seen.started_ns, seen.ended_ns, y), "silent", "no reply");
             for reign in seen.reigns(*vip) {
                 let director =
-                    run.setup.directors.iter().position(|it| it.macs.contains(&reign.mac));
+                    run.setup.directors.iter().position(|entry| entry.macs.contains(&reign.mac));
                 let class =
                     director.map_or_else(|| "stranger".to_owned(), |nth| format!("d{}", nth % 5));
                 let name = director.map_or_else(
@@ -150,8 +150,8 @@ fn clients(svg: &mut Svg, calls: &[Call<'_>], scale: &Scale, y: f64) -> f64 {
     let lanes = lanes_of(calls);
     // Calls that failed or are in doubt are always shown. Only successful calls are sampled.
     let plain = calls.iter().filter(|call| call.kind() == Kind::Ok).count();
-    let room = CALLS_MAX.saturating_sub(calls.len() - plain).max(1);
-    let stride = plain.div_ceil(room).max(1);
+    let budget = CALLS_MAX.saturating_sub(calls.len() - plain).max(1);
+    let stride = plain.div_ceil(budget).max(1);
     let (mut nth_plain, mut shown) = (0_usize, 0_usize);
     for call in calls {
         if call.kind() == Kind::Ok {

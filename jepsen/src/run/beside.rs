@@ -35,8 +35,8 @@ impl Row {
     pub fn new(run: &Run) -> Row {
         let ms = |ns: u64| ns as f64 / 1e6;
         let vips: BTreeSet<_> = run.setup.vips.keys().copied().collect();
-        let witnesses = run.observations.neighbours.values();
-        let records: Vec<_> = witnesses
+        let observers = run.observations.neighbours.values();
+        let records: Vec<_> = observers
             .clone()
             .flat_map(|seen| &seen.records)
             .filter(|(vip, _)| vips.contains(vip))
@@ -44,22 +44,22 @@ impl Row {
             .collect();
         let doubles = doubled(run);
         let outages: Vec<u64> = records.iter().flat_map(|record| silences(record)).collect();
-        let lengths = doubles.iter().map(|one| one.last_ns - one.first_ns);
-        let asked = witnesses.map(|seen| seen.ended_ns.saturating_sub(seen.started_ns)).max();
+        let lengths = doubles.iter().map(|period| period.last_ns - period.first_ns);
+        let asked = observers.map(|seen| seen.ended_ns.saturating_sub(seen.started_ns)).max();
         let setup = &run.setup;
         // A keepalived run stores its product name, which has spaces, as the profile.
-        let who = if setup.profile.contains(' ') {
+        let system = if setup.profile.contains(' ') {
             setup.profile.clone()
         } else {
             format!("leasehold, {}, {} directors", setup.profile, setup.directors.len())
         };
         Row {
-            who,
+            who: system,
             seed: setup.seed,
             seconds: ms(asked.unwrap_or(0)) / 1e3,
             faults: spans(&run.history).iter().filter(|span| span.certain.is_some()).count(),
             questions: records.iter().map(|record| record.sent_ns.len()).sum(),
-            twice: doubles.iter().map(|one| one.questions).sum(),
+            twice: doubles.iter().map(|period| period.questions).sum(),
             doubles: doubles.len(),
             longest_double_ms: ms(lengths.max().unwrap_or(0)),
             outages: outages.len(),

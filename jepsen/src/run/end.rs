@@ -31,17 +31,17 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct Rest(pub(super) Result<Duration, String>);
 
 /// Waits until every member runs and votes, every instance has a holder, and every VIP replies.
-pub(super) fn come_to_rest(world: &mut World, stage: &Stage) -> Rest {
+pub(super) fn come_to_rest(world: &mut World, testbed: &Stage) -> Rest {
     let begun = Instant::now();
-    Rest(rest(world, stage).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
+    Rest(rest(world, testbed).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
 }
 
-fn rest(world: &mut World, stage: &Stage) -> Result<(), LabError> {
+fn rest(world: &mut World, testbed: &Stage) -> Result<(), LabError> {
     world.cluster.lan.heal_all()?;
     let deadline = Instant::now() + REST_WITHIN;
     let mut last = LabError::Argument("recovery timed out before the first attempt".to_owned());
     while Instant::now() < deadline {
-        match settle(world, stage) {
+        match settle(world, testbed) {
             Ok(()) => return Ok(()),
             Err(error) => last = error,
         }
@@ -50,12 +50,12 @@ fn rest(world: &mut World, stage: &Stage) -> Result<(), LabError> {
 }
 
 /// Makes one attempt to bring the cluster back to normal. Each wait in it has its own timeout.
-fn settle(world: &mut World, stage: &Stage) -> Result<(), LabError> {
+fn settle(world: &mut World, testbed: &Stage) -> Result<(), LabError> {
     (0..world.site.members).try_for_each(|member| world.revive(member))?;
     world.cluster.wait_for_voters()?;
     while let Some(words) = world.debts.pop() {
-        let said: Vec<&str> = words.iter().map(String::as_str).collect();
-        if let Err(error) = world.cluster.cli(world.cluster.any_up()?, &said) {
+        let args: Vec<&str> = words.iter().map(String::as_str).collect();
+        if let Err(error) = world.cluster.cli(world.cluster.any_up()?, &args) {
             world.debts.push(words);
             return Err(error);
         }
@@ -64,7 +64,7 @@ fn settle(world: &mut World, stage: &Stage) -> Result<(), LabError> {
         world.cluster.wait_for_holder(&subject.name)?;
     }
     bring_home(world)?;
-    stage.observer().map_or(Ok(()), |observer| observer.wait_for_all(ANSWER_WITHIN))
+    testbed.observer().map_or(Ok(()), |observer| observer.wait_for_all(ANSWER_WITHIN))
 }
 
 /// Puts the wandering VIP into the first instance, so that a director must answer for it.
@@ -95,7 +95,7 @@ pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabErr
 /// stopped.
 pub(super) fn look(
     world: &World,
-    stage: &Stage,
+    testbed: &Stage,
     failures: &mut Vec<LabError>,
 ) -> Result<Final, LabError> {
     let members = 0..world.site.members;
@@ -105,7 +105,10 @@ pub(super) fn look(
         desks.iter().find_map(|desk| export(desk, false).ok())
     })?;
     let alike = until("every member to have the last revision", ANSWER_WITHIN, || {
-        desks.iter().all(|desk| export(desk, true).is_ok_and(|(it, _)| it == newest)).then_some(())
+        desks
+            .iter()
+            .all(|desk| export(desk, true).is_ok_and(|(revision, _)| revision == newest))
+            .then_some(())
     });
     // A timeout is no error: the checkers report members that differ.
     drop(alike);
@@ -124,15 +127,15 @@ pub(super) fn look(
     // Retry, as a VIP may still be moving to its preferred director. The last reading is judged.
     let mut unread = None;
     let _ = until("the kernels to reach the expected state", SETTLED_WITHIN, || {
-        match kernels(world, stage) {
+        match kernels(world, testbed) {
             Ok((plan, kernels)) => (end.plan, end.kernels, unread) = (plan, kernels, None),
             Err(error) => {
                 unread = Some(error);
                 return None;
             }
         }
-        let found = Run { setup: stage.setup.clone(), end: Some(end.clone()), ..Run::default() };
-        let judged = check::CHECKERS.iter().find(|it| it.name == "convergence")?;
+        let found = Run { setup: testbed.setup.clone(), end: Some(end.clone()), ..Run::default() };
+        let judged = check::CHECKERS.iter().find(|checker| checker.name == "convergence")?;
         ((judged.judge)(&found).verdict == Verdict::Valid).then_some(())
     });
     failures.extend(unread);
@@ -141,19 +144,20 @@ pub(super) fn look(
 
 /// Reads the expected state from the cluster's status, and the actual state of each director's
 /// kernel.
-fn kernels(world: &World, stage: &Stage) -> Result<(Planned, Vec<Kernel>), LabError> {
-    let plan = planned(world, &stage.vips)?;
+fn kernels(world: &World, testbed: &Stage) -> Result<(Planned, Vec<Kernel>), LabError> {
+    let plan = planned(world, &testbed.vips)?;
     let mut kernels = Vec::new();
     for (nth, node) in world.cluster.nodes()[..world.site.directors].iter().enumerate() {
         let gates = fence::gates(&node.host, &world.cluster.pin_dir(nth)?)?;
         let text = node.host.ip("-o addr show")?;
-        let bound =
-            |vip: &&IpAddr| text.split_whitespace().any(|it| it.starts_with(&format!("{vip}/")));
+        let bound = |vip: &&IpAddr| {
+            text.split_whitespace().any(|word| word.starts_with(&format!("{vip}/")))
+        };
         kernels.push(Kernel {
             node: node.name.clone(),
             taken_ns: now_ns(),
-            addresses: stage.vips.iter().filter(bound).copied().collect(),
-            gates: gates.into_iter().filter(|(vip, _)| stage.vips.contains(vip)).collect(),
+            addresses: testbed.vips.iter().filter(bound).copied().collect(),
+            gates: gates.into_iter().filter(|(vip, _)| testbed.vips.contains(vip)).collect(),
             ..Kernel::default()
         });
     }
@@ -162,11 +166,11 @@ fn kernels(world: &World, stage: &Stage) -> Result<(Planned, Vec<Kernel>), LabEr
 
 fn kept(desk: &Desk) -> Result<(Vec<Config>, u64), LabError> {
     let json = parsed(&desk.cli(&["history", "--json", "--local"])?)?;
-    let one = |entry: &Value| {
+    let parse_entry = |entry: &Value| {
         let value = entry["message"].as_str().and_then(|text| text.parse().ok());
         Some(Config { revision: entry["revision"].as_u64()?, value })
     };
-    let all = json["revisions"].as_array().into_iter().flatten().filter_map(one).collect();
+    let all = json["revisions"].as_array().into_iter().flatten().filter_map(parse_entry).collect();
     Ok((all, json["dropped"].as_u64().unwrap_or_default()))
 }
 
@@ -195,30 +199,30 @@ fn parsed(text: &str) -> Result<Value, LabError> {
 /// Runs the checkers, writes the run's folder, and returns the report.
 pub(super) fn judge(
     settings: &Settings,
-    stage: &Stage,
+    testbed: &Stage,
     active: &Active,
     seen: Seen,
     rest: Rest,
     last: Result<Final, LabError>,
 ) -> Result<Report, LabError> {
-    let history = stage.recorder.history();
-    let mut report = Report::new(settings, &stage.folder, active, &history, rest.0);
+    let history = testbed.recorder.history();
+    let mut report = Report::new(settings, &testbed.folder, active, &history, rest.0);
     report.failures.extend(seen.failures.iter().map(ToString::to_string));
     let end = last.map_err(|error| report.failures.push(error.to_string())).ok();
     report.weigh(&seen.observation);
-    let (still, wandering) = apart(seen.observation, stage.wanderer());
+    let (still, wandering) = apart(seen.observation, testbed.wanderer());
     let neighbours = BTreeMap::from([("client".to_owned(), still)]);
     let observations = Observations { neighbours, told: seen.told, ..Observations::default() };
-    let run = Run { setup: stage.setup.clone(), history, observations, end };
+    let run = Run { setup: testbed.setup.clone(), history, observations, end };
     report.judged = check::all(&run);
     let wanderer = Observations {
         neighbours: BTreeMap::from([("client".to_owned(), wandering.clone())]),
         ..Observations::default()
     };
-    report.wanderer = Some(alone(&run, stage.wanderer(), wandering));
-    let written = Folder::new(&stage.folder).write("wanderer.jsonl", &wanderer.to_lines());
+    report.wanderer = Some(alone(&run, testbed.wanderer(), wandering));
+    let written = Folder::new(&testbed.folder).write("wanderer.jsonl", &wanderer.to_lines());
     written
-        .and_then(|()| write(&stage.folder, &run, &report))
+        .and_then(|()| write(&testbed.folder, &run, &report))
         .map_err(|error| LabError::Argument(error.to_string()))?;
     Ok(report)
 }

@@ -42,7 +42,10 @@ fn entries(json: &str) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
         let words = value.as_array()?.iter();
         words.map(|word| u8::from_str_radix(word.as_str()?.strip_prefix("0x")?, 16).ok()).collect()
     };
-    all.as_array()?.iter().map(|one| Some((bytes(&one["key"])?, bytes(&one["value"])?))).collect()
+    all.as_array()?
+        .iter()
+        .map(|entry| Some((bytes(&entry["key"])?, bytes(&entry["value"])?)))
+        .collect()
 }
 
 #[cfg(test)]

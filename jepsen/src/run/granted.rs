@@ -12,7 +12,7 @@ use crate::history::{Source, Told, Word};
 /// Reads the grants from all logs in `folder`, each named `NODE.START.log`. Some member applies and
 /// logs each grant, either before it exits or after its next start.
 pub(super) fn all(folder: &Path) -> io::Result<Vec<Told>> {
-    let mut told = Vec::new();
+    let mut reports = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         let name = path.file_stem().map(|name| name.to_string_lossy().into_owned());
@@ -24,27 +24,27 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<Told>> {
         // The log of a killed daemon may end in the middle of a UTF-8 character.
         let text = fs::read(&path)?;
         let text = String::from_utf8_lossy(&text);
-        told.extend(first(text.lines().filter_map(|line| grant(line, &source))));
+        reports.extend(first(text.lines().filter_map(|line| grant(line, &source))));
     }
-    told.sort_by_key(|told| told.seen_ns);
-    Ok(told)
+    reports.sort_by_key(|report| report.seen_ns);
+    Ok(reports)
 }
 
 /// Keeps only the first report of each grant.
 fn first(all: impl Iterator<Item = Told>) -> impl Iterator<Item = Told> {
     let mut known = BTreeSet::new();
-    all.filter(move |told| known.insert(name(told)))
+    all.filter(move |report| known.insert(name(report)))
 }
 
-fn name(told: &Told) -> (String, u64, String) {
-    (told.group.clone(), told.epoch, told.holder.clone())
+fn name(report: &Told) -> (String, u64, String) {
+    (report.group.clone(), report.epoch, report.holder.clone())
 }
 
 /// Whether the logs contain every grant that a status reported. False if they contain none, since
 /// the daemon then does not log grants.
-pub(super) fn has_all(grants: &[Told], told: &[Told]) -> bool {
+pub(super) fn has_all(grants: &[Told], reports: &[Told]) -> bool {
     let known: BTreeSet<_> = grants.iter().map(name).collect();
-    !known.is_empty() && told.iter().all(|told| known.contains(&name(told)))
+    !known.is_empty() && reports.iter().all(|report| known.contains(&name(report)))
 }
 
 fn grant(line: &str, source: &Source) -> Option<Told> {
@@ -62,7 +62,7 @@ mod tests {
         let source = Source { node: "ds2".to_owned(), run: 3, channel: "log".to_owned() };
         let line = "2026-11-21T22:08:20.400422Z DEBUG leasehold::grants: granted boot_ns=87 \
                     epoch=30 holder=\"ds1\" group=\"VI_1\"";
-        let told = Told {
+        let report = Told {
             seen_ns: 87,
             source: source.clone(),
             word: Word::Holds,
@@ -70,7 +70,7 @@ mod tests {
             epoch: 30,
             holder: "ds1".to_owned(),
         };
-        assert_eq!(grant(line, &source), Some(told));
+        assert_eq!(grant(line, &source), Some(report));
         let read = grant(line, &source).into_iter().collect::<Vec<_>>();
         let twice = [read.clone(), read.clone()].concat();
         assert_eq!(first(twice.into_iter()).collect::<Vec<_>>(), read);

@@ -86,19 +86,19 @@ impl Settings {
 pub fn run(
     settings: &Settings,
     stop: &AtomicBool,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<Report, LabError> {
     let recorder = Arc::new(Recorder::new(HISTORY_MAX, now_ns));
-    let mut stage = Stage::build(settings, &recorder)?;
-    let mut world = stage.world(settings, &recorder)?;
-    stage.open(settings, &mut world)?;
-    tell(&format!("the cluster is up; injecting faults for {} s", settings.seconds));
+    let mut testbed = Stage::build(settings, &recorder)?;
+    let mut world = testbed.world(settings, &recorder)?;
+    testbed.open(settings, &mut world)?;
+    progress(&format!("the cluster is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
-    let mut unhealed = break_things(settings, &mut world, &mut active, stop, &mut tell);
+    let mut unhealed = break_things(settings, &mut world, &mut active, stop, &mut progress);
     // Heal every remaining fault, even after an error.
     unhealed.extend(active.heal_all(&mut world));
-    tell("all faults are healed; waiting for the cluster to recover");
-    stage.close(settings, world, active, unhealed)
+    progress("all faults are healed; waiting for the cluster to recover");
+    testbed.close(settings, world, active, unhealed)
 }
 
 /// Injects and heals faults until the time is up or the history is full. Returns the errors.
@@ -107,7 +107,7 @@ fn break_things(
     world: &mut World,
     active: &mut Active,
     stop: &AtomicBool,
-    tell: &mut impl FnMut(&str),
+    progress: &mut impl FnMut(&str),
 ) -> Vec<LabError> {
     let mut generator = Generator::new(settings.seed, &settings.kinds, world.site);
     let end_ns = now_ns() + settings.seconds * 1_000_000_000;
@@ -126,8 +126,8 @@ fn break_things(
                     failed.push(full);
                     return failed;
                 }
-                if let Some(noted) = active.noted.last() {
-                    tell(&report::line(noted));
+                if let Some(record) = active.noted.last() {
+                    progress(&report::line(record));
                 }
             }
             // Continue after a failed heal. The recovery at the end tries again, and its result is

@@ -83,7 +83,7 @@ pub fn run_pair(
     peer: Peer,
     settings: &Settings,
     stop: &AtomicBool,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<Report, LabError> {
     let recorder = Arc::new(Recorder::new(HISTORY_MAX, now_ns));
     let folder = folder(settings)?;
@@ -91,11 +91,11 @@ pub fn run_pair(
     let vips: Vec<IpAddr> = world.subjects.iter().map(|subject| subject.vip).collect();
     let observer = world.cluster.lan.observe(&world.cluster.client, &vips)?;
     settle(&world, &observer)?;
-    tell(&format!("the pair is up; injecting faults for {} s", settings.seconds));
+    progress(&format!("the pair is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
-    let mut failures = break_things(settings, &mut world, &mut active, stop, &mut tell);
+    let mut failures = break_things(settings, &mut world, &mut active, stop, &mut progress);
     failures.extend(active.heal_all(&mut world));
-    tell("all faults are healed; waiting for the pair to recover");
+    progress("all faults are healed; waiting for the pair to recover");
     let begun = Instant::now();
     let rest = come_to_rest(&mut world, &observer).map(|()| begun.elapsed());
     let seen = observer.stop()?;
@@ -133,7 +133,7 @@ fn world(peer: Peer, logs: PathBuf, recorder: &Arc<Recorder>) -> Result<World, L
     for (name, vip, vrid) in INSTANCES {
         routers.push(Router { name: name.to_owned(), vrid, vip: address(vip)? });
     }
-    let subject = |one: &Router| Subject { name: one.name.clone(), vip: one.vip };
+    let subject = |router: &Router| Subject { name: router.name.clone(), vip: router.vip };
     let subjects: Vec<Subject> = routers.iter().map(subject).collect();
     let cluster = Cluster::pair(Pair { version, advert_int, routers, logs: Some(logs) })?;
     let members = cluster.nodes().len();

@@ -53,7 +53,7 @@ impl Report {
         folder: &Path,
         active: &Active,
         history: &[Op],
-        rest: Result<Duration, String>,
+        recovery: Result<Duration, String>,
     ) -> Report {
         let mut operations: BTreeMap<&'static str, [usize; 3]> = BTreeMap::new();
         for op in history {
@@ -76,7 +76,7 @@ impl Report {
             folder: folder.to_owned(),
             noted: active.noted.clone(),
             operations,
-            rest,
+            rest: recovery,
             outages: BTreeMap::new(),
             late_ms: active.late_ns as f64 / 1e6,
             judged: Vec::new(),
@@ -105,9 +105,9 @@ impl Report {
             Some(Verdict::Valid | Verdict::Unknown(_)) => Sum::Good,
             None => Sum::Unclear,
         };
-        let rest = if self.rest.is_ok() { Sum::Good } else { Sum::Broken };
+        let recovery = if self.rest.is_ok() { Sum::Good } else { Sum::Broken };
         let testbed = if self.failures.is_empty() { Sum::Good } else { Sum::Unclear };
-        check::sum(&self.judged).max(wandering).max(rest).max(testbed)
+        check::sum(&self.judged).max(wandering).max(recovery).max(testbed)
     }
 
     /// The checker with the earliest violation, and that violation's time.
@@ -116,7 +116,7 @@ impl Report {
         let all = judged.chain(self.wanderer.as_ref().map(|judged| ("wanderer", judged)));
         let found = all.filter_map(|(name, judged)| match &judged.verdict {
             Verdict::Invalid(all) => {
-                let instants = all.iter().map(|one| one.at_ns).filter(|at| *at > 0);
+                let instants = all.iter().map(|violation| violation.at_ns).filter(|at| *at > 0);
                 instants.min().map(|at| (name, at))
             }
             Verdict::Valid | Verdict::Unknown(_) => None,
@@ -129,12 +129,12 @@ impl Report {
         let Some((judge, at_ns)) = self.first_accusation() else {
             return "no violation with a timestamp was found".to_owned();
         };
-        let befell = |noted: &&Noted| {
-            noted.from_ns <= at_ns && !matches!(noted.outcome, Outcome::Skipped { .. })
+        let was_injected = |record: &&Noted| {
+            record.from_ns <= at_ns && !matches!(record.outcome, Outcome::Skipped { .. })
         };
-        let before: Vec<&Noted> = self.noted.iter().filter(befell).collect();
-        let begun_ns = self.noted.first().map_or(at_ns, |noted| noted.from_ns);
-        let last = before.last().map_or_else(|| "none".to_owned(), |noted| noted.kind.name());
+        let before: Vec<&Noted> = self.noted.iter().filter(was_injected).collect();
+        let begun_ns = self.noted.first().map_or(at_ns, |record| record.from_ns);
+        let last = before.last().map_or_else(|| "none".to_owned(), |record| record.kind.name());
         format!(
             "first violation: found by {judge}, {:.1} s after the first fault began, with {} \
              injected by then; latest fault: {last}",
@@ -146,20 +146,20 @@ impl Report {
     /// Formats a table with one row for each fault.
     #[must_use]
     pub fn timeline(&self) -> String {
-        let first_ns = self.noted.first().map_or(0, |noted| noted.from_ns);
+        let first_ns = self.noted.first().map_or(0, |record| record.from_ns);
         let mut text = "| from s | to s | fault | nodes | outcome | details |\n\
             | --- | --- | --- | --- | --- | --- |\n"
             .to_owned();
-        for noted in &self.noted {
+        for record in &self.noted {
             let at = |ns: u64| ns.saturating_sub(first_ns) as f64 / 1e9;
             text += &format!(
                 "| {:.3} | {:.3} | {} | {} | {} | {} |\n",
-                at(noted.from_ns),
-                at(noted.until_ns),
-                noted.kind.name(),
-                noted.nodes.join(" "),
-                word(&noted.outcome),
-                noted.legend
+                at(record.from_ns),
+                at(record.until_ns),
+                record.kind.name(),
+                record.nodes.join(" "),
+                word(&record.outcome),
+                record.legend
             );
         }
         text
@@ -167,9 +167,9 @@ impl Report {
 }
 
 /// The progress line that is printed when a fault is injected.
-pub(super) fn line(noted: &Noted) -> String {
-    let whom = noted.nodes.join(" ");
-    format!("{}: {} [{whom}] {}", noted.kind.name(), noted.legend, word(&noted.outcome))
+pub(super) fn line(record: &Noted) -> String {
+    let nodes = record.nodes.join(" ");
+    format!("{}: {} [{nodes}] {}", record.kind.name(), record.legend, word(&record.outcome))
 }
 
 fn word(outcome: &Outcome) -> String {
@@ -190,9 +190,9 @@ impl fmt::Display for Report {
         writeln!(f, "\n| fault | installed | skipped | in doubt | last reason |")?;
         writeln!(f, "| --- | --- | --- | --- | --- |")?;
         let mut by_kind: BTreeMap<Kind, ([usize; 3], String)> = BTreeMap::new();
-        for noted in &self.noted {
-            let (counts, why) = by_kind.entry(noted.kind).or_default();
-            let (place, reason) = match &noted.outcome {
+        for record in &self.noted {
+            let (counts, why) = by_kind.entry(record.kind).or_default();
+            let (place, reason) = match &record.outcome {
                 Outcome::Installed => (0, None),
                 Outcome::Skipped { reason } => (1, Some(reason)),
                 Outcome::Indeterminate { reason } => (2, Some(reason)),

@@ -216,7 +216,11 @@ impl Stage {
         let members = addresses(cluster);
         let layout = Layout {
             instances: INSTANCES.iter().map(|(name, ..)| (*name).to_owned()).collect(),
-            directors: members.iter().take(settings.directors).map(|it| it.name.clone()).collect(),
+            directors: members
+                .iter()
+                .take(settings.directors)
+                .map(|member| member.name.clone())
+                .collect(),
             wanderer: format!("{WANDERER}/24"),
         };
         let values = Values::after(self.setup.first.value);
@@ -228,9 +232,9 @@ impl Stage {
         self.shared = Some(shared);
         // Run the web client on its own host. On the observer's host, replies to the probes would
         // refresh the neighbour cache and hide a lost announcement.
-        let surfer = Host::new("surfer")?;
-        cluster.lan.attach(&surfer, "eth0", 51)?;
-        self.browser = Some(Browser::start(&surfer, self.vips[0], &self.recorder));
+        let web_host = Host::new("surfer")?;
+        cluster.lan.attach(&web_host, "eth0", 51)?;
+        self.browser = Some(Browser::start(&web_host, self.vips[0], &self.recorder));
         Ok(())
     }
 
@@ -267,9 +271,10 @@ impl Stage {
     /// Stops the clients, the polling and the observer. Errors are collected, so the run is judged.
     fn stop(&mut self, mut failures: Vec<LabError>) -> Seen {
         let clients = self.clients.take();
-        failures.extend(clients.and_then(|them| them.stop(&self.runtime).err()));
-        failures.extend(self.browser.take().and_then(|it| it.stop().err()));
-        let told = self.listening.take().map(|it| it.stop(&self.runtime)).unwrap_or_default();
+        failures.extend(clients.and_then(|clients| clients.stop(&self.runtime).err()));
+        failures.extend(self.browser.take().and_then(|browser| browser.stop().err()));
+        let reports =
+            self.listening.take().map(|poller| poller.stop(&self.runtime)).unwrap_or_default();
         let observation = match self.observer.take().map(Observer::stop) {
             Some(Ok(observation)) => observation,
             Some(Err(error)) => {
@@ -278,7 +283,7 @@ impl Stage {
             }
             None => Observation::default(),
         };
-        Seen { observation, told, failures }
+        Seen { observation, told: reports, failures }
     }
 
     /// The wandering VIP, which is the last in `vips`.
@@ -350,11 +355,11 @@ pub(super) fn folder(settings: &Settings) -> Result<PathBuf, LabError> {
 }
 
 fn addresses(cluster: &Cluster) -> Vec<Address> {
-    let one = |node: &leasehold_lab::cluster::Node| Address {
+    let address_of = |node: &leasehold_lab::cluster::Node| Address {
         name: node.name.clone(),
         data_dir: node.data_dir.clone(),
     };
-    cluster.nodes().iter().map(one).collect()
+    cluster.nodes().iter().map(address_of).collect()
 }
 
 pub(super) fn address(text: &str) -> Result<IpAddr, LabError> {

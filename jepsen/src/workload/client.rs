@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_refuses_did_not_happen_and_what_breaks_is_in_doubt() {
+    fn a_refused_call_failed_and_a_broken_call_is_in_doubt() {
         let failed = |status: &Status| matches!(proves(status), Ended::Failed(_));
         assert!(failed(&Status::aborted("a conflict")));
         assert!(failed(&Status::unavailable("no leader")));

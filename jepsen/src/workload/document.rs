@@ -75,9 +75,9 @@ impl Document {
     /// client writes.
     #[must_use]
     pub fn value(&self) -> u64 {
-        let address = self.instance(REGISTER).and_then(|it| it.get("virtual_ipaddress"));
+        let address = self.instance(REGISTER).and_then(|table| table.get("virtual_ipaddress"));
         let address = address.and_then(Value::as_array).and_then(|all| all.first());
-        let address = address.and_then(|one| match one {
+        let address = address.and_then(|entry| match entry {
             Value::String(text) => text.split('/').next()?.parse::<Ipv4Addr>().ok(),
             Value::Table(table) => {
                 table.get("address")?.as_str()?.split('/').next()?.parse::<Ipv4Addr>().ok()
@@ -122,8 +122,8 @@ impl Document {
                     "priority".to_owned(),
                     Value::Integer(i64::from(*priority)),
                 )]));
-                if let Some(Value::Table(one)) = self.instances_mut().get_mut(name) {
-                    let all = one.entry("director").or_insert_with(|| Value::Table(Table::new()));
+                if let Some(Value::Table(table)) = self.instances_mut().get_mut(name) {
+                    let all = table.entry("director").or_insert_with(|| Value::Table(Table::new()));
                     if let Value::Table(all) = all {
                         all.insert(director, own);
                     }
@@ -131,10 +131,10 @@ impl Document {
             }
             Change::Wander { to } => {
                 for (nth, name) in layout.instances.iter().enumerate() {
-                    let Some(Value::Table(one)) = self.instances_mut().get_mut(name) else {
+                    let Some(Value::Table(table)) = self.instances_mut().get_mut(name) else {
                         continue;
                     };
-                    let Some(Value::Array(all)) = one.get_mut("virtual_ipaddress") else {
+                    let Some(Value::Array(all)) = table.get_mut("virtual_ipaddress") else {
                         continue;
                     };
                     all.retain(|address| !names(address, layout));
@@ -151,7 +151,7 @@ impl Document {
     #[cfg(test)]
     fn wanderer_is_in(&self, layout: &Layout) -> Option<usize> {
         layout.instances.iter().position(|name| {
-            let all = self.instance(name).and_then(|one| one.get("virtual_ipaddress"));
+            let all = self.instance(name).and_then(|table| table.get("virtual_ipaddress"));
             let mut all = all.and_then(Value::as_array).into_iter().flatten();
             all.any(|address| names(address, layout))
         })
@@ -297,8 +297,11 @@ mod tests {
     #[test]
     fn a_number_is_written_replaced_and_read_back_also_from_text() {
         assert_eq!(document().value(), 0);
-        let one = document().with_value(70_000).with_value(70_001);
-        assert_eq!(Document::parse(&one.text()).map(|it| it.value()).ok(), Some(70_001));
+        let written = document().with_value(70_000).with_value(70_001);
+        assert_eq!(
+            Document::parse(&written.text()).map(|parsed| parsed.value()).ok(),
+            Some(70_001)
+        );
     }
 
     #[test]
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wanderer_is_known_in_every_form_and_nothing_else_is() {
+    fn the_wandering_vip_is_recognized_in_every_form_and_no_other_address_is() {
         for form in [
             "\"192.168.1.102\"",
             "\"192.168.1.102/24\"",
@@ -330,14 +333,14 @@ mod tests {
     }
 
     #[test]
-    fn a_priority_is_one_directors_own() {
+    fn a_priority_change_is_set_for_one_director() {
         let change = Change::Priority { instance: 1, director: 0, priority: 7 };
         let text = document().with(&change, &layout()).with(&change, &layout()).text();
         assert!(text.contains("[instance.VI_2.director.ds1]\npriority = 7"), "{text}");
     }
 
     #[test]
-    fn orders_are_taken_one_at_a_time_and_one_put_back_is_the_next() {
+    fn changes_are_taken_one_at_a_time_and_a_returned_change_is_next() {
         let orders = Orders::default();
         for to in [Some(0), Some(1)] {
             assert!(orders.place(Change::Wander { to }).is_some());
@@ -345,10 +348,10 @@ mod tests {
         let first = orders.take().expect("a change was queued");
         assert!(orders.take().is_none(), "a second change must wait for the first");
         orders.put_back(first.clone());
-        assert_eq!(orders.take().map(|it| it.change), Some(first.change.clone()));
+        assert_eq!(orders.take().map(|order| order.change), Some(first.change.clone()));
         orders.done(&first);
         assert!(first.is_done());
-        let second = orders.take().map(|it| it.change);
+        let second = orders.take().map(|order| order.change);
         assert_eq!(second, Some(Change::Wander { to: Some(1) }));
         for _ in 0..ORDERS_MAX {
             let _ = orders.place(Change::Wander { to: None });

@@ -68,11 +68,11 @@ pub struct Clients {
 impl Clients {
     #[must_use]
     pub fn start(runtime: &Runtime, shared: &Arc<Shared>, number: usize, seed: u64) -> Clients {
-        let one = |nth: usize| {
+        let spawn_client = |nth: usize| {
             let random = Random::new(seed ^ (nth as u64 + 1).wrapping_mul(0x9e37_79b9));
             runtime.spawn(Client::new(Arc::clone(shared), random).run())
         };
-        Clients { shared: Arc::clone(shared), tasks: (0..number).map(one).collect() }
+        Clients { shared: Arc::clone(shared), tasks: (0..number).map(spawn_client).collect() }
     }
 
     /// Stops the clients, letting each finish its current operation.

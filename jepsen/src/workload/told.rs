@@ -34,20 +34,20 @@ impl Listening {
     /// `runs` counts the starts of each member's daemon.
     #[must_use]
     pub fn start(runtime: &Runtime, members: &[Address], runs: &Arc<Vec<AtomicU64>>) -> Listening {
-        let (told, stopping) = (Arc::default(), Arc::default());
-        let one = |(nth, member): (usize, &Address)| {
-            let ear = Ear {
+        let (reports, stopping) = (Arc::default(), Arc::default());
+        let spawn_poller = |(nth, member): (usize, &Address)| {
+            let poller = Ear {
                 member: member.clone(),
                 nth,
                 runs: Arc::clone(runs),
-                told: Arc::clone(&told),
+                told: Arc::clone(&reports),
                 stopping: Arc::clone(&stopping),
                 last: BTreeMap::new(),
             };
-            runtime.spawn(ear.run())
+            runtime.spawn(poller.run())
         };
-        let tasks = members.iter().enumerate().map(one).collect();
-        Listening { told, stopping, tasks }
+        let tasks = members.iter().enumerate().map(spawn_poller).collect();
+        Listening { told: reports, stopping, tasks }
     }
 
     /// Stops polling, and returns all lease reports.
@@ -95,10 +95,12 @@ impl Ear {
     }
 
     fn note(&mut self, status: &Value, run: u64) {
-        for one in status["instances"].as_array().into_iter().flatten() {
-            let (Some(group), Some(epoch), Some(holder)) =
-                (one["name"].as_str(), one["epoch"].as_u64(), one["holder"].as_str())
-            else {
+        for instance in status["instances"].as_array().into_iter().flatten() {
+            let (Some(group), Some(epoch), Some(holder)) = (
+                instance["name"].as_str(),
+                instance["epoch"].as_u64(),
+                instance["holder"].as_str(),
+            ) else {
                 continue;
             };
             let now = (epoch, holder.to_owned());

@@ -24,10 +24,11 @@ impl Browser {
     #[must_use]
     pub fn start(host: &Host, vip: IpAddr, recorder: &Arc<Recorder>) -> Browser {
         let stopping = Arc::new(AtomicBool::new(false));
-        let (told, host, recorder) = (Arc::clone(&stopping), host.clone(), Arc::clone(recorder));
+        let (stop_flag, host, recorder) =
+            (Arc::clone(&stopping), host.clone(), Arc::clone(recorder));
         let thread = std::thread::spawn(move || {
             let me = recorder.fresh_process();
-            while !told.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 recorder.invoke(me, F::Get(Get { vip, by: None }))?;
                 match ask(&host, vip) {
                     Some(by) => recorder.ok(me, F::Get(Get { vip, by: Some(by) }))?,

@@ -12,7 +12,7 @@ use leasehold_lab::find_binary;
 const SEED: u64 = 7;
 
 #[test]
-fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
+fn half_a_minute_of_chaos_violates_no_guarantee() {
     let settings = Settings {
         binary: find_binary().expect("the program under test is built"),
         seed: SEED,
@@ -44,7 +44,7 @@ fn nothing_is_promised_that_half_a_minute_of_chaos_breaks() {
     println!("{report}");
     assert_ne!(report.sum(), Sum::Broken, "run saved in {}", report.folder.display());
     assert_eq!(report.failures, Vec::<String>::new());
-    let installed = report.noted.iter().filter(|noted| noted.outcome == Outcome::Installed);
+    let installed = report.noted.iter().filter(|record| record.outcome == Outcome::Installed);
     assert!(installed.count() >= 3, "too few faults were injected");
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
     assert!(acknowledged >= 5, "too few changes were acknowledged");

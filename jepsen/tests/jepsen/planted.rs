@@ -33,6 +33,6 @@ fn every_planted_fault_can_still_be_planted() {
         .current_dir(&root)
         .output()
         .expect("git is installed");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "these patches no longer apply; update them: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "these patches no longer apply; update them: {stderr}");
 }

@@ -223,11 +223,11 @@ impl Case {
                 ("MISC_CHECK", format!("misc_path {script}\n misc_timeout 1\n user root\n"))
             }
         };
-        let patience = if checker == Checker::Misc { "" } else { "connect_timeout 1\n" };
+        let timeout = if checker == Checker::Misc { "" } else { "connect_timeout 1\n" };
         let (port, transport) = (checker.port(), checker.transport());
         format!(
             "virtual_server {vip} {} {{\n delay_loop 1\n lb_algo rr\n lb_kind NAT\n protocol \
-             {transport}\n real_server {} {port} {{\n {name} {{\n {more} {patience} retry 2\n \
+             {transport}\n real_server {} {port} {{\n {name} {{\n {more} {timeout} retry 2\n \
              delay_before_retry 0.5\n }}\n }}\n}}\n",
             self.virtual_port(),
             self.address()
@@ -255,10 +255,10 @@ impl Case {
                  timeout_ms = 1000"
             ),
         };
-        let patience = if checker == Checker::Misc { "" } else { "connect_timeout_ms = 1000, " };
+        let timeout = if checker == Checker::Misc { "" } else { "connect_timeout_ms = 1000, " };
         format!(
             "[[virtual_server]]\naddress = \"{vip}:{}\"\nprotocol = \"{}\"\nlb_algo = \"rr\"\n\
-             [[virtual_server.real_server]]\naddress = \"{}:{}\"\ncheck = [{{ {kind}, {patience}\
+             [[virtual_server.real_server]]\naddress = \"{}:{}\"\ncheck = [{{ {kind}, {timeout}\
              delay_loop_ms = 1000, retry = 2, delay_before_retry_ms = 500 }}]\n",
             self.virtual_port(),
             checker.transport().to_lowercase(),

@@ -137,8 +137,8 @@ pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Repor
     std::thread::scope(|scope| {
         let follow = |(seen, table)| {
             let (servers, stop) = (&servers, &stop);
-            let looked = move || Seen::follow(seen, table, servers, stop);
-            scope.spawn(looked)
+            let poll_table = move || Seen::follow(seen, table, servers, stop);
+            scope.spawn(poll_table)
         };
         let threads: Vec<_> = seen.iter().zip(&tables).map(follow).collect();
         let done = (1..).take(rounds).try_for_each(|round| {
@@ -151,7 +151,7 @@ pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Repor
         done
     })
     .map_err(|error| LabError::Argument(format!("{error}\n{}", last_words(&keepalived))))?;
-    Ok(Report { rows, blind_ms: seen.map(|one| one.blind_ms()) })
+    Ok(Report { rows, blind_ms: seen.map(|watch| watch.blind_ms()) })
 }
 
 fn script_user() -> String {
@@ -208,15 +208,15 @@ fn suffer(
     }
     let removed: Vec<[bool; 2]> =
         servers.iter().map(|server| seen.map(|who| !who.is_present(*server))).collect();
-    let mended = each(servers, |nth| target.heal(nth))?;
+    let healed = each(servers, |nth| target.heal(nth))?;
     let _ = until("every real server to be restored", BACK_WITHIN, || {
         seen.iter().all(|who| missing(who).is_empty()).then_some(())
     });
     for (nth, (server, row)) in servers.iter().zip(rows).enumerate() {
         for (who, done) in row.each().into_iter().enumerate() {
             if removed[nth][who] {
-                let back = seen[who].when(*server, mended[nth], true);
-                done.back_ms.push(back.map(|at| ms(mended[nth], at)));
+                let back = seen[who].when(*server, healed[nth], true);
+                done.back_ms.push(back.map(|at| ms(healed[nth], at)));
             }
         }
     }
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_case_has_an_address_and_what_never_happened_is_said() {
+    fn cases_have_unique_addresses_and_rows_show_missed_reactions() {
         let cases = Case::all(&Checker::ALL);
         let all: std::collections::BTreeSet<Ipv4Addr> =
             cases.iter().map(|case| case.address()).collect();

@@ -39,14 +39,14 @@ impl Seen {
         servers: &[Ipv4Addr],
         stop: &AtomicBool,
     ) -> Result<()> {
-        let mut looked_ns = now_ns();
+        let mut polled_ns = now_ns();
         while !stop.load(Ordering::Relaxed) {
             let present = table.present(servers)?;
             // The table is read first, so a change is never timestamped before it happened.
             let now_ns = now_ns();
             self.note(&present, servers, now_ns);
-            self.blind_ns.fetch_max(now_ns - looked_ns, Ordering::Relaxed);
-            looked_ns = now_ns;
+            self.blind_ns.fetch_max(now_ns - polled_ns, Ordering::Relaxed);
+            polled_ns = now_ns;
             pass(PAUSE)?;
         }
         Ok(())
@@ -74,7 +74,7 @@ impl Seen {
     pub(super) fn when(&self, server: Ipv4Addr, from_ns: u64, present: bool) -> Option<u64> {
         let changes = self.changes();
         let mut all = changes.get(&server)?.iter();
-        all.find(|one| one.0 >= from_ns && one.1 == present).map(|one| one.0)
+        all.find(|change| change.0 >= from_ns && change.1 == present).map(|change| change.0)
     }
 
     fn changes(&self) -> MutexGuard<'_, BTreeMap<Ipv4Addr, Vec<(u64, bool)>>> {
@@ -94,13 +94,13 @@ impl Table<'_> {
 
 /// Parses lines like `  -> 10.200.0.1:80  Masq  1  0  0`. Weight 0 counts as removed.
 fn by_ipvsadm(text: &str) -> BTreeSet<Ipv4Addr> {
-    let one = |line: &str| {
+    let parse_line = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let &["->", address, _, weight, ..] = words.as_slice() else { return None };
         let (address, _) = address.rsplit_once(':')?;
         address.parse().ok().filter(|_| weight != "0")
     };
-    text.lines().filter_map(one).collect()
+    text.lines().filter_map(parse_line).collect()
 }
 
 /// Every address that a rule names.
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_after_the_fault_is_its_doing() {
+    fn only_changes_after_the_fault_are_attributed_to_it() {
         let seen = Seen::default();
         for (at, present) in [(1, &[A, B][..]), (5, &[B]), (6, &[B]), (9, &[A, B]), (12, &[B])] {
             seen.note(&present.iter().copied().collect(), &[A, B], at);

@@ -29,15 +29,20 @@ struct Server {
 impl Target {
     /// Joins `lan` as its `nth` host, and gives the hosts that run the checks a route to the real
     /// servers.
-    pub(super) fn start(lan: &Lan, nth: u16, cases: &[Case], askers: &[&Host]) -> Result<Target> {
+    pub(super) fn start(
+        lan: &Lan,
+        nth: u16,
+        cases: &[Case],
+        directors: &[&Host],
+    ) -> Result<Target> {
         let host = Host::new("target")?;
         let port = lan.attach(&host, "eth0", nth)?;
         let own = port.v4.ok_or_else(|| {
             LabError::Argument("the real servers' host has no IPv4 address".to_owned())
         })?;
         host.ip(&format!("route replace local {REAL_SERVERS} dev lo"))?;
-        for asker in askers {
-            asker.ip(&format!("route replace {REAL_SERVERS} via {own}"))?;
+        for director in directors {
+            director.ip(&format!("route replace {REAL_SERVERS} via {own}"))?;
         }
         let mut servers = Vec::new();
         for case in cases {

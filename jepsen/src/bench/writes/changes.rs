@@ -51,8 +51,10 @@ pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
     let daemons = [cluster.daemon(0)?, cluster.daemon(1)?, cluster.daemon(2)?];
     let (meters, sent_before) = (daemons.map(Meter::start), sent(&cluster)?);
     let weights = (2..1002).cycle().take(changes);
-    let calls: Vec<f64> = set(&cluster, leader, weights, None)?.iter().map(|one| one.ms).collect();
-    let cpu: f64 = meters.iter().zip(daemons).map(|(meter, one)| meter.cpu_seconds(one)).sum();
+    let calls: Vec<f64> =
+        set(&cluster, leader, weights, None)?.iter().map(|call| call.ms).collect();
+    let cpu: f64 =
+        meters.iter().zip(daemons).map(|(meter, daemon)| meter.cpu_seconds(daemon)).sum();
     let cpu_ms = cpu * 1e3 / changes as f64;
     let kb = (sent(&cluster)? - sent_before) / 1e3 / changes as f64;
 
@@ -123,21 +125,22 @@ fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
     let last = (weights.end - 1).to_string();
     let calls = set(cluster, leader, weights, Some(PAUSE))?;
     let ends: Vec<_> =
-        calls.iter().skip(1).map(|one| one.begun).chain([SystemTime::now()]).collect();
+        calls.iter().skip(1).map(|call| call.begun).chain([SystemTime::now()]).collect();
     let has_it =
-        || host.run("ipvsadm", &["-Ln", "-t", SERVER]).ok().filter(|it| it.contains(&last));
+        || host.run("ipvsadm", &["-Ln", "-t", SERVER]).ok().filter(|table| table.contains(&last));
     cluster.wait_longer_for("the kernel to have the last weight", PATIENCE, has_it)?;
     let requests = tap.stop()?;
-    let one = |(call, end): (&Call, SystemTime)| {
-        let given = requests.iter().find(|one| one.weight >= Some(call.weight));
+    let measure_call = |(call, end): (&Call, SystemTime)| {
+        let given = requests.iter().find(|request| request.weight >= Some(call.weight));
         let given = given.ok_or_else(|| {
             failed(format!("no IPVS request with weight {} was captured", call.weight))
         })?;
         let delay = given.at.duration_since(call.begun).map_err(failed)?;
-        let count = requests.iter().filter(|one| (call.begun..end).contains(&one.at)).count();
+        let count =
+            requests.iter().filter(|request| (call.begun..end).contains(&request.at)).count();
         Ok((delay.as_secs_f64() * 1e3, count as f64))
     };
-    calls.iter().zip(ends).map(one).collect()
+    calls.iter().zip(ends).map(measure_call).collect()
 }
 
 /// Kills and restarts all members. Returns the seconds from the restart until the VIP replies.

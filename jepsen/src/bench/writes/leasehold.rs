@@ -43,8 +43,8 @@ impl Document {
     fn numbered(&self, number: u64) -> Result<Vec<u8>> {
         let mut config = self.config.clone();
         let real = config.virtual_servers[0].real_servers.iter_mut();
-        for (one, shift) in real.zip([0, 16]) {
-            one.weight = (number >> shift & 0xffff) as u16;
+        for (server, shift) in real.zip([0, 16]) {
+            server.weight = (number >> shift & 0xffff) as u16;
         }
         encoded(&config)
     }

@@ -113,7 +113,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
         let lan = Lan::new("etcd", SUBNET, None)?;
         let etcd = Etcd::start(&lan, between)?;
         let store = runtime.block_on(etcd::Client::connect(etcd.members(), bytes))?;
-        let members: Vec<&Process> = etcd.members().iter().map(|one| &one.process).collect();
+        let members: Vec<&Process> = etcd.members().iter().map(|member| &member.process).collect();
         for writers in &plan.writers {
             let what = Row::of(name, *writers, bytes, plan.span);
             row(&runtime.block_on(measure(what, store.clone(), &members)));
@@ -134,7 +134,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
 
 /// Runs the writers. Each starts its next write as soon as the previous one returns.
 async fn measure<S: Store>(mut row: Row, store: S, members: &[&Process]) -> Row {
-    let meters: Vec<Meter> = members.iter().map(|one| Meter::start(one)).collect();
+    let meters: Vec<Meter> = members.iter().map(|process| Meter::start(process)).collect();
     let begin = Instant::now() + WARM_UP;
     let end = begin + row.span;
     let writers = row.writers;
@@ -168,7 +168,8 @@ async fn measure<S: Store>(mut row: Row, store: S, members: &[&Process]) -> Row 
         row.failed += failed;
     }
     row.times.sort_unstable();
-    let used: f64 = meters.iter().zip(members).map(|(meter, one)| meter.cpu_seconds(one)).sum();
+    let used: f64 =
+        meters.iter().zip(members).map(|(meter, process)| meter.cpu_seconds(process)).sum();
     row.cpu = Duration::from_secs_f64(used / written.max(1) as f64);
     row
 }

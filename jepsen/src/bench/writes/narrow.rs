@@ -68,11 +68,12 @@ impl std::fmt::Display for Row {
             Ok(took) => format!("{:.1}", took.as_secs_f64()),
             Err(error) => error.replace('\n', " "),
         };
-        let [silence, unasked, removal] =
+        let [outage, pause, removal] =
             [self.silence_ns, self.unasked_ns, self.removal_ns].map(|ns| ns as f64 / 1e6);
         write!(
             f,
-            "| {cell} | {applied} | {silence:.0} | {unasked:.0} | {removal:.0} | {terms} | {duplicates} |"
+            "| {cell} | {applied} | {outage:.0} | {pause:.0} | {removal:.0} | {terms} | \
+             {duplicates} |"
         )
     }
 }

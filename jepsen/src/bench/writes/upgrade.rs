@@ -59,11 +59,11 @@ impl Row {
 
 impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Row { step, acknowledged, failed, lost, silence_ns, duplicates } = self;
-        let silence = *silence_ns as f64 / 1e6;
+        let Row { step, acknowledged, failed, lost, silence_ns: outage_ns, duplicates } = self;
+        let outage = *outage_ns as f64 / 1e6;
         let count = duplicates.len();
-        write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {silence:.0} | {count} |")?;
-        duplicates.iter().try_for_each(|one| write!(f, "\n{one:?}"))
+        write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {outage:.0} | {count} |")?;
+        duplicates.iter().try_for_each(|duplicate| write!(f, "\n{duplicate:?}"))
     }
 }
 
@@ -193,7 +193,7 @@ impl Upgrade<'_> {
 
     fn lost(&self) -> Result<usize> {
         let added: Vec<String> =
-            self.writers.iter().flat_map(|one| lock(one).added.clone()).collect();
+            self.writers.iter().flat_map(|writer| lock(writer).added.clone()).collect();
         let export = self.cluster.wait_for("an export", |this| this.cli(0, &["export"]).ok())?;
         let words: BTreeSet<&str> = export.split('"').collect();
         Ok(added.iter().filter(|real| !words.contains(real.as_str())).count())

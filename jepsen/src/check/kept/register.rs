@@ -55,7 +55,7 @@ impl Register {
     }
 
     fn may_have(&self, value: u64) -> bool {
-        self.value.is_none_or(|it| it == value)
+        self.value.is_none_or(|current| current == value)
     }
 
     /// Sets the state to what a reply reported.
@@ -69,9 +69,9 @@ impl SequentialSpec for Register {
     type Ret = Answer;
 
     /// Applies an operation in doubt. The search covers the case of no effect by leaving it out.
-    fn invoke(&mut self, ask: &Ask) -> Answer {
+    fn invoke(&mut self, request: &Ask) -> Answer {
         let now = self.revision;
-        match *ask {
+        match *request {
             Ask::Read => {}
             Ask::Write { value } => *self = Register::at_least(now + 1, Some(value)),
             Ask::Cas { if_revision, value } => {
@@ -84,9 +84,9 @@ impl SequentialSpec for Register {
         Answer::Made(now)
     }
 
-    fn is_valid_step(&mut self, ask: &Ask, answer: &Answer) -> bool {
+    fn is_valid_step(&mut self, request: &Ask, answer: &Answer) -> bool {
         let before = *self;
-        match (*ask, *answer) {
+        match (*request, *answer) {
             (Ask::Read, Answer::Read(Version { revision, value })) => {
                 self.is(revision, Some(value));
                 before.may_be(revision) && before.may_have(value)

@@ -24,20 +24,20 @@ pub(super) struct Grants {
 
 impl Grants {
     /// `error_ns` is the maximum error between a probe's timestamp and a report's.
-    pub(super) fn of(told: &[Told], group: &str, error_ns: Nanos) -> Grants {
+    pub(super) fn of(reports: &[Told], group: &str, error_ns: Nanos) -> Grants {
         let mut grants = Grants { error_ns, ..Grants::default() };
-        for told in told.iter().filter(|told| told.group == group) {
-            grants.holders.entry(told.epoch).or_default().insert(told.holder.clone());
-            if told.source.channel == APPLIED {
-                let first = grants.applied.entry(told.epoch).or_insert(told.seen_ns);
-                *first = told.seen_ns.min(*first);
+        for report in reports.iter().filter(|report| report.group == group) {
+            grants.holders.entry(report.epoch).or_default().insert(report.holder.clone());
+            if report.source.channel == APPLIED {
+                let first = grants.applied.entry(report.epoch).or_insert(report.seen_ns);
+                *first = report.seen_ns.min(*first);
             }
             // A reported grant proves that all older grants had ended.
-            let floor = match told.word {
-                Word::Holds | Word::Serves => told.epoch,
-                Word::Ended => told.epoch + 1,
+            let floor = match report.word {
+                Word::Holds | Word::Serves => report.epoch,
+                Word::Ended => report.epoch + 1,
             };
-            grants.floors.push((told.seen_ns + error_ns, floor));
+            grants.floors.push((report.seen_ns + error_ns, floor));
         }
         grants.floors.sort_unstable();
         grants

@@ -32,8 +32,8 @@ pub struct Doubled {
 
 impl Incident {
     pub(super) fn in_figures(&self, vip: IpAddr) -> Doubled {
-        let Incident { first_ns, last_ns, proofs: questions, .. } = *self;
-        Doubled { vip, first_ns, last_ns, questions }
+        let Incident { first_ns, last_ns, proofs: probes, .. } = *self;
+        Doubled { vip, first_ns, last_ns, questions: probes }
     }
 }
 
@@ -47,11 +47,11 @@ pub(super) fn add(
 ) {
     who.sort_unstable();
     let mut recent = incidents.iter_mut().rev();
-    if let Some(one) = recent.find(|one| one.who == who)
-        && at_ns.saturating_sub(one.last_ns) <= QUIET_NS
+    if let Some(incident) = recent.find(|candidate| candidate.who == who)
+        && at_ns.saturating_sub(incident.last_ns) <= QUIET_NS
     {
-        one.last_ns = at_ns.max(one.last_ns);
-        one.proofs += 1;
+        incident.last_ns = at_ns.max(incident.last_ns);
+        incident.proofs += 1;
         return;
     }
     let (first_ns, last_ns) = (at_ns, at_ns);

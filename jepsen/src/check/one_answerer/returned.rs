@@ -62,14 +62,14 @@ fn returns(answers: &[Answer]) -> Vec<Return<'_>> {
     let mut counted: BTreeMap<&str, usize> = BTreeMap::new();
     for (at, answer) in answers.iter().enumerate() {
         while let Some(&Reverse((_, earlier))) = recent.peek() {
-            let one = &answers[earlier];
-            if !one.certainly_before(answer.sent_ns) {
+            let reply = &answers[earlier];
+            if !reply.certainly_before(answer.sent_ns) {
                 break;
             }
             recent.pop();
             let before = preceding.remove(&earlier).unwrap_or_default();
-            if past.get(one.by.as_str()).is_none_or(|(last, _)| *last < earlier) {
-                past.insert(&one.by, (earlier, before));
+            if past.get(reply.by.as_str()).is_none_or(|(last, _)| *last < earlier) {
+                past.insert(&reply.by, (earlier, before));
             }
         }
         let me = answer.by.as_str();

@@ -8,8 +8,8 @@ use super::*;
 use crate::check::{Doubt, Verdict};
 use crate::history::{Effect, Fault, Observations, Source, Told, Word};
 
-fn judged(answers: &[(Nanos, Nanos, u8)], told: Vec<Told>) -> Judged {
-    judge(&run(Vec::new(), Observations { told, ..seen(answers) }))
+fn judged(answers: &[(Nanos, Nanos, u8)], reports: Vec<Told>) -> Judged {
+    judge(&run(Vec::new(), Observations { told: reports, ..seen(answers) }))
 }
 
 /// Lease reports of a move: ds1 held epoch 5, and ds2 holds epoch 8 by 200 ms.
@@ -17,14 +17,17 @@ fn moved() -> Vec<Told> {
     vec![told(0, "ds1", Word::Holds, 5, "ds1"), told(200 * MS, "ds2", Word::Holds, 8, "ds2")]
 }
 
-fn both(one: Vec<(Nanos, Nanos, u8)>, other: Vec<(Nanos, Nanos, u8)>) -> Vec<(Nanos, Nanos, u8)> {
-    let mut all = [one, other].concat();
+fn both(
+    first: Vec<(Nanos, Nanos, u8)>,
+    second: Vec<(Nanos, Nanos, u8)>,
+) -> Vec<(Nanos, Nanos, u8)> {
+    let mut all = [first, second].concat();
     all.sort_by_key(|answer| answer.1);
     all
 }
 
 #[test]
-fn one_after_the_other_is_lawful() {
+fn holders_in_sequence_are_valid() {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let judged = judged(&answers, moved());
     assert_eq!(judged.verdict, Verdict::Valid);
@@ -38,7 +41,7 @@ fn one_after_the_other_is_lawful() {
 
 /// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each takes 1 ms to
 /// arrive.
-fn with_late_frames(stamps_ns: &[Nanos], made: Made) -> Judged {
+fn with_late_frames(stamps_ns: &[Nanos], builder: Made) -> Judged {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let mut observations = Observations { told: moved(), ..seen(&answers) };
     let frame = |at_ns: &Nanos| Frame {
@@ -50,11 +53,11 @@ fn with_late_frames(stamps_ns: &[Nanos], made: Made) -> Judged {
     for record in observations.neighbours.values_mut().flat_map(|seen| seen.records.values_mut()) {
         record.frames = stamps_ns.iter().map(frame).collect();
     }
-    judge(&run(made.history(), observations))
+    judge(&run(builder.history(), observations))
 }
 
 #[test]
-fn a_frame_of_a_former_holder_is_proof_though_it_answers_no_probe() {
+fn a_frame_from_a_former_holder_is_a_violation_even_without_replies() {
     assert_eq!(with_late_frames(&[90 * MS], Made::default()).verdict, Verdict::Valid);
     let judged = with_late_frames(&[90 * MS, 250 * MS, 260 * MS], Made::default());
     let [violation] = violations(&judged) else {
@@ -64,12 +67,12 @@ fn a_frame_of_a_former_holder_is_proof_though_it_answers_no_probe() {
 }
 
 #[test]
-fn a_fence_out_of_action_excuses_its_own_director_until_it_must_be_restored() {
+fn a_disabled_fence_excuses_only_its_director_until_it_must_be_restored() {
     let judged = |node, stamp_ns| {
         let effect = Effect { unfenced_ns: 50 * MS, ..Effect::default() };
-        let mut made = Made::default();
-        made.fault(&Fault::new(1, "program-ahead").on(&[node]).with(effect), 220 * MS, 900 * MS);
-        with_late_frames(&[stamp_ns], made)
+        let mut builder = Made::default();
+        builder.fault(&Fault::new(1, "program-ahead").on(&[node]).with(effect), 220 * MS, 900 * MS);
+        with_late_frames(&[stamp_ns], builder)
     };
     assert_eq!(judged("ds1", 250 * MS).verdict, Verdict::Valid);
     for (node, stamp_ns) in [("ds1", 210 * MS), ("ds1", 280 * MS), ("ds2", 250 * MS)] {
@@ -78,28 +81,28 @@ fn a_fence_out_of_action_excuses_its_own_director_until_it_must_be_restored() {
 }
 
 #[test]
-fn one_question_answered_by_two_is_proof_at_once() {
+fn one_probe_answered_by_two_directors_is_a_violation() {
     let judged = judged(&[(10 * MS, 11 * MS, 1), (10 * MS, 12 * MS, 2)], moved());
     let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
     assert!(violation.what.contains("by ds1 after 1.0 ms and by ds2 after 2.0 ms"));
 }
 
 #[test]
-fn two_answers_of_which_a_fault_may_have_held_one_back_are_a_doubt() {
+fn two_replies_during_a_delay_fault_are_inconclusive() {
     let answers = [(10 * MS, 11 * MS, 1), (10 * MS, 90 * MS, 2)];
     let slow = Fault::new(1, "delay").with(Effect { delay_ns: 100 * MS, ..Effect::default() });
-    let mut made = Made::default();
-    made.fault(&slow, 5 * MS, 60 * MS);
-    let within = run(made.history(), Observations { told: moved(), ..seen(&answers) });
+    let mut builder = Made::default();
+    builder.fault(&slow, 5 * MS, 60 * MS);
+    let within = run(builder.history(), Observations { told: moved(), ..seen(&answers) });
     assert!(matches!(judge(&within).verdict, Verdict::Unknown(Doubt::Unclear(_))));
-    let mut made = Made::default();
-    made.fault(&slow, 1, 9 * MS);
-    let past = run(made.history(), Observations { told: moved(), ..seen(&answers) });
+    let mut builder = Made::default();
+    builder.fault(&slow, 1, 9 * MS);
+    let past = run(builder.history(), Observations { told: moved(), ..seen(&answers) });
     assert_eq!(violations(&judge(&past)).len(), 1);
 }
 
 #[test]
-fn an_old_answerer_after_a_newer_epochs_answer_is_proof() {
+fn an_old_holders_reply_after_a_newer_epochs_reply_is_a_violation() {
     let mut answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 180 * MS));
     answers.extend([(182 * MS, 183 * MS, 1), (184 * MS, 185 * MS, 1)]);
     let judged = judged(&answers, moved());
@@ -112,7 +115,7 @@ fn an_old_answerer_after_a_newer_epochs_answer_is_proof() {
 }
 
 #[test]
-fn an_overlap_within_the_dating_error_is_lawful() {
+fn an_overlap_within_the_timestamp_error_is_valid() {
     // ds2's reply arrived at 20 ms, and the probe that ds1 replied to was sent at 20.9 ms. With a
     // timestamp error of 1 ms, ds1's reply may have been first.
     let within = [(10 * MS, 11 * MS, 1), (19 * MS, 20 * MS, 2), (20_900_000, 21_500_000, 1)];
@@ -122,7 +125,7 @@ fn an_overlap_within_the_dating_error_is_lawful() {
 }
 
 #[test]
-fn an_answer_after_a_newer_grant_was_known_is_proof_though_its_holder_is_silent() {
+fn a_reply_after_a_newer_grant_is_a_violation_even_if_the_new_holder_never_replies() {
     let (until, error) = (210 * MS, MS);
     let judged_until = judged(&reign(1, 10 * MS, until), moved());
     let [violation] = violations(&judged_until) else {
@@ -133,15 +136,15 @@ fn an_answer_after_a_newer_grant_was_known_is_proof_though_its_holder_is_silent(
 }
 
 #[test]
-fn an_answer_after_the_holders_own_end_is_proof() {
-    let told_end =
+fn a_reply_after_the_holder_reported_its_end_is_a_violation() {
+    let ended =
         vec![told(0, "ds1", Word::Serves, 5, "ds1"), told(50 * MS, "ds1", Word::Ended, 5, "ds1")];
-    assert!(!violations(&judged(&reign(1, 10 * MS, 80 * MS), told_end.clone())).is_empty());
-    assert_eq!(judged(&reign(1, 10 * MS, 50 * MS), told_end).verdict, Verdict::Valid);
+    assert!(!violations(&judged(&reign(1, 10 * MS, 80 * MS), ended.clone())).is_empty());
+    assert_eq!(judged(&reign(1, 10 * MS, 50 * MS), ended).verdict, Verdict::Valid);
 }
 
 #[test]
-fn a_way_back_by_a_newer_epoch_is_lawful() {
+fn a_return_under_a_newer_epoch_is_valid() {
     let back = [moved(), vec![told(400 * MS, "ds1", Word::Serves, 11, "ds1")]].concat();
     let there = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let answers = both(there, reign(1, 390 * MS, 500 * MS));
@@ -159,12 +162,12 @@ fn a_grant_explains_nothing_before_it_is_applied() {
     let source = Source { channel: "log".to_owned(), ..later.source.clone() };
     let applied = [moved(), vec![Told { source, ..later }]].concat();
     let violation = judged(&answers, applied);
-    let [one] = violations(&violation) else { panic!("expected one violation") };
-    assert!(one.what.contains("when the epoch was already at least 8"), "{}", one.what);
+    let [only] = violations(&violation) else { panic!("expected one violation") };
+    assert!(only.what.contains("when the epoch was already at least 8"), "{}", only.what);
 }
 
 #[test]
-fn who_was_never_granted_anything_may_not_answer() {
+fn a_director_without_any_grant_must_not_reply() {
     let answers = reign(3, 10 * MS, 30 * MS);
     let violation = judged(&answers, moved());
     assert!(violations(&violation)[0].what.contains("it had no earlier grant"));
@@ -174,7 +177,7 @@ fn who_was_never_granted_anything_may_not_answer() {
 }
 
 #[test]
-fn without_grants_a_quick_return_is_proof_and_a_slow_one_a_doubt() {
+fn without_grants_a_quick_return_is_a_violation_and_a_slow_one_inconclusive() {
     let mut quick = reign(1, 10 * MS, 14 * MS);
     quick.extend([(16 * MS, 17 * MS, 2), (20 * MS, 21 * MS, 1)]);
     assert_eq!(violations(&judged(&quick, Vec::new())).len(), 1);
@@ -187,7 +190,7 @@ fn without_grants_a_quick_return_is_proof_and_a_slow_one_a_doubt() {
 }
 
 #[test]
-fn two_that_answer_by_turns_return_again_and_again() {
+fn alternating_replies_count_as_repeated_returns() {
     let turns: Vec<(Nanos, Nanos, u8)> = (0..10_u8)
         .map(|nth| (u64::from(nth) * 4 * MS, (u64::from(nth) * 4 + 1) * MS, nth % 2 + 1))
         .collect();
@@ -197,7 +200,7 @@ fn two_that_answer_by_turns_return_again_and_again() {
 }
 
 #[test]
-fn proofs_far_apart_are_told_on_their_own() {
+fn duplicates_far_apart_are_separate_incidents() {
     let both = |at_ms: Nanos| [(at_ms * MS, at_ms * MS + 1, 1), (at_ms * MS, at_ms * MS + 2, 2)];
     let answers = [both(10), both(12), both(2_000), both(2_001)].concat();
     let mut run = run(Vec::new(), seen(&answers));
@@ -209,19 +212,19 @@ fn proofs_far_apart_are_told_on_their_own() {
 }
 
 #[test]
-fn behind_a_shared_mac_a_question_answered_twice_is_proof() {
+fn two_replies_from_a_shared_mac_are_a_violation() {
     let shared = Mac([0, 0, 0x5e, 0, 1, 51]);
     let mut twice = run(Vec::new(), seen(&[(10 * MS, 11 * MS, 1), (10 * MS, 12 * MS, 1)]));
     assert_eq!(judge(&twice).verdict, Verdict::Valid, "one director may repeat itself");
-    let witness = twice.observations.neighbours.get_mut("client").expect("the fixture has it");
-    let record = witness.records.get_mut(&vip()).expect("the fixture has it");
+    let observed = twice.observations.neighbours.get_mut("client").expect("the fixture has it");
+    let record = observed.records.get_mut(&vip()).expect("the fixture has it");
     record.answers.iter_mut().for_each(|answer| answer.mac = shared);
     let judged = judge(&twice);
     assert_eq!(violations(&judged).len(), 1, "{judged:?}");
 }
 
 #[test]
-fn lost_frames_leave_a_doubt_and_silence_nothing_to_judge() {
+fn lost_frames_are_inconclusive_and_no_replies_give_nothing_to_judge() {
     let mut lossy = run(Vec::new(), Observations { told: moved(), ..seen(&[(10, 20, 1)]) });
     lossy.observations.neighbours.get_mut("client").expect("the fixture has it").frames_lost = 3;
     assert!(matches!(judge(&lossy).verdict, Verdict::Unknown(Doubt::Unclear(_))));
@@ -230,7 +233,7 @@ fn lost_frames_leave_a_doubt_and_silence_nothing_to_judge() {
 }
 
 #[test]
-fn an_answer_dated_before_its_question_orders_nothing() {
+fn a_reply_timestamped_before_its_probe_is_not_used_for_ordering() {
     // ds2's reply to the probe sent at 30 ms arrived late, after ds1's last reply. The wall clock
     // had stepped back by then, so the reply has too early a timestamp.
     let answers = [(10 * MS, 11 * MS, 1), (30 * MS, MS, 2), (35 * MS, 36 * MS, 1)];
@@ -240,11 +243,11 @@ fn an_answer_dated_before_its_question_orders_nothing() {
 }
 
 #[test]
-fn two_observers_see_more_than_either() {
-    let one = reign(1, 10 * MS, 100 * MS);
-    let other = reign(2, 50 * MS, 60 * MS);
-    let mut both = run(Vec::new(), Observations { told: moved(), ..seen(&one) });
-    let second = seen(&other).neighbours.remove("client").expect("the fixture has it");
+fn replies_from_two_observers_are_combined() {
+    let first_replies = reign(1, 10 * MS, 100 * MS);
+    let second_replies = reign(2, 50 * MS, 60 * MS);
+    let mut both = run(Vec::new(), Observations { told: moved(), ..seen(&first_replies) });
+    let second = seen(&second_replies).neighbours.remove("client").expect("the fixture has it");
     both.observations.neighbours.insert("second".to_owned(), second);
     assert!(!violations(&judge(&both)).is_empty());
 }
@@ -263,32 +266,32 @@ fn lives() -> impl Strategy<Value = Life> {
     let reign = (1..=3_u8, 1..60_u64, 0..5_u64);
     let delay = (0..9 * MS, 0..9 * MS, 0..=2 * MS);
     let delays = proptest::collection::vec(delay, 50);
-    let told_after = proptest::collection::vec(0..100 * MS, 10);
-    (proptest::collection::vec(reign, 1..10), delays, told_after).prop_map(
-        |(reigns, delays, told_after)| Life {
+    let report_delays = proptest::collection::vec(0..100 * MS, 10);
+    (proptest::collection::vec(reign, 1..10), delays, report_delays).prop_map(
+        |(reigns, delays, report_delays)| Life {
             reigns: reigns.iter().map(|(by, long, gap)| (*by, long * MS, gap * MS)).collect(),
             delays,
-            told_after,
+            told_after: report_delays,
         },
     )
 }
 
 /// Simulates and checks a scenario. Each holder keeps replying for `overstay_ns` after it should
 /// have stopped.
-fn live(life: &Life, overstay_ns: Nanos) -> Judged {
+fn live(scenario: &Life, overstay_ns: Nanos) -> Judged {
     let mut reigns: Vec<(u8, Nanos, Nanos)> = Vec::new();
-    let mut told_all = Vec::new();
+    let mut all_reports = Vec::new();
     let mut now_ns = 100 * MS;
-    for (nth, (by, long_ns, gap_ns)) in life.reigns.iter().enumerate() {
+    for (nth, (by, long_ns, gap_ns)) in scenario.reigns.iter().enumerate() {
         reigns.push((*by, now_ns, now_ns + long_ns));
         let epoch = nth as u64 * 3 + 1;
-        let seen_ns = now_ns + life.told_after[nth];
-        told_all.push(told(seen_ns, "ds1", Word::Holds, epoch, &format!("ds{by}")));
+        let seen_ns = now_ns + scenario.told_after[nth];
+        all_reports.push(told(seen_ns, "ds1", Word::Holds, epoch, &format!("ds{by}")));
         now_ns += long_ns + gap_ns;
     }
     let mut answers = Vec::new();
     for (nth, (there_ns, back_ns, wrong_ns)) in
-        (0..now_ns / (2 * MS)).zip(life.delays.iter().cycle())
+        (0..now_ns / (2 * MS)).zip(scenario.delays.iter().cycle())
     {
         let sent_ns = nth * 2 * MS;
         let reached_ns = sent_ns + there_ns;
@@ -302,7 +305,7 @@ fn live(life: &Life, overstay_ns: Nanos) -> Judged {
         }
     }
     answers.sort_by_key(|answer| answer.1);
-    let mut run = run(Vec::new(), Observations { told: told_all, ..seen(&answers) });
+    let mut run = run(Vec::new(), Observations { told: all_reports, ..seen(&answers) });
     // Disable proof 3: with up to 18 ms of delay, a valid history can look like a quick return.
     run.setup.quickest_return_ns = 0;
     judge(&run)
@@ -317,19 +320,19 @@ proptest! {
 
     /// A valid scenario gives no violation, whatever the delays and the permitted timestamp errors.
     #[test]
-    fn no_lawful_life_is_accused(life in lives()) {
-        let judged = live(&life, 0);
+    fn a_valid_scenario_has_no_violation(scenario in lives()) {
+        let judged = live(&scenario, 0);
         prop_assert!(!matches!(judged.verdict, Verdict::Invalid(_)), "{judged:?}");
     }
 
     /// A holder that overstays by more than all delays together is detected, if the next holder
     /// starts at once.
     #[test]
-    fn whoever_overstays_is_caught(mut life in lives()) {
-        life.reigns.truncate(1);
-        life.reigns[0] = (1, 60 * MS, 0);
-        life.reigns.push((2, 60 * MS, 0));
-        let judged = live(&life, 40 * MS);
+    fn a_holder_that_overstays_is_detected(mut scenario in lives()) {
+        scenario.reigns.truncate(1);
+        scenario.reigns[0] = (1, 60 * MS, 0);
+        scenario.reigns.push((2, 60 * MS, 0));
+        let judged = live(&scenario, 40 * MS);
         prop_assert!(!violations(&judged).is_empty());
     }
 }

@@ -48,7 +48,7 @@ impl<'a> Doubtful<'a> {
             if known.contains_key(&after) {
                 orphan.previous == Some(after)
             } else {
-                orphan.previous.is_none_or(|it| it < after) && after < orphan.revision
+                orphan.previous.is_none_or(|previous| previous < after) && after < orphan.revision
             }
         });
         in_turn
@@ -62,7 +62,7 @@ pub(super) fn choose<'a>(
     order: &Order<'a>,
     latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
 ) -> Vec<(Call<'a>, String)> {
-    let mut accused = Vec::new();
+    let mut violations = Vec::new();
     let mut orphans: Vec<Orphan<'a>> = Vec::new();
     let mut previous = None;
     for (revision, known) in &order.known {
@@ -82,15 +82,16 @@ pub(super) fn choose<'a>(
                     ),
                 )
             });
-            accused.extend(older);
+            violations.extend(older);
             continue;
         }
         let Some((proof, _)) = latest.get(revision) else { continue };
         let by = |wanted: Part| known.said.iter().filter(move |(part, _)| *part == wanted);
         let made: Vec<&Call<'a>> = by(Part::Made).map(|(_, call)| call).collect();
-        if let [one, other, ..] = made.as_slice() {
-            let what = format!("created revision {revision}, which {} also created", describe(one));
-            accused.push((**other, what));
+        if let [first, second, ..] = made.as_slice() {
+            let what =
+                format!("created revision {revision}, which {} also created", describe(first));
+            violations.push((**second, what));
         }
         if let Some(maker) = made.first() {
             if maker.after() > proof.before() {
@@ -99,7 +100,7 @@ pub(super) fn choose<'a>(
                      a newer one",
                     describe(proof)
                 );
-                accused.push((**maker, what));
+                violations.push((**maker, what));
             }
             continue;
         }
@@ -117,9 +118,9 @@ pub(super) fn choose<'a>(
         let what = format!(
             "shows that revision {revision} existed, but no write can have created it by then"
         );
-        accused.push((proof, what));
+        violations.push((proof, what));
     }
-    accused
+    violations
 }
 
 /// The orphans that remain without a write in a maximum matching, which is found by augmenting
@@ -133,8 +134,8 @@ fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
         let mut waiting = vec![nth];
         let mut free = None;
         while let (Some(orphan), None) = (waiting.pop(), free) {
-            for (maker, one) in order.doubtful.iter().enumerate() {
-                if reached.contains_key(&maker) || !one.can_make(&orphans[orphan], &order.known) {
+            for (maker, write) in order.doubtful.iter().enumerate() {
+                if reached.contains_key(&maker) || !write.can_make(&orphans[orphan], &order.known) {
                     continue;
                 }
                 reached.insert(maker, orphan);

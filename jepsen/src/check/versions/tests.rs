@@ -8,62 +8,62 @@ use super::*;
 use crate::check::{Verdict, kept};
 use crate::history::{Observations, Version};
 
-fn judged(made: &Made) -> Judged {
-    judge(&run(made.history(), Observations::default()))
+fn judged(builder: &Made) -> Judged {
+    judge(&run(builder.history(), Observations::default()))
 }
 
 #[track_caller]
-fn valid(made: &Made) {
-    let judged = judged(made);
+fn valid(builder: &Made) {
+    let judged = judged(builder);
     assert_eq!(judged.verdict, Verdict::Valid, "{judged:?}");
 }
 
 #[track_caller]
-fn accused(made: &Made, wanted: &str) {
-    let judged = judged(made);
+fn accused(builder: &Made, wanted: &str) {
+    let judged = judged(builder);
     let found = violations(&judged).iter().any(|violation| violation.what.contains(wanted));
     assert!(found, "`{wanted}` is not in {judged:?}");
 }
 
 #[test]
 fn reads_and_writes_in_order_are_linearizable() {
-    let mut made = Made::default();
-    made.read(0, 0, 0);
-    made.write(0, 10, 4);
-    made.cas_at_once(1, Kind::Ok, (4, 20), Some(7));
-    made.cas_at_once(0, Kind::Fail, (4, 30), Some(7));
-    made.read(0, 7, 20);
-    made.write(0, 20, 7);
-    valid(&made);
+    let mut builder = Made::default();
+    builder.read(0, 0, 0);
+    builder.write(0, 10, 4);
+    builder.cas_at_once(1, Kind::Ok, (4, 20), Some(7));
+    builder.cas_at_once(0, Kind::Fail, (4, 30), Some(7));
+    builder.read(0, 7, 20);
+    builder.write(0, 20, 7);
+    valid(&builder);
 }
 
 #[test]
 fn a_stale_read_is_found() {
-    let mut made = Made::default();
-    made.write(0, 10, 1);
-    made.read(1, 0, 0);
-    accused(&made, "read (operation 2, process 1) began after write of 10");
+    let mut builder = Made::default();
+    builder.write(0, 10, 1);
+    builder.read(1, 0, 0);
+    accused(&builder, "read (operation 2, process 1) began after write of 10");
 }
 
 #[test]
 fn a_read_that_overlaps_a_write_may_see_either_side_of_it() {
     for saw in [(0, 0), (1, 10)] {
-        let mut made = Made::default();
-        made.invoke_read(1);
-        made.write(0, 10, 1);
-        made.ok_read(1, saw.0, saw.1);
-        valid(&made);
+        let mut builder = Made::default();
+        builder.invoke_read(1);
+        builder.write(0, 10, 1);
+        builder.ok_read(1, saw.0, saw.1);
+        valid(&builder);
     }
 }
 
 #[test]
 fn two_reads_that_follow_each_other_may_not_go_back() {
-    let mut made = Made::default();
-    made.invoke_write(0, 10);
-    made.read(1, 1, 10);
-    made.read(2, 0, 0);
-    made.ok_write(0, 10, 1);
-    accused(&made, "found the older revision 0");
+    let mut builder = Made::default();
+    builder.invoke_write(0, 10);
+    builder.read(1, 1, 10);
+    builder.read(2, 0, 0);
+    builder.ok_write(0, 10, 1);
+    accused(&builder, "found the older revision 0");
 }
 
 #[test]
@@ -81,12 +81,12 @@ fn a_write_in_doubt_may_take_effect_much_later_and_only_once() {
 }
 
 #[test]
-fn a_read_of_what_was_not_yet_begun_is_found() {
-    let mut made = Made::default();
-    made.read(1, 5, 90);
-    made.invoke_write(9, 90);
-    made.info_write(9, 90);
-    accused(&made, "shows that revision 5 existed, but no write can have created it by then");
+fn a_read_of_a_write_that_had_not_begun_is_found() {
+    let mut builder = Made::default();
+    builder.read(1, 5, 90);
+    builder.invoke_write(9, 90);
+    builder.info_write(9, 90);
+    accused(&builder, "shows that revision 5 existed, but no write can have created it by then");
     let mut answered = Made::default();
     answered.read(1, 1, 10);
     answered.write(0, 10, 1);
@@ -95,30 +95,30 @@ fn a_read_of_what_was_not_yet_begun_is_found() {
 
 #[test]
 fn a_failed_write_that_is_read_is_found() {
-    let mut made = Made::default();
-    made.invoke_write(0, 10);
-    made.fail_write(0, 10);
-    made.read(1, 1, 10);
-    accused(&made, "but no write can have created it");
+    let mut builder = Made::default();
+    builder.invoke_write(0, 10);
+    builder.fail_write(0, 10);
+    builder.read(1, 1, 10);
+    accused(&builder, "but no write can have created it");
 }
 
 #[test]
 fn a_lost_update_is_found() {
-    let mut made = Made::default();
-    made.write(0, 10, 1);
-    made.write(0, 20, 2);
-    made.cas_at_once(1, Kind::Ok, (1, 30), Some(3));
-    accused(&made, "created revision 3, whose predecessor is 2, not 1");
+    let mut builder = Made::default();
+    builder.write(0, 10, 1);
+    builder.write(0, 20, 2);
+    builder.cas_at_once(1, Kind::Ok, (1, 30), Some(3));
+    accused(&builder, "created revision 3, whose predecessor is 2, not 1");
 }
 
 #[test]
-fn two_of_a_kind_that_both_succeed_on_one_revision_are_found() {
-    let mut made = Made::default();
-    made.cas(1, Kind::Invoke, (0, 10), None);
-    made.cas(2, Kind::Invoke, (0, 20), None);
-    made.cas(1, Kind::Ok, (0, 10), Some(3));
-    made.cas(2, Kind::Ok, (0, 20), Some(4));
-    accused(&made, "created revision 4, whose predecessor is 3, not 0");
+fn two_successful_cas_on_one_revision_are_found() {
+    let mut builder = Made::default();
+    builder.cas(1, Kind::Invoke, (0, 10), None);
+    builder.cas(2, Kind::Invoke, (0, 20), None);
+    builder.cas(1, Kind::Ok, (0, 10), Some(3));
+    builder.cas(2, Kind::Ok, (0, 20), Some(4));
+    accused(&builder, "created revision 4, whose predecessor is 3, not 0");
     let mut same = Made::default();
     same.cas(1, Kind::Invoke, (0, 10), None);
     same.cas(2, Kind::Invoke, (0, 20), None);
@@ -128,7 +128,7 @@ fn two_of_a_kind_that_both_succeed_on_one_revision_are_found() {
 }
 
 #[test]
-fn a_conflict_is_lawful_unless_it_names_what_was_asked_for_or_what_is_stale() {
+fn a_conflict_is_valid_unless_it_names_the_requested_or_a_stale_revision() {
     let mut lawful = Made::default();
     lawful.cas(1, Kind::Invoke, (0, 30), None);
     lawful.write(0, 10, 1);
@@ -146,10 +146,10 @@ fn a_conflict_is_lawful_unless_it_names_what_was_asked_for_or_what_is_stale() {
 
 #[test]
 fn one_revision_with_two_documents_is_found() {
-    let mut made = Made::default();
-    made.write(0, 10, 1);
-    made.read(1, 1, 11);
-    accused(&made, "saw value 11 in revision 1, already seen with value 10");
+    let mut builder = Made::default();
+    builder.write(0, 10, 1);
+    builder.read(1, 1, 11);
+    accused(&builder, "saw value 11 in revision 1, already seen with value 10");
     let mut first = Made::default();
     first.read(1, 0, 3);
     accused(&first, "saw value 3 in revision 0");
@@ -157,10 +157,10 @@ fn one_revision_with_two_documents_is_found() {
 
 #[test]
 fn revisions_against_real_time_are_found() {
-    let mut made = Made::default();
-    made.write(0, 10, 5);
-    made.write(0, 20, 3);
-    accused(&made, "began after write of 10");
+    let mut builder = Made::default();
+    builder.write(0, 10, 5);
+    builder.write(0, 20, 3);
+    accused(&builder, "began after write of 10");
 }
 
 #[test]
@@ -178,20 +178,24 @@ fn a_local_read_may_be_behind_but_not_ahead() {
 
 #[test]
 fn a_member_that_has_just_joined_may_know_nothing_yet() {
-    let judged = |made: &Made| {
-        let mut run = run(made.history(), Observations::default());
+    let judged = |builder: &Made| {
+        let mut run = run(builder.history(), Observations::default());
         run.setup.first = Version { revision: 5, value: 50 };
         judge(&run)
     };
-    let mut made = Made::default();
-    made.write(0, 60, 6);
-    made.local_read(1, 0, 0);
-    assert_eq!(judged(&made).verdict, Verdict::Valid);
+    let mut builder = Made::default();
+    builder.write(0, 60, 6);
+    builder.local_read(1, 0, 0);
+    assert_eq!(judged(&builder).verdict, Verdict::Valid);
     // A read that is not local must not return that old revision.
-    made.read(1, 0, 0);
-    let judged = judged(&made);
+    builder.read(1, 0, 0);
+    let judged = judged(&builder);
     let found = violations(&judged);
-    assert!(found.iter().any(|one| one.what.contains("older than the run's first revision")));
+    assert!(
+        found
+            .iter()
+            .any(|violation| violation.what.contains("older than the run's first revision"))
+    );
 }
 
 #[test]
@@ -199,55 +203,55 @@ fn a_chain_in_doubt_is_explained_only_in_its_own_order() {
     // A `cas` on revision 0 writes 10, and a `cas` on its result writes 20. Both are in doubt, and
     // both values are read.
     let chain = |seen: [(u64, u64); 2]| {
-        let mut made = Made::default();
-        made.cas(1, Kind::Invoke, (0, 10), None);
-        made.cas(1, Kind::Info, (0, 10), None);
-        made.cas(2, Kind::Invoke, (4, 20), None);
-        made.cas(2, Kind::Info, (4, 20), None);
-        seen.iter().for_each(|(revision, value)| made.read(0, *revision, *value));
-        made
+        let mut builder = Made::default();
+        builder.cas(1, Kind::Invoke, (0, 10), None);
+        builder.cas(1, Kind::Info, (0, 10), None);
+        builder.cas(2, Kind::Invoke, (4, 20), None);
+        builder.cas(2, Kind::Info, (4, 20), None);
+        seen.iter().for_each(|(revision, value)| builder.read(0, *revision, *value));
+        builder
     };
     valid(&chain([(4, 10), (6, 20)]));
     accused(&chain([(5, 10), (6, 20)]), "shows that revision 6 existed");
 }
 
 #[test]
-fn makers_in_doubt_are_handed_on_until_each_revision_has_one() {
+fn writes_in_doubt_are_reassigned_until_each_revision_is_matched() {
     // Four operations in doubt write 10: two are a `cas` on revision 0, and two are plain writes.
     // Three revisions have the value 10, with other documents between them. The matching must give
     // the first revision to a `cas`, whatever the search order. The other `cas` can't explain a
     // fourth revision.
-    let mut made = Made::default();
+    let mut builder = Made::default();
     for process in [1, 4] {
-        made.cas(process, Kind::Invoke, (0, 10), None);
-        made.cas(process, Kind::Info, (0, 10), None);
+        builder.cas(process, Kind::Invoke, (0, 10), None);
+        builder.cas(process, Kind::Info, (0, 10), None);
     }
     for process in 2..=3 {
-        made.invoke_write(process, 10);
-        made.info_write(process, 10);
+        builder.invoke_write(process, 10);
+        builder.info_write(process, 10);
     }
     for nth in 0..3 {
-        made.read(0, 1 + nth * 2, 10);
-        made.write(0, 50 + nth, 2 + nth * 2);
+        builder.read(0, 1 + nth * 2, 10);
+        builder.write(0, 50 + nth, 2 + nth * 2);
     }
-    valid(&made);
-    made.read(0, 9, 10);
-    accused(&made, "shows that revision 9 existed");
+    valid(&builder);
+    builder.read(0, 9, 10);
+    accused(&builder, "shows that revision 9 existed");
 }
 
 #[test]
-fn thousands_of_operations_with_many_in_doubt_take_no_time() {
-    let mut made = Made::default();
+fn thousands_of_operations_with_many_in_doubt_are_checked_quickly() {
+    let mut builder = Made::default();
     for nth in 0..20_000_u64 {
-        made.write(0, nth + 1, nth + 1);
-        made.read(1, nth + 1, nth + 1);
+        builder.write(0, nth + 1, nth + 1);
+        builder.read(1, nth + 1, nth + 1);
         if nth % 20 == 0 {
-            made.invoke_write(100 + nth, 1_000_000 + nth);
-            made.info_write(100 + nth, 1_000_000 + nth);
+            builder.invoke_write(100 + nth, 1_000_000 + nth);
+            builder.info_write(100 + nth, 1_000_000 + nth);
         }
     }
     let began = leasehold_lab::now_ns();
-    valid(&made);
+    valid(&builder);
     let took_ms = (leasehold_lab::now_ns() - began) / MS;
     assert!(took_ms < 20_000, "{took_ms} ms");
 }
@@ -277,7 +281,7 @@ fn steps() -> impl Strategy<Value = Steps> {
 /// Builds a history from the steps. Each step begins an operation of its process, or completes the
 /// open one. A completion has the correct result, is in doubt, or has a wrong revision.
 fn play(steps: &Steps) -> Made {
-    let mut made = Made::default();
+    let mut builder = Made::default();
     let mut open: BTreeMap<u64, (u64, Doing, Option<Version>, bool)> = BTreeMap::new();
     let mut now = Version::default();
     let mut next_process = 10;
@@ -291,9 +295,9 @@ fn play(steps: &Steps) -> Made {
             let (took, refused) = effect.map_or((None, false), |(at, no)| (Some(at), no));
             open.insert(*slot, (process, *doing, took, refused));
             match *doing {
-                Doing::Read => made.invoke_read(process),
-                Doing::Write(value) => made.invoke_write(process, value),
-                Doing::Cas(on, value) => made.cas(process, Kind::Invoke, (on, value), None),
+                Doing::Read => builder.invoke_read(process),
+                Doing::Write(value) => builder.invoke_write(process, value),
+                Doing::Cas(on, value) => builder.cas(process, Kind::Invoke, (on, value), None),
             }
             continue;
         };
@@ -301,13 +305,13 @@ fn play(steps: &Steps) -> Made {
             names.insert(*slot, next_process);
             next_process += 1;
             match doing {
-                Doing::Read => made.push(
+                Doing::Read => builder.push(
                     crate::history::Process::Client(process),
                     Kind::Info,
                     F::Read(Read::default()),
                 ),
-                Doing::Write(value) => made.info_write(process, value),
-                Doing::Cas(on, value) => made.cas(process, Kind::Info, (on, value), None),
+                Doing::Write(value) => builder.info_write(process, value),
+                Doing::Cas(on, value) => builder.cas(process, Kind::Info, (on, value), None),
             }
             continue;
         }
@@ -316,15 +320,15 @@ fn play(steps: &Steps) -> Made {
             at.revision = *lie;
         }
         match doing {
-            Doing::Read => made.ok_read(process, at.revision, at.value),
-            Doing::Write(value) => made.ok_write(process, value, at.revision),
+            Doing::Read => builder.ok_read(process, at.revision, at.value),
+            Doing::Write(value) => builder.ok_write(process, value, at.revision),
             Doing::Cas(on, value) => {
                 let kind = if refused { Kind::Fail } else { Kind::Ok };
-                made.cas(process, kind, (on, value), Some(at.revision));
+                builder.cas(process, kind, (on, value), Some(at.revision));
             }
         }
     }
-    made
+    builder
 }
 
 /// Applies an operation to the model register. Returns the resulting version, and whether the
@@ -361,9 +365,9 @@ proptest! {
         let first = Version::default();
         let by_order = check(first, &calls);
         let by_search = kept::is_linearizable_whole(first, &calls);
-        let told = &by_order.known;
+        let known = &by_order.known;
         let guesses = calls.iter().any(|call| {
-            let is_guess = |cas: &Cas| !told.contains_key(&cas.if_revision);
+            let is_guess = |cas: &Cas| !known.contains_key(&cas.if_revision);
             call.kind() == Kind::Info && matches!(call.f(), F::Cas(cas) if is_guess(cas))
         });
         let is_linearizable = by_order.violations.is_empty();
@@ -376,7 +380,7 @@ proptest! {
     /// An uncorrupted history has no violation. Otherwise the test above could pass with two
     /// checkers that reject everything.
     #[test]
-    fn truth_is_linearizable(steps in steps()) {
+    fn an_uncorrupted_history_is_linearizable(steps in steps()) {
         let truth = steps.0.into_iter().map(|(a, b, chance, c)| (a, b, chance % 10, c)).collect();
         let history = play(&Steps(truth)).history();
         let calls = calls(&history).expect("the history is well-formed");
