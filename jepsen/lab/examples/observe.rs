@@ -45,10 +45,10 @@ fn main() -> Result<()> {
     let answered: usize = seen.records.values().map(|record| record.answers.len()).sum();
     let late = vips.iter().map(|vip| seen.unasked_ns(*vip, began, began + wall)).max();
     println!("addresses {count}, {seconds} s, IPv{family}");
-    println!("questions {asked}, answers {answered}, frames lost {}", seen.frames_lost);
-    println!("longest time unasked {:.1} ms", late.unwrap_or(0) as f64 / 1e6);
+    println!("probes {asked}, replies {answered}, frames lost {}", seen.frames_lost);
+    println!("longest gap between probes {:.1} ms", late.unwrap_or(0) as f64 / 1e6);
     if let Some(outage) = seen.worst_outage(began) {
-        println!("longest silence {outage}");
+        println!("longest outage {outage}");
     }
     println!("duplicates {}", seen.duplicates_total(Returns::AtMost(0)));
     println!("CPU {:.2} % of one core", cpu as f64 / wall as f64 * 100.0);
@@ -56,7 +56,7 @@ fn main() -> Result<()> {
 }
 
 fn cpu_ns() -> u64 {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("a process may ask for its own usage");
+    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("getrusage works on the calling process");
     [usage.user_time(), usage.system_time()]
         .iter()
         .map(|time| time.tv_sec() as u64 * 1_000_000_000 + time.tv_usec() as u64 * 1_000)

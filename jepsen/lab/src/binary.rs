@@ -14,7 +14,7 @@ pub fn find_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("LEASEHOLD_BIN") {
         let path = PathBuf::from(path);
         return path.canonicalize().map_err(LabError::system(format!(
-            "LEASEHOLD_BIN names {}, which can't be used",
+            "cannot use {} from LEASEHOLD_BIN",
             path.display()
         )));
     }
@@ -42,7 +42,7 @@ fn build() -> std::result::Result<PathBuf, String> {
         .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
         .filter_map(|message| message.get("executable")?.as_str().map(PathBuf::from))
         .next_back()
-        .ok_or_else(|| format!("`{command}` named no executable; set LEASEHOLD_BIN"))
+        .ok_or_else(|| format!("`{command}` built no executable; set LEASEHOLD_BIN"))
 }
 
 /// Writes a bash script to `path` that runs `lines` and then executes `leasehold`.

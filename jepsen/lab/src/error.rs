@@ -31,7 +31,7 @@ pub enum LabError {
         source: io::Error,
     },
     /// A wait timed out.
-    #[error("waited {limit:?} in vain for {what}")]
+    #[error("timed out after {limit:?} waiting for {what}")]
     Timeout {
         /// What was awaited.
         what: String,

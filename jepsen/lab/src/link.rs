@@ -339,7 +339,7 @@ impl Lan {
     }
 
     fn wait_for_carrier(&self, plug: &Plug) -> Result<()> {
-        let what = format!("{} of {} to carry frames", plug.port.interface, plug.host.label());
+        let what = format!("{} of {} to come up", plug.port.interface, plug.host.label());
         until(&what, Duration::from_secs(5), || {
             let port = run_bridge(&self.bridge, &plug.name).ok()?;
             let host = plug.host.ip(&format!("-br link show {}", plug.port.interface)).ok()?;

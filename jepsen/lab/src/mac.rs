@@ -26,7 +26,7 @@ impl FromStr for Mac {
     type Err = LabError;
 
     fn from_str(text: &str) -> Result<Self, LabError> {
-        let wrong = || LabError::Argument(format!("`{text}` is no Ethernet address"));
+        let wrong = || LabError::Argument(format!("`{text}` is not a MAC address"));
         let bytes: Vec<u8> = text
             .split(':')
             .map(|part| u8::from_str_radix(part, 16))

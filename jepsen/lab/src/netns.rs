@@ -36,7 +36,7 @@ impl Host {
     pub fn new(label: &str) -> Result<Host> {
         if !nix::unistd::geteuid().is_root() {
             return Err(LabError::Argument(
-                "network namespaces need root: run the tests as root, or under sudo".to_owned(),
+                "creating network namespaces needs root; run as root or with sudo".to_owned(),
             ));
         }
         static SWEPT: Once = Once::new();
@@ -179,7 +179,7 @@ pub(crate) fn feed(program: &str, arguments: &[&str], input: &str) -> Result<Str
         .stderr(Stdio::piped())
         .spawn();
     let output = child.and_then(|mut child| {
-        let mut stdin = child.stdin.take().expect("standard input was asked to be a pipe");
+        let mut stdin = child.stdin.take().expect("stdin is piped");
         let written = std::io::Write::write_all(&mut stdin, input.as_bytes());
         drop(stdin);
         let output = child.wait_with_output()?;
@@ -224,7 +224,7 @@ mod tests {
         })?;
         let left = left.as_mut().expect("it starts");
         drop(host);
-        let ended = until("it to end", Duration::from_secs(10), || left.try_wait().ok()?)?;
+        let ended = until("`sleep` to end", Duration::from_secs(10), || left.try_wait().ok()?)?;
         assert_eq!(std::os::unix::process::ExitStatusExt::signal(&ended), Some(9));
         assert!(!path.exists());
         Ok(())

@@ -108,8 +108,8 @@ impl Program {
         let mut child =
             command.spawn().map_err(LabError::system(format!("starting {}", self.label)))?;
         let output = Capture::default();
-        output.follow(child.stderr.take().expect("standard error was asked to be a pipe"), log);
-        output.follow(child.stdout.take().expect("standard output was asked to be a pipe"), copy);
+        output.follow(child.stderr.take().expect("stderr is piped"), log);
+        output.follow(child.stdout.take().expect("stdout is piped"), copy);
         let pid = child.id() as i32;
         let exit = Arc::new(Exit::default());
         let watched = Arc::clone(&exit);
@@ -179,10 +179,10 @@ impl Process {
         // The process cannot be reaped while the status is locked, so its pid cannot be reused.
         let status = self.exit.status();
         if status.is_some() {
-            return Err(LabError::Argument(format!("{} has ended already", self.label)));
+            return Err(LabError::Argument(format!("{} has already exited", self.label)));
         }
         kill(Pid::from_raw(self.pid), signal)
-            .map_err(LabError::errno(format!("{signal} to {}", self.label)))
+            .map_err(LabError::errno(format!("sending {signal} to {}", self.label)))
     }
 
     /// Sends a signal to the program and its descendants, microseconds apart. The program is
@@ -201,7 +201,7 @@ impl Process {
     pub fn kill_tree(&self) -> Result<()> {
         // A process in exec briefly has no environment, hence no cookie: require two empty scans.
         let mut unseen = 0;
-        until(&format!("all processes of {} to be gone", self.label), END_LIMIT, || {
+        until(&format!("all processes of {} to exit", self.label), END_LIMIT, || {
             let gone = self.signal_tree(Signal::SIGKILL).is_empty();
             unseen = if gone { unseen + 1 } else { 0 };
             (unseen == 2).then_some(())
@@ -248,7 +248,7 @@ impl Process {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                let what = format!("{} to end", self.label);
+                let what = format!("{} to exit", self.label);
                 return Err(LabError::Timeout { what, limit });
             }
             let waited = self.exit.happened.wait_timeout(status, left);
@@ -282,7 +282,7 @@ impl Process {
         self.output.wait(mark, limit, |line| line.contains(text)).ok_or_else(|| {
             let output = self.output();
             let last = output[output.len().saturating_sub(15)..].join("\n  ");
-            let what = format!("`{text}` from {}; it last printed:\n  {last}", self.label);
+            let what = format!("`{text}` from {}; its last output:\n  {last}", self.label);
             LabError::Timeout { what, limit }
         })
     }

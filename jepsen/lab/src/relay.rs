@@ -46,17 +46,17 @@ impl fmt::Display for Manners {
         let (least, most) = (self.delay.as_millis(), (self.delay + self.jitter).as_millis());
         let mut parts = Vec::new();
         if most > 0 {
-            parts.push(format!("{least} to {most} ms late"));
+            parts.push(format!("delay of {least} to {most} ms"));
         }
         if self.repeated_percent > 0 {
-            parts.push(format!("{} % twice", self.repeated_percent));
+            parts.push(format!("{} % of frames sent twice", self.repeated_percent));
         }
         if self.bytes_per_s > 0 {
             parts.push(format!("at most {} bytes/s", self.bytes_per_s));
         }
         if self.burst_permille > 0 {
             let (rate, length) = (self.burst_permille, self.burst_frames);
-            parts.push(format!("{rate} in 1000 begin a loss of about {length} frames"));
+            parts.push(format!("{rate} in 1000 frames start a burst of about {length} losses"));
         }
         f.write_str(&parts.join(", "))
     }
@@ -182,7 +182,9 @@ impl Relay {
                 }
             }
         });
-        started.recv().map_err(|_| LabError::Argument("the relay's thread died".to_owned()))??;
+        started.recv().map_err(|_| {
+            LabError::Argument("the relay thread exited during startup".to_owned())
+        })??;
         Ok(Relay { cuts, shared, thread: Some(thread) })
     }
 

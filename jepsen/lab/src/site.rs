@@ -80,7 +80,7 @@ pub fn ask(client: &Host, vip: &str) -> Option<String> {
 /// Sends `times` requests in a row, each of which must be answered.
 pub fn ask_often(client: &Host, vip: &str, times: usize) -> Result<Vec<String>> {
     let one = |nth| {
-        ask(client, vip).ok_or_else(|| LabError::Argument(format!("no answer to question {nth}")))
+        ask(client, vip).ok_or_else(|| LabError::Argument(format!("no reply to request {nth}")))
     };
     (1..=times).map(one).collect()
 }
@@ -118,17 +118,16 @@ pub fn rows(lines: &[(&str, &str, &str)]) -> Vec<Row> {
 pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row]) -> Result<usize> {
     let up: Vec<usize> = (0..cluster.nodes().len()).filter(|one| cluster.is_up(*one)).collect();
     let mut last = Vec::new();
-    let seen =
-        cluster.wait_longer_for("only the holder to have services, and these", LATER, || {
-            let holder = cluster.holder(instance)?;
-            last = up.iter().filter_map(|one| Some((*one, table(cluster, *one).ok()?))).collect();
-            let right = |(one, rows): &(usize, Vec<Row>)| {
-                if *one == holder { rows == wanted } else { rows.is_empty() }
-            };
-            (last.len() == up.len() && last.iter().all(right)).then_some(holder)
-        });
+    let seen = cluster.wait_longer_for("the expected services on the holder only", LATER, || {
+        let holder = cluster.holder(instance)?;
+        last = up.iter().filter_map(|one| Some((*one, table(cluster, *one).ok()?))).collect();
+        let right = |(one, rows): &(usize, Vec<Row>)| {
+            if *one == holder { rows == wanted } else { rows.is_empty() }
+        };
+        (last.len() == up.len() && last.iter().all(right)).then_some(holder)
+    });
     seen.map_err(|error| {
-        let text = format!("{error}\n  wanted {wanted:?}\n  are, by director, {last:?}");
+        let text = format!("{error}\n  expected: {wanted:?}\n  found, by director: {last:?}");
         LabError::Argument(text)
     })
 }
@@ -192,7 +191,7 @@ impl NatSite {
     pub fn apply(&self, scheduler: &str, weights: [u16; 3], more: &str) -> Result<usize> {
         self.cluster.apply("toml", &Self::config(scheduler, weights, more))?;
         let holder = self.cluster.wait_for_holder(Self::INSTANCE)?;
-        until("an answer", LATER, || ask(&self.cluster.client, Self::VIP))?;
+        until("a reply from the VIP", LATER, || ask(&self.cluster.client, Self::VIP))?;
         Ok(holder)
     }
 }

@@ -63,7 +63,7 @@ fn split<A: FromStr>(
 ) -> Result<(A, u8), LabError> {
     let wrong = || {
         LabError::Argument(format!(
-            "`{text}` is no subnet: ADDRESS/LENGTH with a length of {} to {} is needed",
+            "`{text}` is not a valid subnet; use ADDRESS/LENGTH with a length of {} to {}",
             lengths.start(),
             lengths.end()
         ))

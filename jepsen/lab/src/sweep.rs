@@ -79,7 +79,7 @@ fn mount_bpffs() -> Result<()> {
         return Ok(());
     }
     mount(Some("bpf"), root, Some("bpf"), MsFlags::empty(), None::<&str>)
-        .map_err(LabError::errno(format!("mount {BPFFS}")))
+        .map_err(LabError::errno(format!("mounting {BPFFS}")))
 }
 
 /// A test's directory of BPF pins. It is removed on drop, or by a later sweep if the test dies.

@@ -1,5 +1,5 @@
 //! System calls that have no safe wrapper: packet socket options and `bpf`.
-#![expect(unsafe_code, reason = "no safe crate of the lab makes these calls")]
+#![expect(unsafe_code, reason = "the lab's dependencies do not wrap these calls")]
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};

@@ -106,12 +106,12 @@ impl Model for Lease {
                 model.no_lease_without_quorum(one)
             }),
             Property::sometimes(
-                "the lease changes hands and opens",
+                "a new holder gets the lease and opens its fence",
                 |model: &Self, one: &Cluster| model.changed_hands(one),
             ),
         ];
         if self.scope == Scope::Moves {
-            let name = "the address that moved opens in its new group";
+            let name = "a moved address is served by its new group";
             properties.push(Property::sometimes(name, |model: &Self, one: &Cluster| {
                 model.address_moved(one)
             }));
@@ -168,7 +168,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { scope, horizon, states, elapsed, verdicts } = self;
         let elapsed = elapsed.as_secs_f64();
-        writeln!(f, "{scope}: {states} states to instant {horizon} in {elapsed:.1} s")?;
+        writeln!(f, "{scope}: checked {states} states up to tick {horizon} in {elapsed:.1} s")?;
         for verdict in verdicts {
             let (word, kind) = match (verdict.is_good(), verdict.always) {
                 (true, true) => ("holds", "always"),

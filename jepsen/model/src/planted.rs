@@ -55,7 +55,7 @@ pub fn look(removed: Removed) -> Found {
 }
 
 impl Found {
-    pub const HEAD: &str = "| rule taken away | scope | to instant | found | steps | states | s |\n\
+    pub const HEAD: &str = "| removed rule | scope | ticks | found | steps | states | seconds |\n\
                             | --- | --- | --- | --- | --- | --- | --- |";
 
     /// The number of steps in the counterexample, if one was found.

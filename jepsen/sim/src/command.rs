@@ -27,8 +27,10 @@ pub struct Args {
     /// Simulated hours to run each seed for.
     #[arg(long, default_value_t = 0.1)]
     hours: f64,
+    /// Number of directors, from 3 to 5.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     directors: u8,
+    /// Timing profile of the cluster.
     #[arg(long, default_value = "default")]
     profile: Profile,
     /// Bug to plant on purpose, to test that the simulation detects it.
@@ -74,18 +76,18 @@ pub fn main(args: &Args) -> ExitCode {
         let path = args.keep.join(format!("seed-{}.jsonl", args.seed));
         match outcome.write_trace(&path) {
             Ok(()) => say(&format!("trace: {}", path.display())),
-            Err(error) => say(&format!("{}: {error}", path.display())),
+            Err(error) => say(&format!("cannot write {}: {error}", path.display())),
         }
     }
     if outcome.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "figures for people")]
+#[expect(clippy::cast_precision_loss, reason = "the numbers are only printed")]
 fn report(args: &Args, outcome: &Outcome, wall: f64) {
     let seconds = outcome.simulated as f64 / 1e9;
     say(&format!(
-        "seed {}: {:.3} h simulated in {wall:.1} s ({:.0} simulated hours an hour), {} faults, \
-         {} messages, {} kernel changes judged, {} changes acknowledged, {} heals, longest {:.2} s, \
+        "seed {}: {:.3} h simulated in {wall:.1} s ({:.0}x real time); faults: {}, messages: {}, \
+         kernel changes checked: {}, configuration changes: {}, recoveries: {} (longest {:.2} s), \
          hash {}",
         args.seed,
         seconds / 3600.0,
@@ -108,7 +110,7 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
 
 fn many(args: &Args) -> ExitCode {
     let Ok(program) = std::env::current_exe() else {
-        say("this program's path is not known");
+        say("cannot find the path of this program");
         return ExitCode::FAILURE;
     };
     let begun = Instant::now();
@@ -128,7 +130,7 @@ fn many(args: &Args) -> ExitCode {
         }
     }
     let wall = begun.elapsed().as_secs_f64();
-    say(&format!("{} seeds in {wall:.0} s; failed: {failed:?}", args.seeds));
+    say(&format!("ran {} seeds in {wall:.0} s; failed seeds: {failed:?}", args.seeds));
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -236,7 +236,7 @@ impl Service<http::Request<Body>> for Wire {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let this = self.clone();
         Box::pin(async move {
-            let to = this.to.ok_or_else(|| Status::unavailable("an address of no host"))?;
+            let to = this.to.ok_or_else(|| Status::unavailable("no host has this address"))?;
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
             let answered = this.network.call(this.life, to, head.uri.path().to_owned(), body);

@@ -12,7 +12,7 @@ static FIRST: Mutex<Option<String>> = Mutex::new(None);
 pub(crate) fn watch() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        let text = panic.payload_as_str().unwrap_or("something that is no text");
+        let text = panic.payload_as_str().unwrap_or("(the panic has no message)");
         FIRST.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| text.to_owned());
         print(panic);
     }));

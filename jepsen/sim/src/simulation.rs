@@ -114,7 +114,7 @@ struct Simulation {
 /// If the temporary directory for the hosts' snapshots cannot be created.
 #[must_use]
 pub fn run(settings: Settings) -> Outcome {
-    let scratch = tempfile::tempdir().expect("a directory for snapshots in the temporary one");
+    let scratch = tempfile::tempdir().expect("a temporary directory for snapshots");
     sys::set_now(SECOND);
     sys::set_entropy(settings.seed);
     let mut simulation = Simulation::new(settings, scratch.path());

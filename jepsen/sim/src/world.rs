@@ -126,7 +126,8 @@ impl World {
             let latest = self.opened.get(&group).copied();
             if latest.is_some_and(|(last, by)| epoch < last || (epoch == last && by != host)) {
                 self.accuse(format!(
-                    "host {host} opened group {group} under epoch {epoch}, after {latest:?}"
+                    "host {host} opened the fence of group {group} with stale epoch {epoch}; \
+                     latest (epoch, host): {latest:?}"
                 ));
             }
             self.opened.insert(group, (epoch, host));
@@ -201,7 +202,9 @@ impl World {
             let answerers = self.answerers(address);
             let unfenced = |host: &&usize| !self.kernels[**host].vips.contains_key(&address);
             if let Some(host) = answerers.iter().find(unfenced) {
-                self.accuse(format!("host {host} has {address} bound outside its fence"));
+                self.accuse(format!(
+                    "host {host} has bound {address}, which its fence does not cover"
+                ));
             }
             let shares = |host: &usize| {
                 self.kernels[*host].vips.get(&address).is_some_and(|one| self.shares.contains(one))
@@ -209,7 +212,7 @@ impl World {
             if answerers.len() > 1 && answerers.iter().all(shares) {
                 *self.tally.entry("shared").or_default() += 1;
             } else if answerers.len() > 1 {
-                self.accuse(format!("hosts {answerers:?} answer for {address} at once"));
+                self.accuse(format!("hosts {answerers:?} answer for {address} at the same time"));
             }
         }
     }

@@ -92,7 +92,7 @@ impl Fault {
             Fault::PartitionIn => cluster.lan.cut(&others, &[host], crate::Traffic::All),
             Fault::KillLeader => {
                 let leader = cluster.leader().filter(|leader| *leader != holder);
-                let none = || LabError::Argument("the holder leads".to_owned());
+                let none = || LabError::Argument("no leader other than the holder".to_owned());
                 cluster.daemon(leader.ok_or_else(none)?)?.kill_tree()
             }
             Fault::Move => {

@@ -48,12 +48,12 @@ impl Cluster {
     /// Waits until this director's client gets a new reply on every kind of flow.
     pub fn wait_for_flows(&self, director: usize) -> Result<()> {
         let (from_ns, mut silent) = (now_ns(), None);
-        let what = format!("answers on every flow through {}", self.nodes[director].name);
+        let what = format!("replies on every flow through {}", self.nodes[director].name);
         let answered = self.wait_longer_for(&what, SOON, || {
             silent = self.flows.as_ref()?.silent_since(director, from_ns);
             silent.as_ref()?.is_empty().then_some(())
         });
-        answered.map_err(|error| LabError::Argument(format!("{error}\n  silent: {silent:?}")))
+        answered.map_err(|error| LabError::Argument(format!("{error}\n  no reply: {silent:?}")))
     }
 
     /// Probes `vips` from the client, and records every frame that a member sends from them.
@@ -69,7 +69,7 @@ impl Cluster {
         seen: &Observation,
     ) -> Result<Vec<(IpAddr, Duplicate)>> {
         if seen.frames_lost > 0 {
-            return Err(LabError::Argument(format!("{} frames were lost", seen.frames_lost)));
+            return Err(LabError::Argument(format!("frames lost: {}", seen.frames_lost)));
         }
         let grants = self.grants(instance)?;
         let of = |vip: &IpAddr| {

@@ -47,9 +47,9 @@ impl Cluster {
     /// Like [`grants`](Self::grants), for a cluster with `further` members whose logs the lab
     /// cannot read. Such a member may use a grant before any other member has applied it.
     pub fn grants_with(&self, instance: &str, further: &[(&str, Mac)]) -> Result<Vec<Grant>> {
-        let unlogged = || LabError::Argument("the plan lacks `logs_grants`".to_owned());
+        let unlogged = || LabError::Argument("grants are not logged; set `logs_grants`".to_owned());
         let outputs = self.outputs.as_ref().ok_or_else(unlogged)?;
-        let newest = self.wait_for("a status", Cluster::newest_epoch)?;
+        let newest = self.wait_for("a member's status", Cluster::newest_epoch)?;
         let logged = self.wait_for(&format!("epoch {newest} to be logged"), |_| {
             let lines = outputs.iter().flat_map(Capture::lines);
             let logged: Vec<_> = lines.filter_map(|line| LoggedGrant::parse(&line)).collect();

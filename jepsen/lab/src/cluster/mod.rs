@@ -179,9 +179,11 @@ impl Cluster {
     pub fn admit(&mut self, name: &str, role: &str, profile: &str) -> Result<usize> {
         let index = self.nodes.len();
         let host = Host::new(name)?;
-        let nth = u16::try_from(index + 1).map_err(|_| LabError::Argument("too many".into()))?;
+        let nth =
+            u16::try_from(index + 1).map_err(|_| LabError::Argument("too many members".into()))?;
         let port = self.lan.attach(&host, self.interface, nth)?;
-        let address = port.v4.ok_or_else(|| LabError::Argument("no IPv4 address".into()))?;
+        let address =
+            port.v4.ok_or_else(|| LabError::Argument(format!("{name} has no IPv4 address")))?;
         let listen = format!("{address}:7400");
         let disk = self.disk.map(|(make, mib)| Disk::make(make, self.directory.join(name), mib));
         let disk = disk.transpose()?;
@@ -221,7 +223,7 @@ impl Cluster {
     /// Like [`run`](Self::run), with other arguments than the plan's.
     pub fn run_with(&mut self, index: usize, words: &[&str]) -> Result<()> {
         self.launch(index, words)?;
-        self.wait_for(&format!("the daemon of {} to answer", self.nodes[index].name), |this| {
+        self.wait_for(&format!("the daemon of {} to respond", self.nodes[index].name), |this| {
             this.status(index).map(drop)
         })
     }
@@ -302,7 +304,7 @@ impl Cluster {
         self.daemon(index)?.kill(crate::Signal::SIGTERM)?;
         let status = self.daemon(index)?.wait(SOON)?;
         if !status.success() {
-            return Err(self.told("stopping", LabError::Argument(status.to_string())));
+            return Err(self.told("stopping the daemon", LabError::Argument(status.to_string())));
         }
         self.mark_down(index);
         Ok(())
@@ -355,7 +357,7 @@ impl Cluster {
     /// Waits until all members agree on a leader that reports each as a voter that is up or
     /// drained.
     pub fn wait_for_voters(&self) -> Result<()> {
-        self.wait_for("every member to vote and to be heard", |this| {
+        self.wait_for("all members to be up and to be voters", |this| {
             let status = this.status(this.leader()?)?;
             let nodes = status["nodes"].as_array()?;
             let well = nodes.iter().filter(|node| {
@@ -403,7 +405,9 @@ impl Cluster {
     pub fn peer_address(&self, index: usize) -> Result<String> {
         let settings = self.settings(index)?;
         let listen = settings["listen"].as_str();
-        listen.map(str::to_owned).ok_or_else(|| LabError::Argument("no listen address".to_owned()))
+        listen
+            .map(str::to_owned)
+            .ok_or_else(|| LabError::Argument("node.json has no `listen`".to_owned()))
     }
 
     fn settings(&self, index: usize) -> Result<Value> {
@@ -431,7 +435,11 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let _ = writeln!(std::io::stderr(), "the daemons said:{}", self.last_words());
+            let _ = writeln!(
+                std::io::stderr(),
+                "last lines of the daemons' logs:{}",
+                self.last_words()
+            );
         }
         self.flows = None;
         for node in &self.nodes {

@@ -12,7 +12,7 @@ impl Cluster {
     /// remain, as if the kernel kept running. Returns the number of unsynced bytes.
     pub fn crash_disk(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let node = &self.nodes[index];
-        let none = || LabError::Argument("data directories have no disk of their own".to_owned());
+        let none = || LabError::Argument("the member has no disk; set `Plan::disk`".to_owned());
         let disk = node.disk().ok_or_else(none)?;
         // If no sync starts in time, cut the power anyway.
         let caught = disk.catch_a_sync();

@@ -16,7 +16,8 @@ impl Cluster {
         self.wait_for_lifetimes(index)?;
         self.forget_flows(index)?;
         let address = self.nodes[index].port.v4;
-        let address = address.ok_or_else(|| LabError::Argument("no IPv4 address".into()))?;
+        let address =
+            address.ok_or_else(|| LabError::Argument("the member has no IPv4 address".into()))?;
         let listen = format!("{address}:7400");
         let peer = self.peer_address(through)?;
         let token = self.cli(through, &["token", "create", "--role", role])?;
@@ -37,7 +38,7 @@ impl Cluster {
     /// fence blocks their traffic.
     fn wait_for_lifetimes(&self, index: usize) -> Result<()> {
         let host = &self.nodes[index].host;
-        until("addresses that were left to end", SOON, || {
+        until("the leftover addresses to expire", SOON, || {
             // An expiring address shows "valid_lft 3sec", and a permanent one "valid_lft forever".
             let text = host.ip("addr show").ok()?;
             (!text.contains("sec ")).then_some(())

@@ -39,7 +39,7 @@ pub fn try_fault(
 ) -> Result<Trial> {
     let holder = cluster.wait_for_holder(instance)?;
     if fault == Fault::KillLeader {
-        cluster.wait_for("somebody else to lead", |this| {
+        cluster.wait_for("a leader other than the holder", |this| {
             this.leader().filter(|leader| *leader != holder)
         })?;
     }
@@ -89,7 +89,7 @@ pub fn try_fault(
 /// Waits until `span` after `from`, while the observer keeps probing.
 fn linger(from: u64, span: Duration) -> Result<()> {
     let end = from + nanos(span);
-    until("time to pass", span + SOON, || (now_ns() >= end).then_some(()))
+    until("the observation period to end", span + SOON, || (now_ns() >= end).then_some(()))
 }
 
 fn revive(cluster: &mut Cluster) -> Result<()> {

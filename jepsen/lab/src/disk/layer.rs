@@ -132,7 +132,7 @@ impl Layer {
     /// Blocks syncs, and returns once one is waiting while there is unsynced data.
     pub(super) fn catch_a_sync(&self) -> Result<()> {
         self.shared.change(|state| state.held = Held::Syncs);
-        until("a sync of something", NEXT_SYNC_WITHIN, || {
+        until("a sync with data to write", NEXT_SYNC_WITHIN, || {
             let state = self.shared.lock();
             (state.waiting > 0 && state.image.pending() > 0).then_some(())
         })

@@ -148,7 +148,7 @@ impl Disk {
         match &self.made {
             Made::Layer(layer) => Ok(layer),
             Made::Ext4(_) => {
-                Err(LabError::Argument("ext4 does not fail on demand: a layer does".to_owned()))
+                Err(LabError::Argument("this fault needs the disk `layer`, not `ext4`".to_owned()))
             }
         }
     }

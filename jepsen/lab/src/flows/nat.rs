@@ -85,6 +85,6 @@ fn flush_connections() -> std::io::Result<()> {
     match std::io::Read::read(&mut socket, &mut [0; 64]) {
         Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(()),
         Err(error) => Err(error),
-        Ok(_) => Err(std::io::Error::other("the kernel refused; it needs nf_conntrack_netlink")),
+        Ok(_) => Err(std::io::Error::other("the kernel refused; load nf_conntrack_netlink")),
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn start(host: &Host, addresses: &[IpAddr], port: u16, sends: Sends) 
     let listener = host
         .enter(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))?
         .and_then(|listener| listener.set_nonblocking(true).map(|()| listener))
-        .map_err(LabError::system(format!("port {port}")))?;
+        .map_err(LabError::system(format!("listening on port {port}")))?;
     let unbound = |address: &IpAddr| Datagrams {
         address: SocketAddr::new(*address, port),
         socket: None,

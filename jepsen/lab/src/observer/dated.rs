@@ -67,7 +67,7 @@ impl Dated {
                     | Errno::ENETUNREACH
                     | Errno::ECONNREFUSED,
                 ) => continue,
-                Err(errno) => return Err(LabError::errno("receiving an answer")(errno)),
+                Err(errno) => return Err(LabError::errno("receiving a reply")(errno)),
             };
             let mut received_ns = now_ns();
             for control in message.cmsgs().map_err(LabError::errno("reading a timestamp"))? {

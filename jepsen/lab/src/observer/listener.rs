@@ -64,9 +64,9 @@ impl<T: Send + 'static> Listener<T> {
                 }
             }
         });
-        started
-            .recv()
-            .map_err(|_| LabError::Argument("the listener's thread died".to_owned()))??;
+        started.recv().map_err(|_| {
+            LabError::Argument("the listener thread exited during startup".to_owned())
+        })??;
         Ok(Self { shared, thread: Some(thread), _host: host.clone() })
     }
 

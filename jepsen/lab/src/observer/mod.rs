@@ -87,7 +87,7 @@ impl Observer {
     pub fn start(host: &Host, settings: Settings) -> Result<Observer> {
         if settings.askers.is_empty() {
             return Err(LabError::Argument(
-                "an observer needs unused addresses to ask from".to_owned(),
+                "the observer needs at least one unused address to send probes from".to_owned(),
             ));
         }
         Observer::spawn(host, settings, Neighbours::open)
@@ -106,7 +106,7 @@ impl Observer {
         open: impl FnOnce(&Settings) -> Result<M> + Send + 'static,
     ) -> Result<Observer> {
         if settings.vips.is_empty() {
-            return Err(LabError::Argument("an observer needs addresses to ask for".to_owned()));
+            return Err(LabError::Argument("the observer needs an address to probe".to_owned()));
         }
         let records = settings.vips.iter().map(|vip| (*vip, Record::default())).collect();
         let shared = Arc::new(Shared::default());
@@ -127,9 +127,9 @@ impl Observer {
                 }
             }
         });
-        started
-            .recv()
-            .map_err(|_| LabError::Argument("the observer's thread died".to_owned()))??;
+        started.recv().map_err(|_| {
+            LabError::Argument("the observer thread exited during startup".to_owned())
+        })??;
         Ok(Observer { shared, thread: Some(thread), tap: None, _host: host.clone() })
     }
 
@@ -144,7 +144,7 @@ impl Observer {
     /// Waits for a reply to a new probe of `vip`. If `mac` is given, the reply must come from it.
     pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Answer> {
         let what =
-            mac.map_or(format!("an answer for {vip}"), |m| format!("{m} to answer for {vip}"));
+            mac.map_or(format!("a reply for {vip}"), |m| format!("a reply for {vip} from {m}"));
         self.wait(vip, &what, now_ns(), patience(limit), |answer| {
             mac.is_none_or(|mac| answer.mac == mac)
         })
@@ -152,7 +152,7 @@ impl Observer {
 
     /// Waits for a reply for `vip` from any host except `mac`.
     pub fn wait_for_other(&self, vip: IpAddr, mac: Mac, limit: Duration) -> Result<Answer> {
-        let what = format!("anybody but {mac} to answer for {vip}");
+        let what = format!("a reply for {vip} from a host other than {mac}");
         self.wait(vip, &what, now_ns(), patience(limit), |answer| answer.mac != mac)
     }
 
@@ -162,14 +162,14 @@ impl Observer {
         let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();
         vips.into_iter().try_for_each(|vip| {
             let left = deadline.saturating_duration_since(Instant::now());
-            self.wait(vip, &format!("an answer for {vip}"), began, left, |_| true).map(drop)
+            self.wait(vip, &format!("a reply for {vip}"), began, left, |_| true).map(drop)
         })
     }
 
     /// Waits until `vip` has had no reply for `outage`.
     pub fn wait_for_silence(&self, vip: IpAddr, silence: Duration, limit: Duration) -> Result<()> {
         let began = now_ns();
-        crate::until(&format!("nobody to answer for {vip}"), limit, || {
+        crate::until(&format!("replies for {vip} to stop"), limit, || {
             let last = self.shared.seen().last_answer(vip).map_or(0, |answer| answer.received_ns);
             let since = last.max(began);
             (now_ns().saturating_sub(since) >= silence.as_nanos() as u64).then_some(())
@@ -212,7 +212,7 @@ impl Observer {
         let mut seen = self.shared.seen();
         loop {
             let Some(record) = seen.records.get(&vip) else {
-                return Err(LabError::Argument(format!("{vip} is not observed")));
+                return Err(LabError::Argument(format!("the observer does not probe {vip}")));
             };
             let fresh =
                 record.answers.iter().rev().take_while(|answer| answer.sent_ns >= asked_from_ns);

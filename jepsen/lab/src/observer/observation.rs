@@ -301,9 +301,11 @@ impl Observation {
 impl fmt::Display for DuplicateKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DuplicateKind::TwoAnswerers => f.write_str("answers to a probe that another answered"),
-            DuplicateKind::AfterTakeover => f.write_str("answers after a takeover"),
-            DuplicateKind::Twice => f.write_str("second answers to a probe"),
+            DuplicateKind::TwoAnswerers => {
+                f.write_str("replies to a probe that another host answered")
+            }
+            DuplicateKind::AfterTakeover => f.write_str("replies after a takeover"),
+            DuplicateKind::Twice => f.write_str("repeated replies to the same probe"),
             DuplicateKind::Ungranted(carried) => write!(f, "{carried} without a grant"),
         }
     }
@@ -312,10 +314,10 @@ impl fmt::Display for DuplicateKind {
 impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let milliseconds = |ns: u64| ns as f64 / 1e6;
-        write!(f, "{}: {:.1} ms without an answer", self.vip, milliseconds(self.length_ns))?;
+        write!(f, "{}: no reply for {:.1} ms", self.vip, milliseconds(self.length_ns))?;
         if self.until_ns.is_none() {
-            write!(f, ", never ended")?;
+            write!(f, ", still down at the end")?;
         }
-        write!(f, " (longest time unasked {:.1} ms)", milliseconds(self.unasked_ns))
+        write!(f, " (longest gap between probes {:.1} ms)", milliseconds(self.unasked_ns))
     }
 }

@@ -125,7 +125,8 @@ mod tests {
         lan.attach(&asker, "eth0", 1)?;
         lan.attach(&server, "eth0", 2)?;
         let to = SocketAddrV4::new([10, 78, 0, 2].into(), 81);
-        let _listener = server.enter(|| TcpListener::bind(to))?.map_err(LabError::system("81"))?;
+        let _listener =
+            server.enter(|| TcpListener::bind(to))?.map_err(LabError::system("binding port 81"))?;
         let watch = SynWatch::start(&server, "eth0")?;
         let from = now_ns();
         let port = asker.enter(|| -> std::io::Result<u16> {
@@ -134,9 +135,9 @@ mod tests {
             Ok(stream.local_addr()?.port())
         })?;
         let port = port.map_err(LabError::system("connecting"))?;
-        crate::until("the question", Duration::from_secs(5), || (watch.count() > 0).then_some(()))?;
+        crate::until("the SYN", Duration::from_secs(5), || (watch.count() > 0).then_some(()))?;
         let heard = watch.stop()?;
-        let &[one] = heard.all.as_slice() else { panic!("one question, not {heard:?}") };
+        let &[one] = heard.all.as_slice() else { panic!("expected one SYN, got {heard:?}") };
         assert_eq!((one.to, one.from_port, heard.frames_lost), (to, port, 0));
         assert!((from..=now_ns()).contains(&one.received_ns));
         Ok(())

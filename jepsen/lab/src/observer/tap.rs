@@ -80,7 +80,7 @@ impl Tap {
     /// Listens on every port of the bridge in `bridge`; returns once the socket is open.
     pub(super) fn start(bridge: &Host, vips: &[IpAddr], directors: &[Mac]) -> Result<Tap> {
         if vips.len() > VIPS_MAX {
-            return Err(LabError::Argument(format!("a tap takes {VIPS_MAX} addresses at most")));
+            return Err(LabError::Argument(format!("a tap supports at most {VIPS_MAX} VIPs")));
         }
         let vips = vips.to_vec();
         let listener = Listener::start(bridge, move || Ok(vec![open(&vips)?]), parse, FRAMES_MAX)?;

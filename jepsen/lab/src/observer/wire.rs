@@ -25,7 +25,7 @@ impl Wire {
     pub(super) fn open(interface: &str, vips: &[IpAddr]) -> Result<Wire> {
         let address = link_address(interface)?;
         let mac = address.addr().map(Mac).ok_or_else(|| {
-            LabError::Argument(format!("{interface} has no Ethernet address to ask from"))
+            LabError::Argument(format!("{interface} has no MAC address to send probes from"))
         })?;
         let socket = |needed: bool, ethertype| {
             needed.then(|| packet_socket(&address, ethertype).and_then(Dated::new)).transpose()
@@ -49,7 +49,7 @@ impl Wire {
         match send(dated.socket.as_raw_fd(), frame, MsgFlags::MSG_DONTWAIT) {
             Ok(_) => Ok(true),
             Err(Errno::ENETDOWN | Errno::ENXIO | Errno::ENOBUFS | Errno::EAGAIN) => Ok(false),
-            Err(errno) => Err(LabError::errno("sending a question")(errno)),
+            Err(errno) => Err(LabError::errno("sending a probe")(errno)),
         }
     }
 

@@ -47,8 +47,9 @@ impl Etcd {
         for nth in 0..MEMBERS {
             let host = Host::new(&format!("etcd{nth}"))?;
             let port = lan.attach(&host, "eth0", FIRST + nth)?;
-            let address =
-                port.v4.ok_or_else(|| LabError::Argument("no IPv4 address".to_owned()))?;
+            let address = port
+                .v4
+                .ok_or_else(|| LabError::Argument("the host has no IPv4 address".to_owned()))?;
             hosts.push((host, address));
         }
         let (scheme, auto) = match between {

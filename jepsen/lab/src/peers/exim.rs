@@ -31,7 +31,9 @@ impl Exim {
             .map_err(LabError::system(file.display().to_string()))?;
         let user = User::from_name(USER).ok().flatten();
         let user = user.ok_or_else(|| std::io::Error::from(std::io::ErrorKind::NotFound));
-        let user = user.map_err(LabError::system(format!("user {USER}: install exim4")))?;
+        let user = user.map_err(LabError::system(format!(
+            "looking up the user {USER} (from the package exim4)"
+        )))?;
         chown(&*directory, Some(user.uid), Some(user.gid))
             .map_err(std::io::Error::from)
             .map_err(LabError::system(directory.display().to_string()))?;
@@ -43,7 +45,7 @@ impl Exim {
             .arg(directory.join("pid"))
             .start(host)?;
         let exim = Exim { process, _directory: directory };
-        until("exim accepts connections", START_LIMIT, || {
+        until("exim to accept connections", START_LIMIT, || {
             let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).is_ok();
             host.enter(connect).is_ok_and(|well| well).then_some(())
         })?;

@@ -53,8 +53,8 @@ impl Many {
         host.sysctl("net.ipv4.tcp_max_syn_backlog", &BACKLOG.to_string())?;
         // Raise the limit on open files: every check briefly uses a descriptor on the server side
         // too.
-        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(LabError::errno("rlimit"))?;
-        setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(LabError::errno("rlimit"))?;
+        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(LabError::errno("getrlimit"))?;
+        setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(LabError::errno("setrlimit"))?;
         let listener = host.enter(|| listen(port))??;
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)
             .and_then(|epoll| {
@@ -95,7 +95,7 @@ fn listen(port: u16) -> Result<TcpListener> {
             socket.set_nonblocking(true)?;
             Ok(socket.into())
         })
-        .map_err(LabError::system(format!("port {port}")))
+        .map_err(LabError::system(format!("listening on port {port}")))
 }
 
 struct Server {
@@ -204,9 +204,9 @@ mod tests {
         let stream = host.enter(|| TcpStream::connect("10.200.0.7:80"))?.expect("a connection");
         // Once a later connection was served, the server has had time to close the first.
         drop(host.enter(|| TcpStream::connect("10.200.0.8:80"))?.expect("a connection"));
-        until("the other's end", Duration::from_secs(5), || (many.served() > 0).then_some(()))?;
+        until("the second to close", Duration::from_secs(5), || (many.served() > 0).then_some(()))?;
         assert_eq!(many.served(), 1);
         drop(stream);
-        until("its end", Duration::from_secs(5), || (many.served() == 2).then_some(()))
+        until("the first to close", Duration::from_secs(5), || (many.served() == 2).then_some(()))
     }
 }

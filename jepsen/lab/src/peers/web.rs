@@ -26,7 +26,7 @@ impl Web {
     pub fn start(host: &Host) -> Result<Web> {
         let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, PORT));
         let listener = host.enter(|| TcpListener::bind(address))?;
-        let listener = listener.map_err(LabError::system(format!("port {PORT}")))?;
+        let listener = listener.map_err(LabError::system(format!("listening on port {PORT}")))?;
         let stop = Arc::new(AtomicBool::new(false));
         let (told, name) = (stop.clone(), host.label().to_owned());
         let thread = std::thread::spawn(move || serve(&listener, &name, &told));

@@ -37,7 +37,8 @@ pub(super) fn modules() -> Result<PathBuf> {
 /// Runs the machine until it powers off, and returns the program's last output.
 pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     let console = shared.join("console");
-    let console = File::create(&console).map_err(LabError::system("the machine's console"))?;
+    let console =
+        File::create(&console).map_err(LabError::system("creating the VM's console log"))?;
     // The VM's memory is a file in TMPDIR, which may be small or on disk, so mount a tmpfs there.
     // Guest processes are also host processes. The PID namespace kills them all when its init
     // exits.
@@ -60,26 +61,26 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(console);
-    let mut child = command.spawn().map_err(LabError::system("taskset"))?;
-    let output = child.stdout.take().expect("standard output was asked to be a pipe");
+    let mut child = command.spawn().map_err(LabError::system("starting taskset"))?;
+    let output = child.stdout.take().expect("stdout is piped");
     let output = std::thread::spawn(move || pass_on(output));
     let mut machine = Machine(child);
     let up = shared.join("up");
-    let ended = machine.wait("the machine to come up", UP_WITHIN, || up.exists()).and_then(|end| {
+    let ended = machine.wait("the VM to boot", UP_WITHIN, || up.exists()).and_then(|end| {
         if end {
             return Ok(true);
         }
-        machine.wait("the machine to switch itself off", job.limit, || false)
+        machine.wait("the VM to power off", job.limit, || false)
     });
     // Kill the VM first, so that its output ends.
     drop(machine);
-    let said = output.join().unwrap_or_else(|_| "(its output was not followed)".to_owned());
+    let said = output.join().unwrap_or_else(|_| "(the output could not be read)".to_owned());
     match ended {
         Ok(_) => Ok(said),
         Err(error) => {
             let kernel = tail(shared);
             let text =
-                format!("{error}; its program said last:\n{said}\nand its kernel:\n{kernel}");
+                format!("{error}\nlast program output:\n{said}\nlast kernel output:\n{kernel}");
             Err(LabError::Argument(text))
         }
     }
@@ -124,7 +125,7 @@ impl Machine {
         match status.map_err(LabError::system(KERNEL))? {
             None => Ok(false),
             Some(status) if status.success() => Ok(true),
-            Some(status) => Err(LabError::Argument(format!("{KERNEL} ended with {status}"))),
+            Some(status) => Err(LabError::Argument(format!("{KERNEL} failed: {status}"))),
         }
     }
 }

@@ -61,15 +61,16 @@ impl Job {
         match status.trim().parse() {
             Ok(status) => Ok(Ended { status, said }),
             Err(_) => Err(LabError::Argument(format!(
-                "the machine stopped before the program ended: did it run out of memory? The \
-                 program said last:\n{said}\nand the kernel:\n{}",
+                "the VM stopped before the program finished; it may have run out of memory\n\
+                 last program output:\n{said}\nlast kernel output:\n{}",
                 machine::tail(&shared.0)
             ))),
         }
     }
 
     fn script(&self) -> Result<String> {
-        let directory = std::env::current_dir().map_err(LabError::system("the directory"))?;
+        let directory =
+            std::env::current_dir().map_err(LabError::system("getting the working directory"))?;
         let mut text = format!("cd {} || exit 126\n", quoted(&directory.display().to_string()));
         let own = std::env::vars().filter(|(name, _)| name != crate::owner::COOKIE);
         let inside = (INSIDE.to_owned(), "1".to_owned());
@@ -93,9 +94,11 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
         return body();
     }
     if std::env::var_os(INSIDE).is_some() {
-        return Err(LabError::Argument(format!("the machine's kernel has no {module} either")));
+        return Err(LabError::Argument(format!(
+            "neither the host nor the VM has the module {module}"
+        )));
     }
-    let program = std::env::current_exe().map_err(LabError::system("this test's program"))?;
+    let program = std::env::current_exe().map_err(LabError::system("locating the test binary"))?;
     let program = program.display().to_string();
     let test = crate::test_name();
     let ended = Job::new([program.as_str(), "--exact", &test, "--nocapture"]).run()?;
@@ -104,7 +107,7 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
         return Ok(());
     }
     let Ended { status, said } = ended;
-    Err(LabError::Argument(format!("{test} ended with {status} in the machine, and said:\n{said}")))
+    Err(LabError::Argument(format!("{test} exited with {status} in the VM; its output:\n{said}")))
 }
 
 /// Whether this kernel has `module`. Tries to load the module if necessary.

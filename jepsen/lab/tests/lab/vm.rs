@@ -22,7 +22,7 @@ fn a_program_runs_there_with_this_machines_files_and_leaves_no_trace_here() -> R
     assert_eq!(ended.status, 3, "{}", ended.said);
     let last: Vec<String> = (901..=1000).map(|nth| nth.to_string()).collect();
     assert_eq!(ended.said.lines().collect::<Vec<_>>(), last, "the last hundred lines");
-    assert!(!Path::new(TRACE).exists(), "what is written there stays there");
+    assert!(!Path::new(TRACE).exists(), "a file written in the VM reached the host");
     Ok(())
 }
 
@@ -37,6 +37,6 @@ fn one_that_does_not_end_is_ended() {
     let limit = Duration::from_secs(15);
     let endless = Job { limit, ..Job::new(["sh", "-c", "echo here it is; while :; do :; done"]) };
     let error = endless.run().expect_err("it never ends").to_string();
-    assert!(error.contains("its program said last"), "{error}");
+    assert!(error.contains("last program output"), "{error}");
     assert!(error.contains("here it is"), "{error}");
 }

@@ -112,7 +112,7 @@ fn parent_and_child(host: &Host) -> Result<leasehold_lab::Process> {
         Program::new("family", "sh").args(["-c", "setsid sleep 1000 & echo ready >&2; wait"]);
     let process = program.start(host)?;
     process.wait_for_line("ready", LIMIT)?;
-    until("the child to be seen", LIMIT, || (process.tree().len() == 2).then_some(()))?;
+    until("the child to start", LIMIT, || (process.tree().len() == 2).then_some(()))?;
     Ok(process)
 }
 
@@ -124,7 +124,7 @@ fn a_tree_is_killed_although_its_root_is_dead() -> Result<()> {
     assert!(!process.wait(LIMIT)?.success());
     assert!(process.kill(Signal::SIGTERM).is_err());
     // Poll, because a process briefly has no cookie while it is in exec.
-    until("the child alone", LIMIT, || (process.tree().len() == 1).then_some(()))?;
+    until("only the child to remain", LIMIT, || (process.tree().len() == 1).then_some(()))?;
     process.kill_tree()?;
     assert_eq!(process.tree(), Vec::<i32>::new());
     Ok(())

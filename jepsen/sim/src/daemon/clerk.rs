@@ -99,7 +99,12 @@ async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
             Some(node) => node,
             None => {
                 let node = admit(group, name, peer.address.clone()).await?;
-                parts.ledger.lock().map_err(|_| "the ledger")?.nodes.insert(host, node);
+                parts
+                    .ledger
+                    .lock()
+                    .map_err(|_| "the ledger's lock is poisoned")?
+                    .nodes
+                    .insert(host, node);
                 node
             }
         };
@@ -107,7 +112,7 @@ async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
         group.promote(node).await.map_err(|error| error.to_string())?;
     }
     configure(parts, group).await?;
-    parts.ledger.lock().map_err(|_| "the ledger")?.formed = true;
+    parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?.formed = true;
     Ok(())
 }
 
@@ -177,7 +182,7 @@ async fn in_parts(group: &RaftNode, base: &State, config: &Config) -> Result<Pro
         let follows = last.map(|last| last.index);
         last = Some(propose(group, Command::Revise(Part { follows, ..part })).await?);
     }
-    last.ok_or_else(|| "a revision without parts".to_owned())
+    last.ok_or_else(|| "the revision has no parts".to_owned())
 }
 
 /// Proposes the next configuration, which increments the change counter and moves an address.
@@ -204,7 +209,9 @@ async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     let mut world = parts.world.lock();
     world.note(parts.host(), "configured", &json!({"number": number, "revision": revision}));
     if let Some(earlier) = twice {
-        world.accuse(format!("change {number} was acknowledged at {earlier} and at {revision}"));
+        world.accuse(format!(
+            "change {number} was acknowledged twice, as revisions {earlier} and {revision}"
+        ));
     }
     if number <= floor {
         world.accuse(format!("change {number} was acknowledged after change {floor}"));

@@ -106,7 +106,9 @@ impl Simulation {
             self.phase = Phase::Chaos { until, next: self.now + SECOND };
         } else if took > HEALS_WITHIN * ttl.max(SECOND) {
             let (seconds, handicap) = (took / SECOND, self.handicap);
-            let why = format!("{silent:?} silent {seconds} s after a heal; handicap: {handicap:?}");
+            let why = format!(
+                "{silent:?} still down {seconds} s after healing; remaining fault: {handicap:?}"
+            );
             self.site.world.lock().accuse(why);
         } else if self.now >= asked + SECOND {
             self.operate();

@@ -156,7 +156,9 @@ impl Faulty {
             Running::Datagrams { thread } => thread,
         };
         self.fillers.clear();
-        thread.join().map_err(|_| LabError::Argument(format!("{} died", self.address)))
+        thread
+            .join()
+            .map_err(|_| LabError::Argument(format!("the server on {} panicked", self.address)))
     }
 
     /// Starts serving again, without a fault.
@@ -198,7 +200,7 @@ impl Faulty {
             std::iter::from_fn(one).take(FILLERS_MAX).collect()
         })?;
         if fillers.len() == FILLERS_MAX {
-            return Err(LabError::Argument(format!("the queue of {address} does not fill")));
+            return Err(LabError::Argument(format!("cannot fill the accept queue of {address}")));
         }
         self.fillers = fillers;
         Ok(())
