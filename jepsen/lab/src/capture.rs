@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_found_from_a_mark_on_and_old_lines_are_dropped() {
+    fn wait_starts_at_the_mark_and_old_lines_are_dropped() {
         let capture = Capture::default();
         let text: String = (0..LINES_MAX + 5).map(|n| format!("line {n}\n")).collect();
         capture.follow(std::io::Cursor::new(text), None);

@@ -240,9 +240,9 @@ impl Lan {
 
     /// Atomically blocks all traffic between two sets of hosts, in both directions. Hosts in
     /// neither set, such as a client, still reach both sets.
-    pub fn partition(&self, one: &[&Host], other: &[&Host]) -> Result<()> {
+    pub fn partition(&self, left: &[&Host], right: &[&Host]) -> Result<()> {
         let mut wiring = self.wiring();
-        for (from, to) in [(one, other), (other, one)] {
+        for (from, to) in [(left, right), (right, left)] {
             for cut in wiring.pairs(from, to, Traffic::All)? {
                 wiring.cuts.insert(cut);
             }
@@ -266,7 +266,7 @@ impl Lan {
     pub fn lose(&self, from: &[&Host], to: &[&Host], percent: u8) -> Result<()> {
         let mut wiring = self.wiring();
         for Cut { from, to, .. } in wiring.pairs(from, to, Traffic::All)? {
-            wiring.losses.retain(|one| (&one.from, &one.to) != (&from, &to));
+            wiring.losses.retain(|loss| (&loss.from, &loss.to) != (&from, &to));
             if percent > 0 {
                 wiring.losses.push(Loss { from, to, percent });
             }
@@ -276,7 +276,13 @@ impl Lan {
 
     /// Sends traffic from one host to others through a relay that impairs it, until the relay is
     /// passed to [`bypass`](Self::bypass).
-    pub fn relay(&self, from: &Host, to: &[&Host], manners: Manners, seed: u64) -> Result<Relay> {
+    pub fn relay(
+        &self,
+        from: &Host,
+        to: &[&Host],
+        impairments: Manners,
+        seed: u64,
+    ) -> Result<Relay> {
         let mut wiring = self.wiring();
         let cuts = wiring.pairs(&[from], to, Traffic::All)?;
         let route = |host: &&Host| {
@@ -285,7 +291,7 @@ impl Lan {
         };
         let routes: Vec<Route> = to.iter().map(route).collect::<Result<_>>()?;
         let port = wiring.plug(from)?.name.clone();
-        let relay = Relay::start(&self.bridge, port, routes, cuts.clone(), manners, seed)?;
+        let relay = Relay::start(&self.bridge, port, routes, cuts.clone(), impairments, seed)?;
         wiring.relayed.extend(cuts);
         self.program(&wiring)?;
         Ok(relay)
@@ -295,7 +301,7 @@ impl Lan {
     pub fn bypass(&self, relay: Relay) -> Result<()> {
         let mut wiring = self.wiring();
         for cut in relay.cuts() {
-            if let Some(at) = wiring.relayed.iter().position(|one| one == cut) {
+            if let Some(at) = wiring.relayed.iter().position(|relayed| relayed == cut) {
                 wiring.relayed.swap_remove(at);
             }
         }

@@ -150,7 +150,7 @@ pub(crate) fn remove_namespace(name: &str) {
 
 /// Kills the processes left in the namespace, such as the children of a killed daemon.
 fn end_leftovers(path: &Path) {
-    let identity = |path: &Path| std::fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
+    let identity = |path: &Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     let Some(namespace) = identity(path) else { return };
     let Ok(processes) = std::fs::read_dir("/proc") else { return };
     let own = i32::try_from(std::process::id()).ok();
@@ -215,7 +215,7 @@ mod tests {
     use crate::until;
 
     #[test]
-    fn who_is_left_in_a_host_ends_with_it() -> Result<()> {
+    fn dropping_a_host_kills_its_remaining_processes() -> Result<()> {
         let host = Host::new("left")?;
         let path = host.path();
         let mut left = host.enter(|| {

@@ -161,7 +161,7 @@ impl Process {
     pub fn children_running(&self, word: &str) -> Vec<i32> {
         let runs = |pid: &i32| {
             let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            line.split(|byte| *byte == 0).any(|one| one == word.as_bytes())
+            line.split(|byte| *byte == 0).any(|argument| argument == word.as_bytes())
         };
         self.children().into_iter().filter(runs).collect()
     }
@@ -214,7 +214,7 @@ impl Process {
         until(&format!("all processes of {} to stop", self.label), END_LIMIT, || {
             self.signal_tree(Signal::SIGSTOP);
             let tree = marked(&self.cookie);
-            tree.iter().all(|process| alive(process.pid).is_none_or(rests)).then_some(())
+            tree.iter().all(|process| alive(process.pid).is_none_or(is_stopped)).then_some(())
         })
     }
 
@@ -222,7 +222,7 @@ impl Process {
     pub fn freeze_some(&self, pids: &[i32]) -> Result<Vec<i32>> {
         let own = self.signal_some(pids, Signal::SIGSTOP);
         until(&format!("processes of {} to stop", self.label), END_LIMIT, || {
-            own.iter().all(|pid| alive(*pid).is_none_or(rests)).then_some(())
+            own.iter().all(|pid| alive(*pid).is_none_or(is_stopped)).then_some(())
         })?;
         Ok(own)
     }
@@ -291,7 +291,7 @@ impl Process {
 /// Whether the process is stopped or dead. Uninterruptible sleep (`D`) counts as stopped, because
 /// SIGSTOP takes effect before the process runs its own code again. Waiting longer could hang: the
 /// vfork parent of a stopped child never leaves `D`.
-fn rests(now: Alive) -> bool {
+fn is_stopped(now: Alive) -> bool {
     matches!(now.state, 'T' | 't' | 'D' | 'Z' | 'X')
 }
 

@@ -65,7 +65,7 @@ impl fmt::Display for Manners {
 /// One direction of a simulated link, which computes each frame's arrival time.
 #[derive(Debug)]
 struct Line {
-    manners: Manners,
+    impairments: Manners,
     random: Random,
     /// When the last queued byte will have passed the rate limit.
     free_ns: u64,
@@ -73,13 +73,13 @@ struct Line {
 }
 
 impl Line {
-    fn new(manners: Manners, seed: u64) -> Line {
-        Line { manners, random: Random::new(seed), free_ns: 0, losing: false }
+    fn new(impairments: Manners, seed: u64) -> Line {
+        Line { impairments, random: Random::new(seed), free_ns: 0, losing: false }
     }
 
     /// How many copies of the next frame to send: 1 or 2.
     fn copies(&mut self) -> usize {
-        1 + usize::from(self.random.in_range(0, 100) < self.manners.repeated_percent.into())
+        1 + usize::from(self.random.in_range(0, 100) < self.impairments.repeated_percent.into())
     }
 
     /// The arrival time of a frame of this length, or `None` if the frame is lost.
@@ -89,7 +89,7 @@ impl Line {
         }
         let mut through_ns = now_ns;
         // Without a rate limit the division gives `None`, and the frame is not queued.
-        let takes_ns = (bytes as u64 * 1_000_000_000).checked_div(self.manners.bytes_per_s);
+        let takes_ns = (bytes as u64 * 1_000_000_000).checked_div(self.impairments.bytes_per_s);
         if let Some(takes_ns) = takes_ns {
             let queued_ns = self.free_ns.saturating_sub(now_ns);
             if queued_ns > QUEUE_NS {
@@ -98,22 +98,22 @@ impl Line {
             self.free_ns = now_ns + queued_ns + takes_ns;
             through_ns = self.free_ns;
         }
-        let jitter_ns = self.manners.jitter.as_nanos() as u64;
+        let jitter_ns = self.impairments.jitter.as_nanos() as u64;
         Some(
             through_ns
-                + self.manners.delay.as_nanos() as u64
+                + self.impairments.delay.as_nanos() as u64
                 + self.random.in_range(0, jitter_ns + 1),
         )
     }
 
     /// Gilbert's loss model: the link switches at random between a good and a lossy state.
     fn loses(&mut self) -> bool {
-        let ends =
-            self.losing && self.random.in_range(0, self.manners.burst_frames.max(1).into()) == 0;
+        let ends = self.losing
+            && self.random.in_range(0, self.impairments.burst_frames.max(1).into()) == 0;
         if ends {
             self.losing = false;
-        } else if !self.losing && self.manners.burst_permille > 0 {
-            self.losing = self.random.in_range(0, 1000) < self.manners.burst_permille.into();
+        } else if !self.losing && self.impairments.burst_permille > 0 {
+            self.losing = self.random.in_range(0, 1000) < self.impairments.burst_permille.into();
         }
         self.losing
     }
@@ -145,7 +145,7 @@ struct Shared {
 const ETHERTYPE_ALL: u16 = 0x0003;
 
 /// The length of the offload header (`virtio_net_hdr`) before each frame.
-const NOTES: usize = 10;
+const OFFLOAD_HEADER: usize = 10;
 
 /// A buffer size that fits an unsegmented (GSO) frame and its offload header.
 const FRAME_MAX: usize = 66 << 10;
@@ -157,7 +157,7 @@ const WAITING_MAX: usize = 4096;
 const QUEUE_NS: u64 = 200_000_000;
 
 /// How often the thread checks whether to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Relay {
     pub(crate) fn start(
@@ -165,14 +165,17 @@ impl Relay {
         from: String,
         to: Vec<Route>,
         cuts: Vec<Cut>,
-        manners: Manners,
+        impairments: Manners,
         seed: u64,
     ) -> Result<Relay> {
         let shared = Arc::new(Shared::default());
         let (ready, started) = mpsc::sync_channel(1);
-        let (inside, place) = (Arc::clone(&shared), bridge.clone());
+        let (inside, host) = (Arc::clone(&shared), bridge.clone());
         let thread = std::thread::spawn(move || {
-            match place.move_this_thread().and_then(|()| Passing::open(&from, &to, manners, seed)) {
+            match host
+                .move_this_thread()
+                .and_then(|()| Passing::open(&from, &to, impairments, seed))
+            {
                 Err(error) => {
                     let _ = ready.send(Err(error));
                 }
@@ -232,11 +235,11 @@ struct Passing {
 
 impl Passing {
     /// Opens sockets in the namespace of the calling thread.
-    fn open(from: &str, to: &[Route], manners: Manners, seed: u64) -> Result<Passing> {
+    fn open(from: &str, to: &[Route], impairments: Manners, seed: u64) -> Result<Passing> {
         let source = socket(from, ETHERTYPE_ALL)?;
         let target = |route: &Route| Ok((route.mac, socket(&route.port, 0)?));
         let targets = to.iter().map(target).collect::<Result<_>>()?;
-        let line = Line::new(manners, seed);
+        let line = Line::new(impairments, seed);
         Ok(Passing { source, targets, line, waiting: BinaryHeap::new(), arrived: 0 })
     }
 
@@ -245,7 +248,7 @@ impl Passing {
         while !shared.stopping.load(Ordering::Relaxed) {
             let now = now_ns();
             let next = self.waiting.peek().map(|Reverse((at, ..))| at.saturating_sub(now));
-            let wait = next.map_or(LOOK_EVERY, Duration::from_nanos).min(LOOK_EVERY);
+            let wait = next.map_or(POLL_INTERVAL, Duration::from_nanos).min(POLL_INTERVAL);
             // Round to the nearest millisecond: truncating would make short waits spin more.
             let wait = PollTimeout::try_from(wait + Duration::from_micros(500));
             let mut fds = [PollFd::new(self.source.as_fd(), PollFlags::POLLIN)];
@@ -262,7 +265,7 @@ impl Passing {
 
     /// Queues a frame, with its send time, for each port that it goes to.
     fn take(&mut self, frame: &[u8], shared: &Shared) {
-        let Some(destination) = frame.get(NOTES..NOTES + 6) else { return };
+        let Some(destination) = frame.get(OFFLOAD_HEADER..OFFLOAD_HEADER + 6) else { return };
         let to_many = destination[0] & 1 == 1;
         for target in 0..self.targets.len() {
             if !to_many && self.targets[target].0.0 != destination {
@@ -273,7 +276,7 @@ impl Passing {
                     shared.refused.fetch_add(1, Ordering::Relaxed);
                     return;
                 }
-                let Some(at) = self.line.pass(now_ns(), frame.len() - NOTES) else {
+                let Some(at) = self.line.pass(now_ns(), frame.len() - OFFLOAD_HEADER) else {
                     shared.refused.fetch_add(1, Ordering::Relaxed);
                     continue;
                 };
@@ -309,7 +312,7 @@ mod tests {
     const SECOND_NS: u64 = 1_000_000_000;
 
     #[test]
-    fn a_narrow_line_passes_its_rate_and_loses_what_does_not_fit_into_its_queue() {
+    fn a_rate_limit_is_enforced_and_queue_overflow_is_dropped() {
         let mut line = Line::new(Manners { bytes_per_s: 10_000, ..Manners::default() }, 7);
         // Send 100 frames of 1,000 bytes in one second, which is ten times the rate limit.
         let all = (0..100).map(|nth| line.pass(nth * SECOND_NS / 100, 1000));
@@ -321,9 +324,9 @@ mod tests {
     }
 
     #[test]
-    fn losses_come_in_bursts_of_the_length_that_was_asked_for() {
-        let manners = Manners { burst_permille: 10, burst_frames: 20, ..Manners::default() };
-        let mut line = Line::new(manners, 7);
+    fn loss_bursts_have_the_configured_mean_length() {
+        let impairments = Manners { burst_permille: 10, burst_frames: 20, ..Manners::default() };
+        let mut line = Line::new(impairments, 7);
         let lost: Vec<bool> = (0..100_000).map(|now| line.pass(now, 60).is_none()).collect();
         let begun = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
         let number = lost.iter().filter(|lost| **lost).count();
@@ -333,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_manners_changes_nothing() {
+    fn a_line_without_impairments_changes_nothing() {
         let mut line = Line::new(Manners::default(), 7);
         assert!((0..1000).all(|now| line.copies() == 1 && line.pass(now, 1500) == Some(now)));
     }

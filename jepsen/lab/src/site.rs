@@ -79,10 +79,10 @@ pub fn ask(client: &Host, vip: &str) -> Option<String> {
 
 /// Sends `times` requests in a row, each of which must be answered.
 pub fn ask_often(client: &Host, vip: &str, times: usize) -> Result<Vec<String>> {
-    let one = |nth| {
+    let request = |nth| {
         ask(client, vip).ok_or_else(|| LabError::Argument(format!("no reply to request {nth}")))
     };
-    (1..=times).map(one).collect()
+    (1..=times).map(request).collect()
 }
 
 /// A line of `ipvsadm -Ln` without the connection counts.
@@ -116,13 +116,13 @@ pub fn rows(lines: &[(&str, &str, &str)]) -> Vec<Row> {
 /// Waits until the instance's holder has this table and no other director has any service, and
 /// returns the holder. The holder may change meanwhile if the first one is slow.
 pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row]) -> Result<usize> {
-    let up: Vec<usize> = (0..cluster.nodes().len()).filter(|one| cluster.is_up(*one)).collect();
+    let up: Vec<usize> = (0..cluster.nodes().len()).filter(|index| cluster.is_up(*index)).collect();
     let mut last = Vec::new();
     let seen = cluster.wait_longer_for("the expected services on the holder only", LATER, || {
         let holder = cluster.holder(instance)?;
-        last = up.iter().filter_map(|one| Some((*one, table(cluster, *one).ok()?))).collect();
-        let right = |(one, rows): &(usize, Vec<Row>)| {
-            if *one == holder { rows == wanted } else { rows.is_empty() }
+        last = up.iter().filter_map(|index| Some((*index, table(cluster, *index).ok()?))).collect();
+        let right = |(index, rows): &(usize, Vec<Row>)| {
+            if *index == holder { rows == wanted } else { rows.is_empty() }
         };
         (last.len() == up.len() && last.iter().all(right)).then_some(holder)
     });
@@ -161,11 +161,11 @@ impl NatSite {
             back.attach(&node.host, "eth1", nth)?;
             node.host.sysctl("net.ipv4.ip_forward", "1")?;
         }
-        let one = |nth: u16| {
+        let start_server = |nth: u16| {
             let mode = Mode::Nat(Self::GATEWAY);
             RealServer::start(&back, &format!("rs{nth}"), nth, Self::VIP, mode)
         };
-        let real = (1..=3).map(one).collect::<Result<_>>()?;
+        let real = (1..=3).map(start_server).collect::<Result<_>>()?;
         Ok(NatSite { cluster, real, back })
     }
 

@@ -242,12 +242,13 @@ impl Lease {
     /// The addresses that the fence of `node` lets pass.
     fn answers(&self, cluster: &Cluster, node: usize) -> BTreeSet<IpAddr> {
         let now = clock(node, cluster.time);
-        let one = &cluster.nodes[node];
-        let open = |group: &GroupId| one.fence.get(group).is_some_and(|deadline| now < *deadline);
-        if one.fence.is_empty() {
+        let member = &cluster.nodes[node];
+        let open =
+            |group: &GroupId| member.fence.get(group).is_some_and(|deadline| now < *deadline);
+        if member.fence.is_empty() {
             return BTreeSet::new();
         }
-        let state = self.state(&cluster.log[..one.programmed]);
+        let state = self.state(&cluster.log[..member.programmed]);
         let held = state.held_by(id(node));
         let held = held.iter().filter(|held| open(&held.group));
         held.flat_map(|held| held.vips.iter().map(|vip| vip.address)).collect()
@@ -260,8 +261,8 @@ impl Lease {
     /// No director answers once a ttl (on the slowest clock) has passed since a quorum last
     /// confirmed a leader.
     pub(super) fn no_lease_without_quorum(&self, cluster: &Cluster) -> bool {
-        let silent = cluster.time > cluster.last_quorum + TTL;
-        !silent || [A, B].iter().all(|node| self.answers(cluster, *node).is_empty())
+        let expired = cluster.time > cluster.last_quorum + TTL;
+        !expired || [A, B].iter().all(|node| self.answers(cluster, *node).is_empty())
     }
 
     pub(super) fn changed_hands(&self, cluster: &Cluster) -> bool {

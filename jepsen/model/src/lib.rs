@@ -101,19 +101,21 @@ impl Model for Lease {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("one answerer", |model: &Self, one: &Cluster| model.one_answerer(one)),
-            Property::always("no lease without a quorum", |model: &Self, one: &Cluster| {
-                model.no_lease_without_quorum(one)
+            Property::always("one answerer", |model: &Self, cluster: &Cluster| {
+                model.one_answerer(cluster)
+            }),
+            Property::always("no lease without a quorum", |model: &Self, cluster: &Cluster| {
+                model.no_lease_without_quorum(cluster)
             }),
             Property::sometimes(
                 "a new holder gets the lease and opens its fence",
-                |model: &Self, one: &Cluster| model.changed_hands(one),
+                |model: &Self, cluster: &Cluster| model.changed_hands(cluster),
             ),
         ];
         if self.scope == Scope::Moves {
             let name = "a moved address is served by its new group";
-            properties.push(Property::sometimes(name, |model: &Self, one: &Cluster| {
-                model.address_moved(one)
+            properties.push(Property::sometimes(name, |model: &Self, cluster: &Cluster| {
+                model.address_moved(cluster)
             }));
         }
         properties

@@ -61,7 +61,8 @@ impl Found {
     /// The number of steps in the counterexample, if one was found.
     #[must_use]
     pub fn steps(&self) -> Option<usize> {
-        let broken = self.report.verdicts.iter().find(|one| one.always && !one.is_good())?;
+        let broken =
+            self.report.verdicts.iter().find(|verdict| verdict.always && !verdict.is_good())?;
         broken.path.as_ref().map(Vec::len)
     }
 }

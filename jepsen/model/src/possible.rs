@@ -49,11 +49,11 @@ impl Lease {
 
     fn possible_at(&self, cluster: &Cluster, node: usize, actions: &mut Vec<Action>) {
         let budget = self.scope.budget();
-        let one = &cluster.nodes[node];
-        if !one.orphans.is_empty() {
+        let member = &cluster.nodes[node];
+        if !member.orphans.is_empty() {
             actions.push(Action::Guard(node));
         }
-        let Some(process) = &one.process else {
+        let Some(process) = &member.process else {
             actions.push(Action::Restart(node));
             return;
         };
@@ -67,10 +67,10 @@ impl Lease {
         {
             actions.push(Action::Timer(node));
         }
-        if one.applied < cluster.log.len() && process.leads.is_none() {
+        if member.applied < cluster.log.len() && process.leads.is_none() {
             actions.push(Action::Apply(node));
         }
-        if one.programmed < one.applied {
+        if member.programmed < member.applied {
             actions.push(Action::Program(node));
         }
         if cluster.crashes < budget.crashes && (node == A) == (self.scope == Scope::Crashes) {
@@ -88,7 +88,7 @@ impl Lease {
                     actions.push(Action::Elect { node, voter, found: true });
                 }
             }
-            let Some(term) = process.leads.filter(|term| *term == one.promise) else { continue };
+            let Some(term) = process.leads.filter(|term| *term == member.promise) else { continue };
             if cluster.nodes[voter].promise <= term {
                 if process.round.is_some_and(|(_, confirmed)| !confirmed) {
                     actions.push(Action::Confirm { leader: node, voter });
@@ -125,8 +125,8 @@ impl Lease {
         let web = &state.leases[&WEB];
         let over = web.holder.is_none() || process.grantor.is_over(WEB, web.epoch, now);
         let most = if self.scope == Scope::Returns { LOG_MAX_OF_RETURNS } else { LOG_MAX };
-        let room = cluster.log.len() < most;
-        let free = room && self.scope != Scope::Moves && !process.grantor.is_blocked(WEB);
+        let below_limit = cluster.log.len() < most;
+        let free = below_limit && self.scope != Scope::Moves && !process.grantor.is_blocked(WEB);
         if over && free {
             let others = [A, B].into_iter().filter(|to| Some(id(*to)) != web.holder);
             actions.extend(others.map(|to| Action::Propose { leader, to }));
@@ -148,10 +148,10 @@ impl Lease {
         state: &State,
         now: BootNanos,
     ) -> Vec<Retiring> {
-        let silent = |one: &Retiring| process.grantor.is_over(one.group, one.epoch, now);
+        let expired = |item: &Retiring| process.grantor.is_over(item.group, item.epoch, now);
         match self.fault {
             Fault::NoRetiring => state.retiring.clone(),
-            Fault::RetireBySilence if state.retiring.iter().any(silent) => state.retiring.clone(),
+            Fault::RetireBySilence if state.retiring.iter().any(expired) => state.retiring.clone(),
             Fault::None
             | Fault::DeadlineFromReceipt
             | Fault::NoElectedWait
@@ -175,8 +175,9 @@ impl Lease {
 impl Cluster {
     /// An uncommitted entry that the next leader may have in its log.
     pub(super) fn left_behind(&self) -> Option<Item> {
-        let leaders = self.nodes.iter().filter_map(|one| one.process.as_ref());
-        let mut alive = leaders.filter(|one| one.leads.is_some_and(|term| term >= self.settled));
-        alive.find_map(|one| one.pending.clone())
+        let leaders = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        let mut alive =
+            leaders.filter(|process| process.leads.is_some_and(|term| term >= self.settled));
+        alive.find_map(|process| process.pending.clone())
     }
 }

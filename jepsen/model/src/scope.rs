@@ -134,7 +134,7 @@ impl FromStr for Scope {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|one| one.to_string() == name);
+        let known = Self::ALL.into_iter().find(|scope| scope.to_string() == name);
         known.ok_or_else(|| {
             "use silence, election, elections, crashes, restarts, handover, moves or returns"
                 .to_owned()

@@ -113,9 +113,9 @@ impl Lease {
                 let state = self.state(&cluster.log[..cluster.nodes[leader].applied]);
                 let Some(process) = &cluster.nodes[leader].process else { return };
                 let items = self.retired(process, &state, clock(leader, cluster.time));
-                let item = |one: Retiring| {
-                    let holder = if one.holder == id(A) { A } else { B };
-                    (one.vip.address, one.group, one.epoch, holder, one.index)
+                let item = |retiring: Retiring| {
+                    let holder = if retiring.holder == id(A) { A } else { B };
+                    (retiring.vip.address, retiring.group, retiring.epoch, holder, retiring.index)
                 };
                 let items = items.into_iter().map(item).collect();
                 self.propose(cluster, leader, Item::Retired(items));
@@ -159,9 +159,9 @@ impl Lease {
         let long_ago = first || self.fault == Fault::ForgetfulVoter;
         cluster.nodes[node].fence.clear();
         let mut holder = Holder::new(timing(self.fault, true), now);
-        let heedless = self.fault == Fault::OpenUnprogrammed;
+        let ignores_kernel = self.fault == Fault::OpenUnprogrammed;
         let programmed = index(cluster.nodes[node].programmed);
-        holder.handle_programmed(if heedless { u64::MAX } else { programmed });
+        holder.handle_programmed(if ignores_kernel { u64::MAX } else { programmed });
         cluster.nodes[node].process = Some(Process {
             holder,
             grantor: Grantor::new(timing(self.fault, false)),
@@ -195,15 +195,15 @@ impl Lease {
 
     fn elect(&self, cluster: &mut Cluster, node: usize, voter: usize, found: bool) {
         cluster.elections += 1;
-        let term = 1 + cluster.nodes.iter().map(|one| one.promise).max().unwrap_or(0);
+        let term = 1 + cluster.nodes.iter().map(|member| member.promise).max().unwrap_or(0);
         let left = cluster.left_behind();
         if let Some(item) = left.filter(|_| found) {
             cluster.log.push(item);
         }
-        for one in [node, voter] {
-            cluster.nodes[one].promise = term;
-            let now = clock(one, cluster.time);
-            if let Some(process) = &mut cluster.nodes[one].process {
+        for index in [node, voter] {
+            cluster.nodes[index].promise = term;
+            let now = clock(index, cluster.time);
+            if let Some(process) = &mut cluster.nodes[index].process {
                 process.leads = None;
                 process.pending = None;
                 process.round = None;
@@ -326,29 +326,30 @@ impl Lease {
     }
 
     fn program(cluster: &mut Cluster, node: usize) {
-        let one = &mut cluster.nodes[node];
-        one.programmed = one.applied;
-        let Some(process) = &mut one.process else { return };
-        process.holder.handle_programmed(index(one.programmed));
+        let member = &mut cluster.nodes[node];
+        member.programmed = member.applied;
+        let Some(process) = &mut member.process else { return };
+        process.holder.handle_programmed(index(member.programmed));
     }
 
     /// Passes the node's applied state to its grantor and its holder.
     fn follow(&self, cluster: &mut Cluster, node: usize) {
-        let one = &mut cluster.nodes[node];
-        let state = self.state(&cluster.log[..one.applied]);
-        let Some(process) = &mut one.process else { return };
+        let member = &mut cluster.nodes[node];
+        let state = self.state(&cluster.log[..member.applied]);
+        let Some(process) = &mut member.process else { return };
         process.grantor.handle_applied(&state, clock(node, cluster.time));
-        let known = state.members[&id(node)].incarnation >= one.incarnation
+        let known = state.members[&id(node)].incarnation >= member.incarnation
             || self.fault == Fault::NoStarted;
         let held = if known { state.held_by(id(node)) } else { Vec::new() };
-        let names: Vec<(GroupId, Epoch)> = held.iter().map(|one| (one.group, one.epoch)).collect();
+        let names: Vec<(GroupId, Epoch)> =
+            held.iter().map(|lease| (lease.group, lease.epoch)).collect();
         // A lagging kernel multiplies the number of states, so model it only when an address moves.
         let lags = self.scope == Scope::Returns || (self.scope == Scope::Moves && node == A);
         if !lags {
             Self::program(cluster, node);
         }
         let asked: Vec<GroupId> =
-            held.iter().filter(|one| one.handover.is_some()).map(|one| one.group).collect();
+            held.iter().filter(|lease| lease.handover.is_some()).map(|lease| lease.group).collect();
         self.holder(cluster, node, |holder, now| {
             holder.handle_applied(&names, now);
             for group in &asked {
@@ -364,8 +365,8 @@ impl Lease {
         handle: impl FnOnce(&mut Holder, BootNanos),
     ) {
         let now = clock(node, cluster.time);
-        let one = &mut cluster.nodes[node];
-        let Some(process) = &mut one.process else { return };
+        let member = &mut cluster.nodes[node];
+        let Some(process) = &mut member.process else { return };
         handle(&mut process.holder, now);
         while let Some(command) = process.holder.poll_command() {
             match command {
@@ -373,7 +374,7 @@ impl Lease {
                     if leases.is_empty() || cluster.renewals >= self.scope.budget().renewals => {}
                 HolderCommand::Renew { sent, leases } => {
                     let ahead = self.fault == Fault::ReportApplied;
-                    let programmed = index(if ahead { one.applied } else { one.programmed });
+                    let programmed = index(if ahead { member.applied } else { member.programmed });
                     let renew = Message::Renew { from: node, sent, leases, programmed };
                     cluster.network.insert(renew);
                     cluster.renewals += 1;
@@ -382,13 +383,13 @@ impl Lease {
                     let late = self.fault == Fault::DeadlineFromReceipt;
                     let ttl = timing(self.fault, true).ttl;
                     let deadline = if late { now.after(ttl) } else { deadline };
-                    let heeded = self.fault != Fault::NoFence;
-                    let deadline = if heeded { deadline } else { BootNanos(u64::MAX) };
-                    one.fence.insert(group, deadline);
+                    let enforced = self.fault != Fault::NoFence;
+                    let deadline = if enforced { deadline } else { BootNanos(u64::MAX) };
+                    member.fence.insert(group, deadline);
                 }
                 HolderCommand::Close { .. } if self.fault == Fault::ReleaseBeforeClose => {}
                 HolderCommand::Close { group, .. } => {
-                    one.fence.remove(&group);
+                    member.fence.remove(&group);
                 }
                 HolderCommand::Release { group, epoch } => {
                     cluster.network.insert(Message::Release { group, epoch });
@@ -423,22 +424,23 @@ impl Lease {
 
     fn kill(&self, cluster: &mut Cluster, node: usize) {
         cluster.crashes += 1;
-        let one = &mut cluster.nodes[node];
+        let member = &mut cluster.nodes[node];
         // The guard treats a hung daemon like a dead one.
         let lives = self.fault == Fault::GuardLetsLive;
-        let gone = if lives { one.process.clone() } else { one.process.take() };
+        let gone = if lives { member.process.clone() } else { member.process.take() };
         if let Some(process) = gone {
-            one.orphans = process.holder.leases().map(|one| (one.group, one.epoch)).collect();
+            member.orphans =
+                process.holder.leases().map(|lease| (lease.group, lease.epoch)).collect();
         }
     }
 
     /// The guard closes the fence, and then releases the dead daemon's leases.
     fn guard(&self, cluster: &mut Cluster, node: usize) {
-        let one = &mut cluster.nodes[node];
+        let member = &mut cluster.nodes[node];
         if self.fault != Fault::GuardSpeaksFirst {
-            one.fence.clear();
+            member.fence.clear();
         }
-        for (group, epoch) in std::mem::take(&mut one.orphans) {
+        for (group, epoch) in std::mem::take(&mut member.orphans) {
             cluster.network.insert(Message::Release { group, epoch });
         }
     }

@@ -17,13 +17,13 @@ fn every_scope_passes_at_a_small_horizon() {
             | Scope::Returns => 2,
         };
         let report = check(scope, horizon);
-        let broken = report.verdicts.iter().find(|one| one.always && !one.is_good());
+        let broken = report.verdicts.iter().find(|verdict| verdict.always && !verdict.is_good());
         assert!(broken.is_none(), "{report}");
     }
 }
 
 #[test]
-fn what_should_happen_does() {
+fn the_sometimes_properties_are_reached() {
     for scope in [Scope::Moves, Scope::Returns] {
         let report = check(scope, 2);
         assert!(report.is_good(), "{report}");
@@ -31,12 +31,12 @@ fn what_should_happen_does() {
 }
 
 #[test]
-fn every_planted_mistake_is_found() {
+fn every_planted_bug_is_found() {
     for Removed { fault, scope, horizon } in REMOVED {
         let report = run(Lease::new(scope, horizon, fault), |checker| {
             checker.finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join()
         });
-        let broken = report.verdicts.iter().find(|one| one.always && !one.is_good());
+        let broken = report.verdicts.iter().find(|verdict| verdict.always && !verdict.is_good());
         assert!(broken.is_some(), "{fault:?} was not found: {report}");
     }
 }

@@ -87,10 +87,12 @@ mod tests {
     }
 
     #[test]
-    fn choices_keep_their_bounds_and_reach_them() {
+    fn random_values_cover_their_range_and_stay_within_it() {
         let mut random = Random::new(1);
         let drawn: Vec<usize> = (0..200).map(|_| random.below(4)).collect();
-        assert!((0..4).all(|one| drawn.contains(&one)) && drawn.iter().all(|one| *one < 4));
+        assert!(
+            (0..4).all(|number| drawn.contains(&number)) && drawn.iter().all(|number| *number < 4)
+        );
         let (least, most) = (Duration::from_millis(3), Duration::from_millis(5));
         assert!((0..200).all(|_| (least..=most).contains(&random.between(least, most))));
         let mut all = [1, 2, 3, 4, 5];

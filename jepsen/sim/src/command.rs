@@ -68,15 +68,15 @@ pub fn main(args: &Args) -> ExitCode {
     // Use a new thread, whose hash keys and random state are not initialised yet.
     let outcome = std::thread::spawn(move || run(settings)).join();
     let Ok(outcome) = outcome else {
-        say(&format!("seed {}: the simulation panicked", args.seed));
+        print_line(&format!("seed {}: the simulation panicked", args.seed));
         return ExitCode::FAILURE;
     };
     report(args, &outcome, begun.elapsed().as_secs_f64());
     if outcome.violation.is_some() || args.trace {
         let path = args.keep.join(format!("seed-{}.jsonl", args.seed));
         match outcome.write_trace(&path) {
-            Ok(()) => say(&format!("trace: {}", path.display())),
-            Err(error) => say(&format!("cannot write {}: {error}", path.display())),
+            Ok(()) => print_line(&format!("trace: {}", path.display())),
+            Err(error) => print_line(&format!("cannot write {}: {error}", path.display())),
         }
     }
     if outcome.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -85,7 +85,7 @@ pub fn main(args: &Args) -> ExitCode {
 #[expect(clippy::cast_precision_loss, reason = "the numbers are only printed")]
 fn report(args: &Args, outcome: &Outcome, wall: f64) {
     let seconds = outcome.simulated as f64 / 1e9;
-    say(&format!(
+    print_line(&format!(
         "seed {}: {:.3} h simulated in {wall:.1} s ({:.0}x real time); faults: {}, messages: {}, \
          kernel changes checked: {}, configuration changes: {}, recoveries: {} (longest {:.2} s), \
          hash {}",
@@ -101,16 +101,16 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.hash,
     ));
     if args.trace {
-        say(&format!("{:?}", outcome.tally()));
+        print_line(&format!("{:?}", outcome.tally()));
     }
     if let Some(violation) = &outcome.violation {
-        say(&format!("FAILED at {:.3} s: {}", violation.at as f64 / 1e9, violation.what));
+        print_line(&format!("FAILED at {:.3} s: {}", violation.at as f64 / 1e9, violation.what));
     }
 }
 
 fn many(args: &Args) -> ExitCode {
     let Ok(program) = std::env::current_exe() else {
-        say("cannot find the path of this program");
+        print_line("cannot find the path of this program");
         return ExitCode::FAILURE;
     };
     let begun = Instant::now();
@@ -122,7 +122,8 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--directors").arg(args.directors.to_string());
         command.arg("--profile").arg(args.profile.to_string());
         command.arg("--keep").arg(&args.keep);
-        if let Some(plant) = args.plant.and_then(|one| clap::ValueEnum::to_possible_value(&one)) {
+        if let Some(plant) = args.plant.and_then(|plant| clap::ValueEnum::to_possible_value(&plant))
+        {
             command.arg("--plant").arg(plant.get_name());
         }
         if !command.status().is_ok_and(|status| status.success()) {
@@ -130,11 +131,11 @@ fn many(args: &Args) -> ExitCode {
         }
     }
     let wall = begun.elapsed().as_secs_f64();
-    say(&format!("ran {} seeds in {wall:.0} s; failed seeds: {failed:?}", args.seeds));
+    print_line(&format!("ran {} seeds in {wall:.0} s; failed seeds: {failed:?}", args.seeds));
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // If stdout is closed, there is nowhere to report the error.
     drop(writeln!(std::io::stdout(), "{line}"));
 }

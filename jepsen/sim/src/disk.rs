@@ -138,7 +138,12 @@ impl Engine for Disk {
 
     fn read(&self, from: u64, to: u64) -> Result<Vec<(u64, Vec<u8>)>, EngineError> {
         let inner = self.lock();
-        Ok(inner.written.log.range(from..to).map(|(index, one)| (*index, one.clone())).collect())
+        Ok(inner
+            .written
+            .log
+            .range(from..to)
+            .map(|(index, record)| (*index, record.clone()))
+            .collect())
     }
 
     fn bounds(&self) -> Result<Option<(u64, u64)>, EngineError> {

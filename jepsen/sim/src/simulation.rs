@@ -346,10 +346,9 @@ impl Simulation {
                 }
             }
             Fault::Halves { size } => {
-                for (one, other) in (0..hosts).flat_map(|one| (0..hosts).map(move |two| (one, two)))
-                {
-                    let apart = (one < size) != (other < size);
-                    self.site.network.change(one, other, |link| link.cut |= apart);
+                for (from, to) in (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to))) {
+                    let apart = (from < size) != (to < size);
+                    self.site.network.change(from, to, |link| link.cut |= apart);
                 }
             }
             Fault::Degrade { from, to, lost, doubled, late } => {

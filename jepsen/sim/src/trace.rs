@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_the_temporary_directory_does_not_count() {
+    fn the_hash_ignores_the_temporary_directorys_name() {
         let hash = |scratch: &str, file: &str| {
             let (mut trace, error) = (Trace::new(Path::new(scratch)), format!("{scratch}/{file}"));
             trace.message(1, (0, 1), &[b"\xff", error.as_bytes()].concat());

@@ -197,7 +197,7 @@ impl World {
     fn judge(&mut self) {
         self.events += 1;
         let bound: BTreeSet<IpAddr> =
-            self.kernels.iter().flat_map(|one| one.bound.iter().copied()).collect();
+            self.kernels.iter().flat_map(|kernel| kernel.bound.iter().copied()).collect();
         for address in bound {
             let answerers = self.answerers(address);
             let unfenced = |host: &&usize| !self.kernels[**host].vips.contains_key(&address);
@@ -207,7 +207,10 @@ impl World {
                 ));
             }
             let shares = |host: &usize| {
-                self.kernels[*host].vips.get(&address).is_some_and(|one| self.shares.contains(one))
+                self.kernels[*host]
+                    .vips
+                    .get(&address)
+                    .is_some_and(|group| self.shares.contains(group))
             };
             if answerers.len() > 1 && answerers.iter().all(shares) {
                 *self.tally.entry("shared").or_default() += 1;

@@ -35,20 +35,20 @@ fn a_seed_replays_byte_for_byte_and_another_differs() {
 }
 
 #[test]
-fn half_an_hour_of_faults_breaks_no_promise() {
+fn half_an_hour_of_faults_causes_no_violation() {
     let run = simulate(&["--seed", "1", "--seeds", "10", "--hours", "0.05"]);
     assert!(run.status.success(), "{}", text(&run));
 }
 
 #[test]
-fn five_directors_of_the_fast_profile_keep_their_promises() {
+fn five_directors_with_the_fast_profile_cause_no_violation() {
     let asked = ["--seed", "7", "--hours", "0.01", "--directors", "5", "--profile", "fast"];
     let run = simulate(&asked);
     assert!(run.status.success(), "{}", text(&run));
 }
 
 #[test]
-fn the_timing_changes_among_the_faults() {
+fn the_faults_include_timing_changes() {
     let run = simulate(&["--seed", "5", "--hours", "0.02", "--trace"]);
     assert!(run.status.success() && text(&run).contains("(\"retimed\", "), "{}", text(&run));
 }
@@ -60,7 +60,7 @@ fn several_directors_answer_for_a_shared_address() {
 }
 
 #[test]
-fn what_is_planted_is_found_twice_alike() {
+fn a_planted_bug_is_found_identically_in_two_runs() {
     // The run ends at the first violation. Allow ample time, as any code change can move it.
     let asked = ["--seed", "4", "--hours", "0.3", "--plant", "no-wait-after-election"];
     let [first, again] = [simulate(&asked), simulate(&asked)];

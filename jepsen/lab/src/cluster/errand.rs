@@ -57,11 +57,11 @@ impl Desk {
         what: &str,
         work: impl FnOnce(&Desk) -> Result<String> + Send + 'static,
     ) -> Errand {
-        let (told, answer) = sync_channel(1);
+        let (sender, answer) = sync_channel(1);
         let desk = self.clone();
         std::thread::spawn(move || {
             // The caller may have dropped the `BackgroundCommand`.
-            let _ = told.send(work(&desk));
+            let _ = sender.send(work(&desk));
         });
         Errand { what: what.to_owned(), answer }
     }

@@ -76,7 +76,7 @@ impl Fault {
     /// Injects the fault. A lasting fault is ended by [`heal`](Self::heal).
     pub fn inject(self, cluster: &Cluster, instance: &str, holder: usize) -> Result<()> {
         let host = &cluster.nodes()[holder].host;
-        let others = cluster.nodes().iter().map(|node| &node.host).filter(|one| *one != host);
+        let others = cluster.nodes().iter().map(|node| &node.host).filter(|peer| *peer != host);
         let others: Vec<_> = others.collect();
         match self {
             Fault::KillDaemon => cluster.daemon(holder)?.kill(Signal::SIGKILL),
@@ -96,7 +96,7 @@ impl Fault {
                 cluster.daemon(leader.ok_or_else(none)?)?.kill_tree()
             }
             Fault::Move => {
-                let to = (0..cluster.nodes().len()).rev().find(|one| *one != holder);
+                let to = (0..cluster.nodes().len()).rev().find(|index| *index != holder);
                 let to = &cluster.nodes()[to.unwrap_or_default()].name;
                 cluster.cli(holder, &["move", instance, "--to", to]).map(drop)
             }

@@ -47,13 +47,13 @@ impl Cluster {
 
     /// Waits until this director's client gets a new reply on every kind of flow.
     pub fn wait_for_flows(&self, director: usize) -> Result<()> {
-        let (from_ns, mut silent) = (now_ns(), None);
+        let (from_ns, mut unanswered) = (now_ns(), None);
         let what = format!("replies on every flow through {}", self.nodes[director].name);
         let answered = self.wait_longer_for(&what, SOON, || {
-            silent = self.flows.as_ref()?.silent_since(director, from_ns);
-            silent.as_ref()?.is_empty().then_some(())
+            unanswered = self.flows.as_ref()?.silent_since(director, from_ns);
+            unanswered.as_ref()?.is_empty().then_some(())
         });
-        answered.map_err(|error| LabError::Argument(format!("{error}\n  no reply: {silent:?}")))
+        answered.map_err(|error| LabError::Argument(format!("{error}\n  no reply: {unanswered:?}")))
     }
 
     /// Probes `vips` from the client, and records every frame that a member sends from them.

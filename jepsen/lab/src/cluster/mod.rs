@@ -216,26 +216,26 @@ impl Cluster {
 
     /// Starts a member's daemon, which must be down, and waits until `status` succeeds.
     pub fn run(&mut self, index: usize) -> Result<()> {
-        let words = self.run.clone();
-        self.run_with(index, &words)
+        let arguments = self.run.clone();
+        self.run_with(index, &arguments)
     }
 
     /// Like [`run`](Self::run), with other arguments than the plan's.
-    pub fn run_with(&mut self, index: usize, words: &[&str]) -> Result<()> {
-        self.launch(index, words)?;
+    pub fn run_with(&mut self, index: usize, arguments: &[&str]) -> Result<()> {
+        self.launch(index, arguments)?;
         self.wait_for(&format!("the daemon of {} to respond", self.nodes[index].name), |this| {
             this.status(index).map(drop)
         })
     }
 
     /// Starts a member's daemon with these arguments, without waiting for it.
-    pub fn launch(&mut self, index: usize, words: &[&str]) -> Result<()> {
+    pub fn launch(&mut self, index: usize, arguments: &[&str]) -> Result<()> {
         let node = &mut self.nodes[index];
         node.starts += 1;
         let program = Program::new(&node.name, node.binary.as_ref().unwrap_or(&self.binary));
         let mut program = match &self.pair {
-            None => program.arg("--data-dir").arg(&node.data_dir).arg("run").args(words),
-            Some(_) => pair::words(program, &node.data_dir),
+            None => program.arg("--data-dir").arg(&node.data_dir).arg("run").args(arguments),
+            Some(_) => pair::with_arguments(program, &node.data_dir),
         };
         if let Some(clock) = &node.wall_clock {
             program = clock.on(program);
@@ -260,13 +260,13 @@ impl Cluster {
 
     /// Starts a member's daemon with the plan's arguments, without waiting for it.
     pub fn launch_again(&mut self, index: usize) -> Result<()> {
-        let words = self.run.clone();
-        self.launch(index, &words)
+        let arguments = self.run.clone();
+        self.launch(index, &arguments)
     }
 
     /// Runs a CLI command on a member and returns its stdout. The error contains its stderr.
-    pub fn cli(&self, index: usize, words: &[&str]) -> Result<String> {
-        self.desk(index).cli(words)
+    pub fn cli(&self, index: usize, arguments: &[&str]) -> Result<String> {
+        self.desk(index).cli(arguments)
     }
 
     /// Applies `text` as the configuration. `ending` is the file extension: `toml` or `conf`.
@@ -275,12 +275,12 @@ impl Cluster {
     }
 
     /// Like `apply`, with further arguments after the file name.
-    pub fn apply_with(&self, ending: &str, text: &str, words: &[&str]) -> Result<String> {
+    pub fn apply_with(&self, ending: &str, text: &str, arguments: &[&str]) -> Result<String> {
         let file = self.directory.join(format!("applied.{ending}"));
         fs::write(&file, text).map_err(LabError::system(file.display().to_string()))?;
         let index = self.any_up()?;
         let file = file.display().to_string();
-        self.cli(index, &[&["apply", file.as_str()], words].concat())
+        self.cli(index, &[&["apply", file.as_str()], arguments].concat())
     }
 
     /// The output of `status --json` on a member, or `None` if the command fails.
@@ -328,15 +328,15 @@ impl Cluster {
     /// An instance's status (epoch, cause of the grant, ...) from the first running member.
     pub fn instance(&self, instance: &str) -> Option<Value> {
         let status = self.status(self.any_up().ok()?)?;
-        status["instances"].as_array()?.iter().find(|one| one["name"] == instance).cloned()
+        status["instances"].as_array()?.iter().find(|entry| entry["name"] == instance).cloned()
     }
 
     /// The instance's holder, if all running members agree on it.
     pub fn holder(&self, instance: &str) -> Option<usize> {
         let name = self.agreed(|status| {
             let all = status["instances"].as_array()?;
-            let one = all.iter().find(|one| one["name"] == instance)?;
-            Some(one["holder"].as_str()?.to_owned())
+            let found = all.iter().find(|entry| entry["name"] == instance)?;
+            Some(found["holder"].as_str()?.to_owned())
         })?;
         self.nodes.iter().position(|node| node.name == name)
     }
@@ -347,11 +347,11 @@ impl Cluster {
     }
 
     /// The value that `extract` takes from the status, if all running members agree on it.
-    fn agreed(&self, look: impl Fn(&Value) -> Option<String>) -> Option<String> {
+    fn agreed(&self, extract: impl Fn(&Value) -> Option<String>) -> Option<String> {
         let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
-        let mut said = up.map(|index| look(&self.status(index)?));
-        let first = said.next()??;
-        said.all(|other| other.as_ref() == Some(&first)).then_some(first)
+        let mut values = up.map(|index| extract(&self.status(index)?));
+        let first = values.next()??;
+        values.all(|value| value.as_ref() == Some(&first)).then_some(first)
     }
 
     /// Waits until all members agree on a leader that reports each as a voter that is up or
@@ -360,10 +360,10 @@ impl Cluster {
         self.wait_for("all members to be up and to be voters", |this| {
             let status = this.status(this.leader()?)?;
             let nodes = status["nodes"].as_array()?;
-            let well = nodes.iter().filter(|node| {
+            let healthy = nodes.iter().filter(|node| {
                 node["voter"] == true && (node["state"] == "up" || node["state"] == "drained")
             });
-            (well.count() == this.nodes.len()).then_some(())
+            (healthy.count() == this.nodes.len()).then_some(())
         })
     }
 
@@ -372,8 +372,8 @@ impl Cluster {
         self.wait_for(&format!("a holder of {instance}"), |this| this.holder(instance))
     }
 
-    pub fn wait_for<T>(&self, what: &str, look: impl Fn(&Self) -> Option<T>) -> Result<T> {
-        self.wait_longer_for(what, SOON, || look(self))
+    pub fn wait_for<T>(&self, what: &str, condition: impl Fn(&Self) -> Option<T>) -> Result<T> {
+        self.wait_longer_for(what, SOON, || condition(self))
     }
 
     /// Polls like [`wait_for`](Self::wait_for), with a custom timeout.
@@ -381,9 +381,9 @@ impl Cluster {
         &self,
         what: &str,
         limit: Duration,
-        look: impl FnMut() -> Option<T>,
+        condition: impl FnMut() -> Option<T>,
     ) -> Result<T> {
-        until(what, limit, look).map_err(|error| self.told("waiting", error))
+        until(what, limit, condition).map_err(|error| self.told("waiting", error))
     }
 
     /// Appends the last lines of each daemon's log to `error`.

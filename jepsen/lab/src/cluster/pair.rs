@@ -37,10 +37,10 @@ pub struct Router {
 
 impl Pair {
     /// The text of keepalived.conf for the host with index `place`.
-    fn config(&self, place: usize) -> String {
+    fn config(&self, index: usize) -> String {
         let mut text = format!("global_defs {{\n    vrrp_version {}\n}}\n", self.version);
         for (nth, Router { name, vrid, vip }) in self.routers.iter().enumerate() {
-            let (state, priority) = if nth == place { ("MASTER", 150) } else { ("BACKUP", 100) };
+            let (state, priority) = if nth == index { ("MASTER", 150) } else { ("BACKUP", 100) };
             text += &format!(
                 "vrrp_instance {name} {{\n    state {state}\n    interface eth0\n    \
                  virtual_router_id {vrid}\n    priority {priority}\n    advert_int {}\n    \
@@ -53,15 +53,15 @@ impl Pair {
 }
 
 /// Adds the arguments that keepalived's service uses, with config and pid files in `directory`.
-pub(super) fn words(program: Program, directory: &Path) -> Program {
+pub(super) fn with_arguments(program: Program, directory: &Path) -> Program {
     let mut program = program.args(["--dont-fork", "--log-console", "--log-detail", "--vrrp"]);
-    for (word, name) in [
+    for (flag, name) in [
         ("--use-file", "keepalived.conf"),
         ("--pid", "main.pid"),
         ("--vrrp_pid", "vrrp.pid"),
         ("--checkers_pid", "checkers.pid"),
     ] {
-        program = program.arg(word).arg(directory.join(name));
+        program = program.arg(flag).arg(directory.join(name));
     }
     program
 }
@@ -94,7 +94,7 @@ impl Cluster {
             client,
             lan,
         };
-        for (place, nth) in [(0, 1), (1, 2)] {
+        for (index, nth) in [(0, 1), (1, 2)] {
             let name = format!("ka{nth}");
             let host = Host::new(&name)?;
             let port = cluster.lan.attach(&host, "eth0", nth)?;
@@ -102,7 +102,7 @@ impl Cluster {
             let data_dir = cluster.directory.join(&name);
             let file = data_dir.join("keepalived.conf");
             fs::create_dir_all(&data_dir)
-                .and_then(|()| fs::write(&file, pair.config(place)))
+                .and_then(|()| fs::write(&file, pair.config(index)))
                 .map_err(LabError::system(file.display().to_string()))?;
             let (daemon, disk, wall_clock) = (None, None, None);
             cluster.nodes.push(Node {
@@ -119,7 +119,7 @@ impl Cluster {
             });
         }
         cluster.pair = Some(pair);
-        (0..cluster.nodes.len()).try_for_each(|place| cluster.launch(place, &[]))?;
+        (0..cluster.nodes.len()).try_for_each(|index| cluster.launch(index, &[]))?;
         Ok(cluster)
     }
 
@@ -130,25 +130,25 @@ impl Cluster {
         let pair = self.pair.as_ref()?;
         let shown = |node: &Node| node.host.ip("-o -4 addr show").unwrap_or_default();
         let bound: Vec<String> = self.nodes.iter().map(shown).collect();
-        let has = |place: usize, vip: IpAddr| bound[place].contains(&format!(" {vip}/"));
-        let places = || 0..self.nodes.len();
+        let has = |index: usize, vip: IpAddr| bound[index].contains(&format!(" {vip}/"));
+        let indices = || 0..self.nodes.len();
         let holder = |vip: IpAddr| {
-            let running = places().find(|place| self.is_up(*place) && has(*place, vip));
-            running.or_else(|| places().find(|place| has(*place, vip)))
+            let running = indices().find(|index| self.is_up(*index) && has(*index, vip));
+            running.or_else(|| indices().find(|index| has(*index, vip)))
         };
-        let name = |place: usize| self.nodes[place].name.as_str();
+        let name = |index: usize| self.nodes[index].name.as_str();
         let instances = pair
             .routers
             .iter()
-            .map(|one| json!({ "name": one.name, "holder": holder(one.vip).map(name) }));
-        let nodes = places().map(|place| {
-            let home = pair.routers.get(place).is_none_or(|one| has(place, one.vip));
-            let state = if self.is_up(place) && home { "up" } else { "down" };
-            json!({ "name": name(place), "state": state })
+            .map(|router| json!({ "name": router.name, "holder": holder(router.vip).map(name) }));
+        let nodes = indices().map(|index| {
+            let home = pair.routers.get(index).is_none_or(|router| has(index, router.vip));
+            let state = if self.is_up(index) && home { "up" } else { "down" };
+            json!({ "name": name(index), "state": state })
         });
         // keepalived has no leader. Report the holder of the first VIP as the leader, so that
         // faults that target the leader hit a router in use.
-        let leader = pair.routers.first().and_then(|one| holder(one.vip)).map(name);
+        let leader = pair.routers.first().and_then(|router| holder(router.vip)).map(name);
         Some(json!({
             "cluster": { "leader": leader },
             "instances": instances.collect::<Vec<_>>(),

@@ -18,16 +18,16 @@ impl Cluster {
         let caught = disk.catch_a_sync();
         let daemon = self.daemon(index)?;
         daemon.signal_tree(Signal::SIGKILL);
-        let at_stake = disk.cut(unsynced)?;
+        let unsynced_bytes = disk.cut(unsynced)?;
         drop(caught);
         daemon.kill_tree()?;
-        Ok(at_stake)
+        Ok(unsynced_bytes)
     }
 
     /// Like `crash_disk`, and also takes the link down and removes the VIPs, the open flows and
     /// the fence.
     pub fn power_off(&mut self, index: usize, unsynced: Unsynced) -> Result<usize> {
-        let at_stake = self.crash_disk(index, unsynced)?;
+        let unsynced_bytes = self.crash_disk(index, unsynced)?;
         let host = &self.nodes[index].host;
         self.lan.link_down(host, End::Host)?;
         // Remove the VIPs. They have a lifetime, unlike the addresses that the lab assigns.
@@ -38,7 +38,7 @@ impl Cluster {
         if pins.exists() {
             fs::remove_dir_all(&pins).map_err(LabError::system(pins.display().to_string()))?;
         }
-        Ok(at_stake)
+        Ok(unsynced_bytes)
     }
 
     /// Brings the member's link up again; does not start its daemon.

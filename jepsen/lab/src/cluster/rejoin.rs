@@ -27,8 +27,8 @@ impl Cluster {
                 .map_err(LabError::system(format!("removing {}", data_dir.display())))?;
         }
         let token = token.trim();
-        let words = ["join", "--name", &name, "--listen", &listen, "--token", token, &peer];
-        self.cli(index, &words)?;
+        let arguments = ["join", "--name", &name, "--listen", &listen, "--token", token, &peer];
+        self.cli(index, &arguments)?;
         // This drops the old member's pins and fence, which is safe: no VIP or flow is left.
         self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
         self.launch_again(index)

@@ -32,8 +32,8 @@ impl Ext4 {
         for block in ["1M", "4k"] {
             let (from, to) = ("if=/dev/zero".to_owned(), format!("of={}", at.display()));
             let size = format!("bs={block}");
-            let words = [&from, &to, &size, "oflag=append", "conv=notrunc", "status=none"];
-            match run("dd", &words) {
+            let arguments = [&from, &to, &size, "oflag=append", "conv=notrunc", "status=none"];
+            match run("dd", &arguments) {
                 Ok(_) => {}
                 Err(LabError::Command { stderr, .. }) if stderr.contains("No space left") => {}
                 Err(error) => return Err(error),

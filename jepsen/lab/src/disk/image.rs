@@ -23,7 +23,7 @@ pub(super) struct Image {
     nodes: BTreeMap<Ino, Node>,
     next: Ino,
     /// The capacity in bytes, for all files together.
-    room: u64,
+    capacity: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -76,9 +76,9 @@ pub enum Unsynced {
 type Result<T> = std::result::Result<T, Errno>;
 
 impl Image {
-    pub(super) fn new(room: u64) -> Image {
+    pub(super) fn new(capacity: u64) -> Image {
         let root = Node::new(nix::libc::S_IFDIR | 0o755, (0, 0));
-        Image { nodes: BTreeMap::from([(ROOT, root)]), next: ROOT + 1, room }
+        Image { nodes: BTreeMap::from([(ROOT, root)]), next: ROOT + 1, capacity }
     }
 
     pub(super) fn node(&self, ino: Ino) -> Result<&Node> {
@@ -252,12 +252,12 @@ impl Image {
         self.nodes.values().map(Node::size).sum()
     }
 
-    pub(super) fn room(&self) -> u64 {
-        self.room
+    pub(super) fn capacity(&self) -> u64 {
+        self.capacity
     }
 
-    pub(super) fn set_room(&mut self, room: u64) {
-        self.room = room;
+    pub(super) fn set_capacity(&mut self, capacity: u64) {
+        self.capacity = capacity;
     }
 
     fn names(&self, ino: Ino) -> Result<&Names> {
@@ -284,7 +284,7 @@ impl Image {
 
     fn grow(&self, ino: Ino, length: usize) -> Result<()> {
         let more = length.saturating_sub(self.content(ino)?.now.len()) as u64;
-        if more > 0 && self.used() + more > self.room { Err(Errno::ENOSPC) } else { Ok(()) }
+        if more > 0 && self.used() + more > self.capacity { Err(Errno::ENOSPC) } else { Ok(()) }
     }
 
     fn change(&mut self, ino: Ino, change: Change) -> Result<()> {
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_loses_exactly_what_was_not_synced() {
+    fn a_power_cut_loses_only_unsynced_data() {
         let (mut image, file) = with_file();
         image.write(file, 0, b"synced").expect("room");
         image.sync(file).expect("the file");
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_synced_is_torn_at_sectors_and_what_was_is_whole() {
+    fn unsynced_writes_tear_at_sector_boundaries_and_synced_data_stays_intact() {
         let mut ends = BTreeSet::new();
         for seed in 0..200 {
             let (mut image, file) = with_file();
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_sync_gave_up_is_seen_until_the_cut_and_not_written_by_the_next_sync() {
+    fn data_dropped_by_a_failed_sync_stays_visible_but_never_becomes_durable() {
         let (mut image, file) = with_file();
         image.write(file, 0, b"a").expect("room");
         image.give_up(file).expect("the file");
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_no_more_and_a_removed_file_gives_its_room_back_when_it_is_closed() {
+    fn a_full_disk_rejects_writes_and_an_unlinked_file_frees_its_space_on_close() {
         let mut image = Image::new(100);
         let file = image.make(ROOT, name("a"), FILE, (0, 0)).expect("a new name");
         image.write(file, 0, &[0; 100]).expect("room");

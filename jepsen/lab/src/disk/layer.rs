@@ -72,20 +72,20 @@ pub(super) struct State {
     waiting: usize,
     failed: u64,
     /// The number of power cuts so far. A blocked operation fails if this changes while it waits.
-    era: u64,
+    power_cuts: u64,
 }
 
 impl Layer {
-    pub(super) fn mount(at: &Path, room: u64) -> Result<Layer> {
+    pub(super) fn mount(at: &Path, capacity: u64) -> Result<Layer> {
         let state = State {
-            image: Image::new(room),
+            image: Image::new(capacity),
             reads_fail: false,
             syncs: Syncs::Work,
             sync_takes: Duration::ZERO,
             held: Held::Nothing,
             waiting: 0,
             failed: 0,
-            era: 0,
+            power_cuts: 0,
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() });
         let mut config = Config::default();
@@ -106,10 +106,10 @@ impl Layer {
     }
 
     /// Sets the capacity in bytes; `None` shrinks it to the space in use.
-    pub(super) fn limit(&self, room: Option<u64>) {
+    pub(super) fn limit(&self, capacity: Option<u64>) {
         self.shared.change(|state| {
-            let room = room.unwrap_or_else(|| state.image.used());
-            state.image.set_room(room);
+            let capacity = capacity.unwrap_or_else(|| state.image.used());
+            state.image.set_capacity(capacity);
         });
     }
 
@@ -145,7 +145,7 @@ impl Layer {
             let pending = state.image.pending();
             state.image.cut(unsynced);
             state.held = Held::Nothing;
-            state.era += 1;
+            state.power_cuts += 1;
             pending
         })
     }
@@ -199,7 +199,7 @@ impl Shared {
     fn pass(&self, work: Work) -> std::result::Result<MutexGuard<'_, State>, Errno> {
         let begun = Instant::now();
         let mut state = self.lock();
-        let era = state.era;
+        let power_cuts = state.power_cuts;
         while state.must_wait(work) {
             let left = match state.held {
                 Held::Nothing => state.sync_takes.saturating_sub(begun.elapsed()),
@@ -213,7 +213,7 @@ impl Shared {
             state = woken.unwrap_or_else(PoisonError::into_inner).0;
             state.waiting -= usize::from(work == Work::Sync);
         }
-        if state.era == era { Ok(state) } else { Err(Errno::EIO) }
+        if state.power_cuts == power_cuts { Ok(state) } else { Err(Errno::EIO) }
     }
 }
 

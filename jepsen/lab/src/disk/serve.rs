@@ -33,7 +33,7 @@ impl Served {
         drop(state);
         match found {
             Ok(attributes) => reply.entry(&TTL, &attributes, Generation(0)),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -45,7 +45,7 @@ impl Served {
     fn synced(&self, ino: INodeNo, reply: ReplyEmpty) {
         let waits = self.0.lock().must_wait(Work::Sync);
         let shared = Arc::clone(&self.0);
-        perhaps_later(waits, move || answer(reply, shared.sync(ino.0)));
+        run_or_spawn(waits, move || answer(reply, shared.sync(ino.0)));
     }
 }
 
@@ -58,7 +58,7 @@ impl Filesystem for Served {
         let found = attributes(&self.0.lock().image, ino.0);
         match found {
             Ok(attributes) => reply.attr(&TTL, &attributes),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -102,7 +102,7 @@ impl Filesystem for Served {
         drop(state);
         match done {
             Ok(attributes) => reply.attr(&TTL, &attributes),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -162,7 +162,7 @@ impl Filesystem for Served {
         let opened = self.0.lock().image.open(ino.0);
         match opened {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -187,8 +187,8 @@ impl Filesystem for Served {
         drop(state);
         let flags = FopenFlags::FOPEN_DIRECT_IO;
         match made {
-            Ok(one) => reply.created(&TTL, &one, Generation(0), FileHandle(0), flags),
-            Err(error) => reply.error(told(error)),
+            Ok(attributes) => reply.created(&TTL, &attributes, Generation(0), FileHandle(0), flags),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -223,7 +223,7 @@ impl Filesystem for Served {
         }
         match state.image.read(ino.0, at, size) {
             Ok(bytes) => reply.data(bytes),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
 
@@ -241,9 +241,9 @@ impl Filesystem for Served {
     ) {
         let waits = self.0.lock().must_wait(Work::Write);
         let (shared, data) = (Arc::clone(&self.0), data.to_vec());
-        perhaps_later(waits, move || match shared.write(ino.0, at, &data) {
+        run_or_spawn(waits, move || match shared.write(ino.0, at, &data) {
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(u32::MAX)),
-            Err(error) => reply.error(told(error)),
+            Err(error) => reply.error(to_fuse_errno(error)),
         });
     }
 
@@ -271,11 +271,11 @@ impl Filesystem for Served {
         let state = self.0.lock();
         let names = match state.image.list(ino.0) {
             Ok(names) => names,
-            Err(error) => return reply.error(told(error)),
+            Err(error) => return reply.error(to_fuse_errno(error)),
         };
         // Offsets derive from inode numbers, so removing an entry does not skip a later one.
         let dots = [(1, ROOT, ".".into()), (2, ROOT, "..".into())];
-        let all = dots.into_iter().chain(names.into_iter().map(|(ino, it)| (ino + 2, ino, it)));
+        let all = dots.into_iter().chain(names.into_iter().map(|(ino, name)| (ino + 2, ino, name)));
         for (place, ino, name) in all.filter(|(place, ..)| *place > offset) {
             let kind = state.image.node(ino).map_or(FileType::RegularFile, kind);
             if reply.add(INodeNo(ino), place, kind, name) {
@@ -288,12 +288,21 @@ impl Filesystem for Served {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let state = self.0.lock();
         let size = u64::from(BLOCK);
-        let free = state.image.room().saturating_sub(state.image.used()) / size;
-        reply.statfs(state.image.room() / size, free, free, 1 << 20, 1 << 19, BLOCK, 255, BLOCK);
+        let free = state.image.capacity().saturating_sub(state.image.used()) / size;
+        reply.statfs(
+            state.image.capacity() / size,
+            free,
+            free,
+            1 << 20,
+            1 << 19,
+            BLOCK,
+            255,
+            BLOCK,
+        );
     }
 }
 
-fn perhaps_later(waits: bool, work: impl FnOnce() + Send + 'static) {
+fn run_or_spawn(waits: bool, work: impl FnOnce() + Send + 'static) {
     if waits {
         std::thread::spawn(work);
     } else {
@@ -304,11 +313,11 @@ fn perhaps_later(waits: bool, work: impl FnOnce() + Send + 'static) {
 fn answer(reply: ReplyEmpty, done: Done<()>) {
     match done {
         Ok(()) => reply.ok(),
-        Err(error) => reply.error(told(error)),
+        Err(error) => reply.error(to_fuse_errno(error)),
     }
 }
 
-fn told(error: nix::errno::Errno) -> Errno {
+fn to_fuse_errno(error: nix::errno::Errno) -> Errno {
     Errno::from_i32(error as i32)
 }
 

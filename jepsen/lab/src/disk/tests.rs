@@ -25,14 +25,14 @@ fn written(path: &Path, text: &[u8]) -> File {
     file
 }
 
-fn gone(at: &Path, disk: Disk) {
+fn unmount_and_remove(at: &Path, disk: Disk) {
     drop(disk);
     assert!(fs::read_dir(at).expect("the directory").next().is_none(), "it is unmounted");
     fs::remove_dir(at).expect("it is empty");
 }
 
 #[test]
-fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
+fn a_power_cut_loses_only_unsynced_data_and_names() {
     let (at, disk) = disk();
     let path = at.join("log");
     let mut file = written(&path, b"synced");
@@ -45,11 +45,11 @@ fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
     assert_eq!(disk.cut(Unsynced::Lost).expect("a layer"), 10);
     assert_eq!(fs::read(&path).expect("the file"), b"synced");
     assert!(!at.join("unnamed").exists());
-    gone(&at, disk);
+    unmount_and_remove(&at, disk);
 }
 
 #[test]
-fn syncs_and_reads_fail_for_as_long_as_they_are_told_to() {
+fn syncs_and_reads_fail_until_the_fault_is_cleared() {
     let (at, disk) = disk();
     let path = at.join("log");
     let file = written(&path, b"text");
@@ -64,11 +64,11 @@ fn syncs_and_reads_fail_for_as_long_as_they_are_told_to() {
     file.sync_all().expect("a sync");
     assert_eq!(fs::read(&path).expect("the file"), b"text");
     drop(file);
-    gone(&at, disk);
+    unmount_and_remove(&at, disk);
 }
 
 #[test]
-fn a_slow_sync_keeps_nobody_from_reading_and_a_caught_one_ends_with_the_cut() {
+fn a_blocked_sync_does_not_block_reads_and_fails_on_a_power_cut() {
     let (at, disk) = disk();
     let path = at.join("log");
     let file = written(&path, b"text");
@@ -80,24 +80,24 @@ fn a_slow_sync_keeps_nobody_from_reading_and_a_caught_one_ends_with_the_cut() {
     disk.slow_syncs(Duration::ZERO).expect("a layer");
     File::open(&at).expect("the root").sync_all().expect("a sync of the names");
     let mut file = OpenOptions::new().append(true).open(&path).expect("the file");
-    let (tell, told) = sync_channel(1);
+    let (sender, receiver) = sync_channel(1);
     std::thread::scope(|scope| {
         scope.spawn(move || {
             file.write_all(b" at stake").expect("room");
-            tell.send(file.sync_all()).expect("somebody waits");
+            sender.send(file.sync_all()).expect("somebody waits");
         });
         disk.catch_a_sync().expect("a sync");
         assert_eq!(fs::read(&path).expect("a read meanwhile"), b"text at stake");
         assert_eq!(disk.cut(Unsynced::Lost).expect("a layer"), 9);
-        let error = told.recv_timeout(SOON).expect("an answer").expect_err("a sync cut off");
+        let error = receiver.recv_timeout(SOON).expect("an answer").expect_err("a sync cut off");
         assert_eq!(error.raw_os_error(), Some(nix::libc::EIO));
     });
     assert_eq!(fs::read(&path).expect("the file"), b"text");
-    gone(&at, disk);
+    unmount_and_remove(&at, disk);
 }
 
 #[test]
-fn sockets_locks_and_whole_directories_work_and_a_full_disk_says_so() {
+fn sockets_locks_and_directories_work_and_a_full_disk_returns_enospc() {
     let (at, disk) = disk();
     let inside = at.join("data");
     fs::create_dir_all(inside.join("raft")).expect("directories");
@@ -117,5 +117,5 @@ fn sockets_locks_and_whole_directories_work_and_a_full_disk_says_so() {
     file.write_all(b"x").expect("room");
     drop((listener, client, server, lock, file));
     fs::remove_dir_all(&inside).expect("all of it goes");
-    gone(&at, disk);
+    unmount_and_remove(&at, disk);
 }

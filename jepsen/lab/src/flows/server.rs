@@ -77,13 +77,13 @@ impl Server {
 /// Reads from the connection and sends a timestamp if due. Returns false once it is closed.
 fn serve(connection: &mut TcpStream, sends: Sends) -> bool {
     let mut buffer = [0; 4096];
-    let heard = match connection.read(&mut buffer) {
+    let received = match connection.read(&mut buffer) {
         Ok(0) => return false,
         Ok(length) => stamp::newest(&buffer[..length]),
         Err(error) if error.kind() == ErrorKind::WouldBlock => None,
         Err(_) => return false,
     };
-    if heard.is_some() || sends == Sends::Unprompted {
+    if received.is_some() || sends == Sends::Unprompted {
         // A full buffer is expected while the fence is closed; other errors show in the next read.
         let _ = connection.write(&stamp::of(now_ns()));
     }

@@ -50,13 +50,13 @@ impl AdvertWatch {
 
     /// The adverts received since `from_ns`.
     pub fn since(&self, from_ns: u64) -> Vec<Advert> {
-        let heard = self.0.collected();
+        let collected = self.0.collected();
         // The list is only roughly in arrival order, because the interfaces are read in turn.
-        let fresh = heard.all.iter().rev();
+        let fresh = collected.all.iter().rev();
         let slack = COLLECT_EVERY.as_nanos() as u64 * 100;
         let mut found: Vec<Advert> = fresh
-            .take_while(|one| one.received_ns + slack >= from_ns)
-            .filter(|one| one.received_ns >= from_ns)
+            .take_while(|advert| advert.received_ns + slack >= from_ns)
+            .filter(|advert| advert.received_ns >= from_ns)
             .copied()
             .collect();
         found.reverse();
@@ -65,14 +65,15 @@ impl AdvertWatch {
 
     /// Stops listening and returns all received adverts.
     pub fn stop(self) -> Result<Heard> {
-        let heard = self.0.stop()?;
-        Ok(Heard { adverts: heard.all, frames_lost: heard.frames_lost })
+        let collected = self.0.stop()?;
+        Ok(Heard { adverts: collected.all, frames_lost: collected.frames_lost })
     }
 }
 
 fn open(interfaces: &[String]) -> Result<Vec<Dated>> {
-    let one = |name: &String| Dated::new(packet_socket(&link_address(name)?, ETHERTYPE_IPV4)?);
-    interfaces.iter().map(one).collect()
+    let open_socket =
+        |name: &String| Dated::new(packet_socket(&link_address(name)?, ETHERTYPE_IPV4)?);
+    interfaces.iter().map(open_socket).collect()
 }
 
 /// Parses a frame as an advert (RFC 3768, section 5.1; RFC 9568, section 5.1).
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advert_is_read_behind_a_header_with_and_without_options() {
+    fn an_advert_is_parsed_with_and_without_ip_options() {
         for words in [5, 6] {
             let wanted = Advert {
                 interface: 1,
@@ -142,18 +143,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_advert_and_what_is_cut_short_is_none() {
+    fn other_packets_and_truncated_adverts_are_rejected() {
         let good = frame(5);
         for (at, value) in [(12, 0x86), (14, 0x65), (23, 6), (34, 0x22)] {
-            let mut other = good.clone();
-            other[at] = value;
-            assert_eq!(parse(0, &other, 0), None, "byte {at}");
+            let mut corrupted = good.clone();
+            corrupted[at] = value;
+            assert_eq!(parse(0, &corrupted, 0), None, "byte {at}");
         }
         assert!((0..37).all(|length| parse(0, &good[..length], 0).is_none()));
     }
 
     #[test]
-    fn an_advert_on_the_wire_is_heard_and_dated() -> Result<()> {
+    fn an_advert_on_the_wire_is_recorded_with_its_timestamp() -> Result<()> {
         let lan = crate::Lan::new("adverts", "10.77.0.0/24", None)?;
         let (speaker, listener) = (Host::new("speaker")?, Host::new("listener")?);
         let port = lan.attach(&speaker, "eth0", 1)?;
@@ -171,10 +172,10 @@ mod tests {
                 .map_err(LabError::errno("sending an advert"))
         })??;
         let limit = Duration::from_secs(5);
-        let one = crate::until("the advert", limit, || watch.since(from).first().copied())?;
-        assert_eq!((one.mac, one.vrid, one.priority), (port.mac, 51, 150));
-        assert!((from..=now_ns()).contains(&one.received_ns));
-        assert_eq!(watch.stop()?, Heard { adverts: vec![one], frames_lost: 0 });
+        let advert = crate::until("the advert", limit, || watch.since(from).first().copied())?;
+        assert_eq!((advert.mac, advert.vrid, advert.priority), (port.mac, 51, 150));
+        assert!((from..=now_ns()).contains(&advert.received_ns));
+        assert_eq!(watch.stop()?, Heard { adverts: vec![advert], frames_lost: 0 });
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ pub(super) trait Medium: 'static {
     fn ask(&mut self, vip: IpAddr) -> Result<Option<u64>>;
 
     /// Appends the replies and announcements that have arrived since the last call.
-    fn listen(&mut self, heard: &mut Vec<(IpAddr, Event)>) -> Result<()>;
+    fn listen(&mut self, events: &mut Vec<(IpAddr, Event)>) -> Result<()>;
 
     /// How many frames the kernel dropped because they were not read in time.
     fn frames_lost(&self) -> u64;

@@ -56,7 +56,7 @@ impl Medium for Echoes {
         Ok(Some(sent_ns))
     }
 
-    fn listen(&mut self, heard: &mut Vec<(IpAddr, Event)>) -> Result<()> {
+    fn listen(&mut self, events: &mut Vec<(IpAddr, Event)>) -> Result<()> {
         let identifier = self.identifier;
         for (dated, reply) in [(&mut self.v4, 0), (&mut self.v6, 129)] {
             let Some(dated) = dated else { continue };
@@ -67,7 +67,7 @@ impl Medium for Echoes {
                 let sent_ns = echoed(message, reply, identifier);
                 if let (Some(from), Some(sent_ns)) = (arrival.from, sent_ns) {
                     let (received_ns, mac) = (arrival.received_ns, Mac([0; 6]));
-                    heard.push((from, Event::Answered(Answer { sent_ns, received_ns, mac })));
+                    events.push((from, Event::Answered(Answer { sent_ns, received_ns, mac })));
                 }
             })?;
         }

@@ -22,7 +22,7 @@ pub(crate) struct Saying {
     pub(crate) asker: Option<IpAddr>,
 }
 
-/// An ARP request for `target`, with `sender` as the sender address.
+/// An ARP request for `target`, with `asker` as the sender address.
 pub(crate) fn arp_request(from: Mac, asker: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let mut frame = Vec::with_capacity(42);
     frame.extend([0xff; 6]);
@@ -136,29 +136,29 @@ mod tests {
     use super::*;
 
     const ME: Mac = Mac([2, 0, 0, 0, 0, 1]);
-    const HIM: Mac = Mac([2, 0, 0, 0, 0, 9]);
+    const PEER: Mac = Mac([2, 0, 0, 0, 0, 9]);
 
-    fn reply(operation: u8, claimed: [u8; 4], told: [u8; 4]) -> Vec<u8> {
-        let mut frame = arp_request(HIM, claimed.into(), told.into());
+    fn reply(operation: u8, claimed: [u8; 4], target: [u8; 4]) -> Vec<u8> {
+        let mut frame = arp_request(PEER, claimed.into(), target.into());
         frame[21] = operation;
         frame
     }
 
     #[test]
-    fn an_answer_names_the_asker_and_an_announcement_does_not() {
+    fn a_reply_has_a_requester_and_an_announcement_does_not() {
         let vip = IpAddr::from([10, 0, 0, 100]);
         let asker = IpAddr::from([10, 0, 0, 254]);
         let answer = parse(&reply(2, [10, 0, 0, 100], [10, 0, 0, 254]));
-        assert_eq!(answer, Some(Saying { address: vip, mac: HIM, asker: Some(asker) }));
+        assert_eq!(answer, Some(Saying { address: vip, mac: PEER, asker: Some(asker) }));
         for operation in [1, 2] {
             let announcement = parse(&reply(operation, [10, 0, 0, 100], [10, 0, 0, 100]));
-            assert_eq!(announcement, Some(Saying { address: vip, mac: HIM, asker: None }));
+            assert_eq!(announcement, Some(Saying { address: vip, mac: PEER, asker: None }));
         }
         assert_eq!(parse(&reply(1, [0, 0, 0, 0], [10, 0, 0, 100])), None);
     }
 
     #[test]
-    fn a_solicitation_checks_out_and_is_no_claim() {
+    fn a_solicitation_has_a_valid_checksum_and_claims_no_address() {
         let (asker, target) = ("fe80::a:1".parse().unwrap(), "fd00::64".parse().unwrap());
         let frame = solicitation(ME, asker, target);
         assert_eq!(parse(&frame), None);

@@ -49,10 +49,10 @@ impl<T: Send + 'static> Listener<T> {
         let stopping = AtomicBool::new(false);
         let shared = Arc::new(Shared { collected: Mutex::new(nothing), stopping });
         let (ready, started) = mpsc::sync_channel(1);
-        let (inside, place) = (Arc::clone(&shared), host.clone());
+        let (inside, thread_host) = (Arc::clone(&shared), host.clone());
         let thread = std::thread::spawn(move || {
             // A socket belongs to the namespace of the thread that opens it.
-            match place.move_this_thread().and_then(|()| open()) {
+            match thread_host.move_this_thread().and_then(|()| open()) {
                 Err(error) => {
                     let _ = ready.send(Err(error));
                     Ok(())
@@ -123,9 +123,9 @@ fn listen<T>(
         }
         let dropped: u64 = sockets.iter().map(|socket| socket.frames_lost).sum();
         let mut collected = shared.collected();
-        let room = most - collected.all.len();
-        let over = fresh.len().saturating_sub(room) as u64;
-        collected.all.extend(fresh.into_iter().take(room));
+        let remaining = most - collected.all.len();
+        let over = fresh.len().saturating_sub(remaining) as u64;
+        collected.all.extend(fresh.into_iter().take(remaining));
         collected.frames_lost = dropped.max(collected.frames_lost) + over;
         drop(collected);
         if last {

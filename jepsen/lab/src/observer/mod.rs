@@ -112,10 +112,10 @@ impl Observer {
         let shared = Arc::new(Shared::default());
         *shared.seen() = Observation { started_ns: now_ns(), records, ..Observation::default() };
         let (ready, started) = mpsc::sync_channel(1);
-        let (inside, place) = (Arc::clone(&shared), host.clone());
+        let (inside, thread_host) = (Arc::clone(&shared), host.clone());
         let thread = std::thread::spawn(move || {
             // A socket belongs to the namespace of the thread that opens it.
-            match place.move_this_thread().and_then(|()| open(&settings)) {
+            match thread_host.move_this_thread().and_then(|()| open(&settings)) {
                 Err(error) => {
                     let _ = ready.send(Err(error));
                     Ok(())
@@ -167,12 +167,12 @@ impl Observer {
     }
 
     /// Waits until `vip` has had no reply for `outage`.
-    pub fn wait_for_silence(&self, vip: IpAddr, silence: Duration, limit: Duration) -> Result<()> {
+    pub fn wait_for_silence(&self, vip: IpAddr, outage: Duration, limit: Duration) -> Result<()> {
         let began = now_ns();
         crate::until(&format!("replies for {vip} to stop"), limit, || {
             let last = self.shared.seen().last_answer(vip).map_or(0, |answer| answer.received_ns);
             let since = last.max(began);
-            (now_ns().saturating_sub(since) >= silence.as_nanos() as u64).then_some(())
+            (now_ns().saturating_sub(since) >= outage.as_nanos() as u64).then_some(())
         })
     }
 

@@ -34,34 +34,34 @@ impl Medium for Neighbours {
         let asked = self.asked.entry(vip).or_default();
         let turn = *asked % self.askers.len();
         *asked += 1;
-        let (asker, frame) = match vip {
+        let (sender, frame) = match vip {
             IpAddr::V4(vip) => {
-                let asker = self.askers[turn];
-                (IpAddr::V4(asker), arp_request(self.wire.mac(), asker, vip))
+                let sender = self.askers[turn];
+                (IpAddr::V4(sender), arp_request(self.wire.mac(), sender, vip))
             }
             IpAddr::V6(vip) => {
                 // No host has these link-local addresses: real ones are random or derived from a
                 // MAC.
-                let asker = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa5c, turn as u16);
-                (IpAddr::V6(asker), solicitation(self.wire.mac(), asker, vip))
+                let sender = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa5c, turn as u16);
+                (IpAddr::V6(sender), solicitation(self.wire.mac(), sender, vip))
             }
         };
         let sent_ns = now_ns();
         let sent = self.wire.send(vip, &frame)?;
         Ok(sent.then(|| {
-            self.sent_ns.insert((vip, asker), sent_ns);
+            self.sent_ns.insert((vip, sender), sent_ns);
             sent_ns
         }))
     }
 
-    fn listen(&mut self, heard: &mut Vec<(IpAddr, Event)>) -> Result<()> {
+    fn listen(&mut self, events: &mut Vec<(IpAddr, Event)>) -> Result<()> {
         for (Saying { address, mac, asker }, received_ns) in self.wire.drain()? {
-            let question = asker.and_then(|asker| self.sent_ns.get(&(address, asker)));
-            let event = match question {
+            let probe = asker.and_then(|sender| self.sent_ns.get(&(address, sender)));
+            let event = match probe {
                 Some(sent_ns) => Event::Answered(Answer { sent_ns: *sent_ns, received_ns, mac }),
                 None => Event::Claimed(Claim { received_ns, mac }),
             };
-            heard.push((address, event));
+            events.push((address, event));
         }
         Ok(())
     }

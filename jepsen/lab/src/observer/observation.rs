@@ -137,9 +137,9 @@ impl Observation {
         let mut reigns: Vec<Reign> = Vec::new();
         for answer in self.answers(vip) {
             match reigns.last_mut() {
-                Some(reign) if reign.mac == answer.mac => {
-                    reign.last_ns = answer.received_ns;
-                    reign.answers += 1;
+                Some(run) if run.mac == answer.mac => {
+                    run.last_ns = answer.received_ns;
+                    run.answers += 1;
                 }
                 Some(_) | None => reigns.push(Reign {
                     mac: answer.mac,
@@ -168,14 +168,14 @@ impl Observation {
             let first = answered.insert(answer.sent_ns, answer.mac);
             match first {
                 None => {}
-                Some(other) if other == answer.mac => {
-                    report(DuplicateKind::Twice, other);
+                Some(first_mac) if first_mac == answer.mac => {
+                    report(DuplicateKind::Twice, first_mac);
                     continue;
                 }
-                Some(other) => report(DuplicateKind::TwoAnswerers, other),
+                Some(first_mac) => report(DuplicateKind::TwoAnswerers, first_mac),
             }
             let is_return = !seen.insert(answer.mac) && held_by != answer.mac;
-            let innocent = match returns {
+            let allowed = match returns {
                 Returns::AtMost(limit) => !is_return || returned < limit,
                 Returns::Granted(grants) => {
                     let between = (answer.sent_ns, answer.received_ns);
@@ -184,7 +184,7 @@ impl Observation {
                     explained.is_some()
                 }
             };
-            if innocent {
+            if allowed {
                 returned += usize::from(is_return);
                 holder = Some(answer.mac);
             } else if first.is_none() {
@@ -220,10 +220,10 @@ impl Observation {
     pub fn stray_claims(&self, vip: IpAddr) -> Vec<Claim> {
         let reigns = self.reigns(vip);
         let strays = |claim: &&Claim| {
-            reigns.iter().any(|reign| {
-                reign.mac != claim.mac
-                    && reign.first_ns < claim.received_ns
-                    && claim.received_ns < reign.last_ns
+            reigns.iter().any(|run| {
+                run.mac != claim.mac
+                    && run.first_ns < claim.received_ns
+                    && claim.received_ns < run.last_ns
             })
         };
         self.record(vip)

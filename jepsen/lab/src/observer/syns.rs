@@ -54,15 +54,15 @@ impl SynWatch {
 
     /// The SYNs received since `from_ns`.
     pub fn since(&self, from_ns: u64) -> Vec<Syn> {
-        let heard = self.0.collected();
-        let first = heard.all.partition_point(|one| one.received_ns < from_ns);
-        heard.all[first..].to_vec()
+        let collected = self.0.collected();
+        let first = collected.all.partition_point(|syn| syn.received_ns < from_ns);
+        collected.all[first..].to_vec()
     }
 
     /// Stops listening and returns all received SYNs.
     pub fn stop(self) -> Result<Syns> {
-        let heard = self.0.stop()?;
-        Ok(Syns { all: heard.all, frames_lost: heard.frames_lost })
+        let collected = self.0.stop()?;
+        Ok(Syns { all: collected.all, frames_lost: collected.frames_lost })
     }
 }
 
@@ -119,27 +119,29 @@ mod tests {
     use crate::now_ns;
 
     #[test]
-    fn only_the_first_packet_of_a_connection_is_heard_and_names_both_ports() -> Result<()> {
+    fn only_the_syn_of_a_connection_is_recorded_with_both_ports() -> Result<()> {
         let lan = crate::Lan::new("questions", "10.78.0.0/24", None)?;
-        let (asker, server) = (Host::new("asker")?, Host::new("server")?);
-        lan.attach(&asker, "eth0", 1)?;
+        let (client, server) = (Host::new("asker")?, Host::new("server")?);
+        lan.attach(&client, "eth0", 1)?;
         lan.attach(&server, "eth0", 2)?;
         let to = SocketAddrV4::new([10, 78, 0, 2].into(), 81);
         let _listener =
             server.enter(|| TcpListener::bind(to))?.map_err(LabError::system("binding port 81"))?;
         let watch = SynWatch::start(&server, "eth0")?;
         let from = now_ns();
-        let port = asker.enter(|| -> std::io::Result<u16> {
+        let port = client.enter(|| -> std::io::Result<u16> {
             let mut stream = TcpStream::connect(to)?;
             stream.write_all(b"more packets of the same connection")?;
             Ok(stream.local_addr()?.port())
         })?;
         let port = port.map_err(LabError::system("connecting"))?;
         crate::until("the SYN", Duration::from_secs(5), || (watch.count() > 0).then_some(()))?;
-        let heard = watch.stop()?;
-        let &[one] = heard.all.as_slice() else { panic!("expected one SYN, got {heard:?}") };
-        assert_eq!((one.to, one.from_port, heard.frames_lost), (to, port, 0));
-        assert!((from..=now_ns()).contains(&one.received_ns));
+        let collected = watch.stop()?;
+        let &[syn] = collected.all.as_slice() else {
+            panic!("expected one SYN, got {collected:?}")
+        };
+        assert_eq!((syn.to, syn.from_port, collected.frames_lost), (to, port, 0));
+        assert!((from..=now_ns()).contains(&syn.received_ns));
         Ok(())
     }
 }

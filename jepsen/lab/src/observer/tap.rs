@@ -89,21 +89,21 @@ impl Tap {
 
     /// Adds the frames collected so far to `seen`.
     pub(super) fn copy_into(&self, seen: &mut Observation) {
-        let heard = self.listener.collected();
-        add(&heard.all, heard.frames_lost, &self.directors, seen);
+        let collected = self.listener.collected();
+        add(&collected.all, collected.frames_lost, &self.directors, seen);
     }
 
     /// Stops listening, and adds all collected frames to `seen`.
     pub(super) fn stop_into(self, seen: &mut Observation) -> Result<()> {
-        let heard = self.listener.stop()?;
-        add(&heard.all, heard.frames_lost, &self.directors, seen);
+        let collected = self.listener.stop()?;
+        add(&collected.all, collected.frames_lost, &self.directors, seen);
         Ok(())
     }
 }
 
-fn add(heard: &[(IpAddr, Frame)], frames_lost: u64, directors: &[Mac], seen: &mut Observation) {
+fn add(collected: &[(IpAddr, Frame)], frames_lost: u64, directors: &[Mac], seen: &mut Observation) {
     seen.frames_lost += frames_lost;
-    for (source, frame) in heard.iter().filter(|(_, frame)| directors.contains(&frame.mac)) {
+    for (source, frame) in collected.iter().filter(|(_, frame)| directors.contains(&frame.mac)) {
         if let Some(record) = seen.records.get_mut(source) {
             record.frames.push(*frame);
         }
@@ -197,20 +197,20 @@ mod tests {
     use crate::{Lan, now_ns, until};
 
     #[test]
-    fn frames_from_a_vip_are_heard_whoever_they_are_for_if_a_director_sent_them() -> Result<()> {
+    fn a_directors_frames_from_a_vip_are_recorded_for_any_destination() -> Result<()> {
         let lan = Lan::new("tapped", "10.79.0.0/24", Some("fd79::/64"))?;
         let hosts = [Host::new("ds1")?, Host::new("rs1")?, Host::new("to")?, Host::new("by")?];
         for (nth, host) in (1..).zip(&hosts) {
             lan.attach(host, "eth0", nth)?;
         }
         let [director, real_server, _, bystander] = &hosts;
-        let ways = [["10.79.0.100", "10.79.0.3"], ["fd79::100", "fd79::3"]];
-        let ways = ways.map(|way| way.map(|address| address.parse::<IpAddr>().unwrap()));
-        let (vips, mac) = (ways.map(|[vip, _]| vip), lan.port(director)?.mac);
+        let paths = [["10.79.0.100", "10.79.0.3"], ["fd79::100", "fd79::3"]];
+        let paths = paths.map(|path| path.map(|address| address.parse::<IpAddr>().unwrap()));
+        let (vips, mac) = (paths.map(|[vip, _]| vip), lan.port(director)?.mac);
         let observer = lan.observe(bystander, &vips)?.with_tap(&lan, &[mac])?;
         let stamped_ns = now_ns();
         for (host, port) in [(real_server, 1), (director, 2)] {
-            for [vip, to] in ways {
+            for [vip, to] in paths {
                 host.add_address("eth0", &vip.to_string())?;
                 let socket = host.enter(|| UdpSocket::bind((vip, port)))?.unwrap();
                 socket.send_to(&stamp::of(stamped_ns), (to, 9)).unwrap();

@@ -59,13 +59,13 @@ fn granted(answers: &str, script: &str) -> Vec<DuplicateKind> {
 }
 
 #[test]
-fn a_granted_reign_is_lawful_however_short() {
+fn replies_under_a_short_grant_are_not_duplicates() {
     assert_eq!(granted("AAABAAA", "A..BA.."), []);
     assert_eq!(granted("AABABB", "A.BAB."), []);
 }
 
 #[test]
-fn a_return_without_a_grant_is_a_duplicate_however_long_the_other_is_silent() {
+fn a_return_without_a_grant_is_a_duplicate_even_if_the_holder_stops_replying() {
     let answers = format!("AA-BB-A{}", "-".repeat(100));
     assert_eq!(granted(&answers, "A..B"), [DuplicateKind::AfterTakeover]);
     assert_eq!(granted("AA-A", "A.-."), [DuplicateKind::AfterTakeover], "after a release");
@@ -73,12 +73,12 @@ fn a_return_without_a_grant_is_a_duplicate_however_long_the_other_is_silent() {
 }
 
 #[test]
-fn a_later_grant_does_not_excuse_an_answer_before_it() {
+fn a_reply_before_its_grant_is_a_duplicate() {
     assert_eq!(granted("AABBA--AA", "A.B....A."), [DuplicateKind::AfterTakeover]);
 }
 
 #[test]
-fn grants_excuse_no_probe_that_two_answered() {
+fn two_replies_to_one_probe_are_a_duplicate_despite_grants() {
     assert_eq!(
         granted("AA2BB", "A.B.."),
         [DuplicateKind::AfterTakeover, DuplicateKind::TwoAnswerers]
@@ -87,7 +87,7 @@ fn grants_excuse_no_probe_that_two_answered() {
 }
 
 #[test]
-fn grants_of_unknown_begin_still_bind_answers_to_their_order() {
+fn replies_must_follow_the_epoch_order_even_if_grant_start_times_are_unknown() {
     let early = |grant| Grant { earliest_ns: 0, ..grant };
     let grants: Vec<Grant> = grants("A..B....A").into_iter().map(early).collect();
     assert_eq!(kinds("AABBBBBAA", Returns::Granted(&grants)), []);
@@ -112,7 +112,7 @@ fn a_frame_is_a_duplicate_if_it_was_certainly_sent_after_the_next_grant() {
 }
 
 #[test]
-fn a_clean_takeover_is_two_reigns_and_no_duplicate() {
+fn a_clean_takeover_has_two_reply_runs_and_no_duplicate() {
     let seen = seen("AAAA---BBB");
     let reigns = seen.reigns(vip());
     assert_eq!(reigns.iter().map(|r| (r.mac, r.answers)).collect::<Vec<_>>(), [(A, 4), (B, 3)]);
@@ -120,32 +120,32 @@ fn a_clean_takeover_is_two_reigns_and_no_duplicate() {
 }
 
 #[test]
-fn one_question_answered_by_two_is_a_duplicate() {
+fn a_probe_answered_by_two_hosts_is_a_duplicate() {
     assert_eq!(kinds("AAA2BBB", Returns::AtMost(0)), [DuplicateKind::TwoAnswerers]);
     // Here the holder's reply comes first each time, and the former holder's second.
     assert_eq!(kinds("BBAAA222", Returns::AtMost(0)), [DuplicateKind::TwoAnswerers; 3]);
 }
 
 #[test]
-fn taking_turns_is_a_duplicate_however_lenient_the_caller() {
+fn alternating_replies_are_duplicates_even_if_a_return_is_allowed() {
     assert!(kinds("AABABABB", Returns::AtMost(0)).len() >= 2);
     assert!(!kinds("AABABABB", Returns::AtMost(1)).is_empty());
     assert_eq!(granted("AABABABB", "A.B.....").len(), 2);
 }
 
 #[test]
-fn a_last_word_after_the_takeover_is_a_duplicate() {
+fn a_single_reply_after_the_takeover_is_a_duplicate() {
     assert_eq!(kinds("AAA-BB-ABB", Returns::AtMost(0)), [DuplicateKind::AfterTakeover]);
     assert_eq!(granted("AAA-BB-ABB", "A...B....."), [DuplicateKind::AfterTakeover]);
 }
 
 #[test]
-fn two_behind_one_hardware_address_are_found() {
+fn two_replies_from_one_mac_are_a_duplicate() {
     assert_eq!(kinds("AA=AA", Returns::AtMost(0)), [DuplicateKind::Twice]);
 }
 
 #[test]
-fn a_return_that_was_allowed_is_a_new_reign() {
+fn an_allowed_return_is_not_a_duplicate() {
     assert_eq!(kinds("AAA-BBB-AAA", Returns::AtMost(1)), []);
     assert_eq!(kinds("AAA-BBB-AAA", Returns::AtMost(0)).len(), 3);
     assert_eq!(granted("AA--BB--AA--BB--AA", "A..B...A...B...A.."), []);
@@ -162,7 +162,7 @@ fn an_outage_runs_from_the_last_answer_to_the_next() {
 }
 
 #[test]
-fn an_outage_before_the_fault_is_not_the_faults() {
+fn an_outage_before_the_fault_is_ignored() {
     let seen = seen("A-----AAA--BB");
     assert_eq!(seen.outage(vip(), 16 * MS).unwrap().length_ns, 6 * MS);
 }
@@ -174,14 +174,14 @@ fn an_outage_that_never_ended_lasts_to_the_end() {
 }
 
 #[test]
-fn silence_throughout_is_no_answer_and_the_worst_outage() {
+fn an_address_without_replies_is_down_for_the_whole_observation() {
     let seen = seen("----------");
     assert_eq!(seen.outage(vip(), 0), None);
     assert_eq!(seen.worst_outage(0).unwrap().length_ns, 20 * MS);
 }
 
 #[test]
-fn an_observer_that_did_not_ask_says_so() {
+fn an_outage_reports_the_gap_between_probes() {
     let mut seen = seen("AAAA---BBB");
     let record = seen.records.get_mut(&vip()).unwrap();
     record.sent_ns.retain(|at| !(8 * MS..14 * MS).contains(at));
@@ -189,7 +189,7 @@ fn an_observer_that_did_not_ask_says_so() {
 }
 
 #[test]
-fn an_announcement_during_anothers_reign_is_stray() {
+fn an_announcement_while_another_director_replies_is_stray() {
     let mut seen = seen("AAAA---BBB");
     let claims = &mut seen.records.get_mut(&vip()).unwrap().claims;
     claims.push(Claim { received_ns: 13 * MS, mac: B });

@@ -55,14 +55,14 @@ impl Wire {
 
     /// The address claims received since the last call, each with its arrival time.
     pub(super) fn drain(&mut self) -> Result<Vec<(Saying, u64)>> {
-        let (own, mut heard) = (self.mac, Vec::new());
+        let (own, mut claims) = (self.mac, Vec::new());
         for dated in [&mut self.v4, &mut self.v6].into_iter().flatten() {
             dated.drain(|arrival| {
-                let saying = parse(arrival.packet).filter(|saying| saying.mac != own);
-                heard.extend(saying.map(|saying| (saying, arrival.received_ns)));
+                let claim = parse(arrival.packet).filter(|claim| claim.mac != own);
+                claims.extend(claim.map(|claim| (claim, arrival.received_ns)));
             })?;
         }
-        Ok(heard)
+        Ok(claims)
     }
 
     pub(super) fn frames_lost(&self) -> u64 {

@@ -47,7 +47,7 @@ impl Exim {
         let exim = Exim { process, _directory: directory };
         until("exim to accept connections", START_LIMIT, || {
             let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).is_ok();
-            host.enter(connect).is_ok_and(|well| well).then_some(())
+            host.enter(connect).is_ok_and(|connected| connected).then_some(())
         })?;
         Ok(exim)
     }

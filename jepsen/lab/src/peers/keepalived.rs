@@ -92,7 +92,7 @@ impl Keepalived {
             .arg("--checkers_pid")
             .arg(path("checkers.pid"));
         if part == "--check" && !has_module("ip_vs") {
-            program = program.env("LD_PRELOAD", feigned_ipvs(&directory)?);
+            program = program.env("LD_PRELOAD", build_ipvs_stub(&directory)?);
         }
         let process = program.start(host)?;
         Ok(Keepalived { process, _directory: directory })
@@ -105,7 +105,7 @@ impl Keepalived {
 }
 
 /// Compiles the library that stubs IPVS.
-fn feigned_ipvs(directory: &Path) -> Result<PathBuf> {
+fn build_ipvs_stub(directory: &Path) -> Result<PathBuf> {
     let (source, library) = (directory.join("ipvs_stub.c"), directory.join("ipvs_stub.so"));
     fs::write(&source, include_str!("ipvs_stub.c"))
         .map_err(LabError::system(source.display().to_string()))?;

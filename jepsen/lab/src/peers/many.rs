@@ -19,7 +19,7 @@ use crate::{Host, LabError, Result};
 const BACKLOG: i32 = 16_384;
 
 /// How often the thread checks whether to stop.
-const LOOK_EVERY_MS: u16 = 100;
+const POLL_INTERVAL_MS: u16 = 100;
 
 const LISTENER: u64 = 0;
 
@@ -62,10 +62,10 @@ impl Many {
             })
             .map_err(LabError::errno("setting up epoll"))?;
         let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (told, count) = (stop.clone(), served.clone());
+        let (stopping, count) = (stop.clone(), served.clone());
         let server =
             Server { epoll, listener, service, open: BTreeMap::new(), next: LISTENER + 1, count };
-        let thread = std::thread::spawn(move || server.run(&told));
+        let thread = std::thread::spawn(move || server.run(&stopping));
         Ok(Many { stop, served, thread: Some(thread), _host: host.clone() })
     }
 
@@ -109,7 +109,7 @@ struct Server {
 
 struct Connection {
     stream: TcpStream,
-    heard: Vec<u8>,
+    request: Vec<u8>,
 }
 
 impl Server {
@@ -117,7 +117,7 @@ impl Server {
         let mut events = [EpollEvent::empty(); 256];
         while !stop.load(Ordering::Relaxed) {
             // Treat an interrupted wait as no events; the loop retries.
-            let ready = self.epoll.wait(&mut events, LOOK_EVERY_MS).unwrap_or(0);
+            let ready = self.epoll.wait(&mut events, POLL_INTERVAL_MS).unwrap_or(0);
             for event in &events[..ready] {
                 match event.data() {
                     LISTENER => self.accept(),
@@ -136,7 +136,7 @@ impl Server {
             let watched =
                 stream.set_nonblocking(true).is_ok() && self.epoll.add(&stream, event).is_ok();
             if watched {
-                self.open.insert(token, Connection { stream, heard: Vec::new() });
+                self.open.insert(token, Connection { stream, request: Vec::new() });
             }
         }
     }
@@ -159,12 +159,12 @@ impl Connection {
         loop {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return true,
-                Ok(length) => self.heard.extend_from_slice(&buffer[..length]),
+                Ok(length) => self.request.extend_from_slice(&buffer[..length]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => return true,
             }
-            let whole = self.heard.windows(4).any(|four| four == b"\r\n\r\n");
+            let whole = self.request.windows(4).any(|four| four == b"\r\n\r\n");
             if service == Service::Http && whole {
                 let _ = self.stream.write_all(PAGE);
                 return true;
@@ -181,7 +181,7 @@ mod tests {
     use crate::until;
 
     #[test]
-    fn every_address_of_the_network_gives_the_page_and_is_counted() -> Result<()> {
+    fn every_address_serves_the_page_and_connections_are_counted() -> Result<()> {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Http)?;
         for address in ["10.200.0.1", "10.200.39.250"] {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_says_nothing_stays_until_the_asker_closes() -> Result<()> {
+    fn an_idle_connection_stays_open_until_the_client_closes() -> Result<()> {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Tcp)?;
         let stream = host.enter(|| TcpStream::connect("10.200.0.7:80"))?.expect("a connection");

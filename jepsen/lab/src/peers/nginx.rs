@@ -57,7 +57,7 @@ impl TlsFront {
         let made = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "7", "-subj"];
         let files = ["/CN=lab", "-keyout", &key, "-out", &certificate];
         host.run("openssl", &[&made[..], &files].concat())?;
-        let one = |address: &Ipv4Addr| {
+        let server_block = |address: &Ipv4Addr| {
             format!(
                 "    server {{\n        listen {address}:{tls} ssl;\n        \
                  ssl_certificate {certificate};\n        ssl_certificate_key {key};\n        \
@@ -65,7 +65,7 @@ impl TlsFront {
                  }}\n"
             )
         };
-        let servers: String = addresses.iter().map(one).collect();
+        let servers: String = addresses.iter().map(server_block).collect();
         let file = directory.join("nginx.conf");
         fs::write(&file, around(&root, &servers))
             .map_err(LabError::system(file.display().to_string()))?;

@@ -12,7 +12,7 @@ use crate::{Host, LabError, Result};
 const PORT: u16 = 80;
 
 /// The timeout for reading a request, for connecting and for reading a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers every request on port 80 of a host with the host's label, until it is dropped.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ impl Web {
         let listener = host.enter(|| TcpListener::bind(address))?;
         let listener = listener.map_err(LabError::system(format!("listening on port {PORT}")))?;
         let stop = Arc::new(AtomicBool::new(false));
-        let (told, name) = (stop.clone(), host.label().to_owned());
-        let thread = std::thread::spawn(move || serve(&listener, &name, &told));
+        let (stopping, name) = (stop.clone(), host.label().to_owned());
+        let thread = std::thread::spawn(move || serve(&listener, &name, &stopping));
         Ok(Web { host: host.clone(), stop, thread: Some(thread) })
     }
 }
@@ -45,7 +45,7 @@ fn serve(listener: &TcpListener, name: &str, stop: &AtomicBool) {
 }
 
 fn answer(mut stream: TcpStream, name: &str) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut lines = BufReader::new(&stream).lines();
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
     let length = name.len();
@@ -57,7 +57,8 @@ impl Drop for Web {
         self.stop.store(true, Ordering::Relaxed);
         // Connect to wake the thread from `accept`; if that fails, it ends with the process.
         let address = SocketAddr::from(([127, 0, 0, 1], PORT));
-        let woken = self.host.enter(|| TcpStream::connect(address)).is_ok_and(|it| it.is_ok());
+        let woken =
+            self.host.enter(|| TcpStream::connect(address)).is_ok_and(|stream| stream.is_ok());
         if let Some(thread) = self.thread.take().filter(|_| woken) {
             let _ = thread.join();
         }
@@ -67,8 +68,8 @@ impl Drop for Web {
 /// Sends `GET /` from `host` to port 80 of `address`, and returns the response body.
 pub fn ask(host: &Host, address: IpAddr) -> Option<String> {
     let asked = host.enter(|| -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET / HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;

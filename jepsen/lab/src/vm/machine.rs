@@ -17,11 +17,11 @@ const KERNEL: &str = "linux.uml";
 const MODULES: &str = "/usr/lib/uml/modules";
 
 /// How many lines of the kernel's console an error message includes.
-const SHOWN: usize = 30;
+const CONSOLE_LINES: usize = 30;
 
 /// How many lines of the program's output an error message includes.
-const SAID: usize = 100;
-const SAID_BYTES: usize = 256 << 10;
+const OUTPUT_LINES: usize = 100;
+const OUTPUT_BYTES: usize = 256 << 10;
 
 fn missing() -> LabError {
     let install = "apt-get install user-mode-linux".to_owned();
@@ -74,13 +74,14 @@ pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
     });
     // Kill the VM first, so that its output ends.
     drop(machine);
-    let said = output.join().unwrap_or_else(|_| "(the output could not be read)".to_owned());
+    let last_output = output.join().unwrap_or_else(|_| "(the output could not be read)".to_owned());
     match ended {
-        Ok(_) => Ok(said),
+        Ok(_) => Ok(last_output),
         Err(error) => {
             let kernel = tail(shared);
-            let text =
-                format!("{error}\nlast program output:\n{said}\nlast kernel output:\n{kernel}");
+            let text = format!(
+                "{error}\nlast program output:\n{last_output}\nlast kernel output:\n{kernel}"
+            );
             Err(LabError::Argument(text))
         }
     }
@@ -95,10 +96,10 @@ fn pass_on(mut from: impl Read) -> String {
         let _ = out.write_all(&buffer[..read]).and_then(|()| out.flush());
         kept.extend_from_slice(&buffer[..read]);
         let mut lines = kept.iter().rev().enumerate().filter(|(_, byte)| **byte == b'\n');
-        if let Some((length, _)) = lines.nth(SAID) {
+        if let Some((length, _)) = lines.nth(OUTPUT_LINES) {
             kept.drain(..kept.len() - length);
         }
-        kept.drain(..kept.len().saturating_sub(SAID_BYTES));
+        kept.drain(..kept.len().saturating_sub(OUTPUT_BYTES));
     }
     String::from_utf8_lossy(&kept).into_owned()
 }
@@ -108,7 +109,7 @@ pub(super) fn tail(shared: &Path) -> String {
     let text = fs::read(shared.join("console")).unwrap_or_default();
     let text = String::from_utf8_lossy(&text).into_owned();
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(SHOWN)..].join("\n")
+    lines[lines.len().saturating_sub(CONSOLE_LINES)..].join("\n")
 }
 
 /// The VM's process, killed on drop.

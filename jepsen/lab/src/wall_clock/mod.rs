@@ -63,24 +63,24 @@ mod tests {
     use super::*;
     use crate::owner::{Owner, next_number};
 
-    fn seconds_of(clock: &WallClock, words: &[&str]) -> i64 {
-        let mut command = std::process::Command::new(words[0]);
-        command.args(&words[1..]).env("LD_PRELOAD", &clock.shim).env("WALL_CLOCK", &clock.path);
+    fn seconds_of(clock: &WallClock, arguments: &[&str]) -> i64 {
+        let mut command = std::process::Command::new(arguments[0]);
+        command.args(&arguments[1..]).env("LD_PRELOAD", &clock.shim).env("WALL_CLOCK", &clock.path);
         let output = command.output().expect("it runs").stdout;
         let text = String::from_utf8(output).expect("digits");
         text.split(['.', '\n']).next().and_then(|word| word.parse().ok()).expect("a number")
     }
 
     #[test]
-    fn whoever_loads_it_has_another_time_of_day_and_no_other_uptime() {
+    fn the_shim_shifts_the_wall_clock_but_not_the_boot_clock() {
         let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory).expect("a new directory");
         let clock = WallClock::make(&directory, "ds1").expect("a clock");
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
-        let off = |words: &[&str]| {
+        let off = |arguments: &[&str]| {
             let before = i64::try_from(now()).expect("a year of now");
-            seconds_of(&clock, words) - before
+            seconds_of(&clock, arguments) - before
         };
         let date = ["date", "+%s"];
         let boot = ["python3", "-c", "import time; print(time.clock_gettime(7))"];

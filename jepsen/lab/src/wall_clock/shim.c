@@ -14,12 +14,12 @@
 
 static const volatile int64_t none = 0;
 static const volatile int64_t *offset = &none;
-static int (*look)(clockid_t, struct timespec *);
+static int (*real_gettime)(clockid_t, struct timespec *);
 
 static void find(void)
 {
-    look = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
-    if (!look)
+    real_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+    if (!real_gettime)
         abort();
 }
 
@@ -39,9 +39,9 @@ __attribute__((constructor)) static void open_offset(void)
 int clock_gettime(clockid_t clock, struct timespec *time)
 {
     /* Another library's constructor may call this before ours has run. */
-    if (!look)
+    if (!real_gettime)
         find();
-    int failed = look(clock, time);
+    int failed = real_gettime(clock, time);
     if (failed || (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE))
         return failed;
     int64_t now = time->tv_sec * SECOND + time->tv_nsec + *offset;

@@ -42,7 +42,7 @@ fn no_frame_was_lost(seen: &Observation) {
     assert_eq!(seen.frames_lost, 0);
 }
 
-fn two_that_bind_the_same_address_are_caught(vip: &str) -> Result<()> {
+fn an_address_on_two_hosts_is_detected(vip: &str) -> Result<()> {
     let site = Site::new()?;
     let vip = vip.parse().unwrap();
     site.ds1.add_address("eth0", &host_address(vip))?;
@@ -57,7 +57,7 @@ fn two_that_bind_the_same_address_are_caught(vip: &str) -> Result<()> {
     Ok(())
 }
 
-fn a_clean_move_is_acquitted_and_timed(vip: &str) -> Result<()> {
+fn a_clean_move_is_timed_without_duplicates(vip: &str) -> Result<()> {
     let site = Site::new()?;
     let vip = vip.parse().unwrap();
     let address = host_address(vip);
@@ -82,23 +82,23 @@ fn a_clean_move_is_acquitted_and_timed(vip: &str) -> Result<()> {
 }
 
 #[test]
-fn two_that_bind_the_same_ipv4_address_are_caught() -> Result<()> {
-    two_that_bind_the_same_address_are_caught("10.77.0.100")
+fn an_ipv4_address_on_two_hosts_is_detected() -> Result<()> {
+    an_address_on_two_hosts_is_detected("10.77.0.100")
 }
 
 #[test]
-fn two_that_bind_the_same_ipv6_address_are_caught() -> Result<()> {
-    two_that_bind_the_same_address_are_caught("fd77::100")
+fn an_ipv6_address_on_two_hosts_is_detected() -> Result<()> {
+    an_address_on_two_hosts_is_detected("fd77::100")
 }
 
 #[test]
-fn a_clean_move_of_an_ipv4_address_is_acquitted_and_timed() -> Result<()> {
-    a_clean_move_is_acquitted_and_timed("10.77.0.100")
+fn a_clean_ipv4_move_is_timed_without_duplicates() -> Result<()> {
+    a_clean_move_is_timed_without_duplicates("10.77.0.100")
 }
 
 #[test]
-fn a_clean_move_of_an_ipv6_address_is_acquitted_and_timed() -> Result<()> {
-    a_clean_move_is_acquitted_and_timed("fd77::100")
+fn a_clean_ipv6_move_is_timed_without_duplicates() -> Result<()> {
+    a_clean_move_is_timed_without_duplicates("fd77::100")
 }
 
 /// Moves the address back and forth as fast as `ip` runs, and returns the observation.
@@ -125,7 +125,7 @@ fn moves(rounds: usize, break_first: bool) -> Result<Observation> {
 }
 
 #[test]
-fn fifty_quick_and_honest_moves_are_all_acquitted() -> Result<()> {
+fn fifty_quick_clean_moves_cause_no_duplicates() -> Result<()> {
     let (seen, vip) = (moves(50, true)?, "10.77.0.100".parse().unwrap());
     assert_eq!(seen.reigns(vip).len(), 51);
     assert_eq!(seen.duplicates(vip, Returns::AtMost(49)), []);
@@ -162,34 +162,37 @@ fn an_address_that_nobody_has_is_never_answered_for() -> Result<()> {
 }
 
 #[test]
-fn a_client_feels_the_lost_announcement_that_the_witness_does_not() -> Result<()> {
+fn a_lost_announcement_shows_in_pings_but_not_in_neighbour_probes() -> Result<()> {
     let site = Site::new()?;
     let client = Host::new("client")?;
     site.lan.attach(&client, "eth0", 51)?;
     for vip in ["10.77.0.100", "fd77::100"] {
         let vip: IpAddr = vip.parse().unwrap();
         site.ds1.add_address("eth0", &host_address(vip))?;
-        let (witness, felt) = (site.observe(vip)?, site.lan.observe_echo(&client, &[vip])?);
+        let (witness, pinged) = (site.observe(vip)?, site.lan.observe_echo(&client, &[vip])?);
         witness.wait_for(vip, Some(site.port1.mac), LIMIT)?;
-        felt.wait_for(vip, None, LIMIT)?;
+        pinged.wait_for(vip, None, LIMIT)?;
         let fault = now_ns();
         // The move is not announced, so the client's neighbour entry still points to the old
         // director.
         site.ds1.ip(&format!("addr del {} dev eth0", host_address(vip)))?;
         site.ds2.add_address("eth0", &host_address(vip))?;
         witness.wait_for(vip, Some(site.port2.mac), LIMIT)?;
-        felt.wait_for_silence(vip, Duration::from_millis(200), LIMIT)?;
+        pinged.wait_for_silence(vip, Duration::from_millis(200), LIMIT)?;
         client.ip("neigh flush dev eth0")?;
-        felt.wait_for(vip, None, LIMIT)?;
-        let (seen, felt) = (witness.stop()?, felt.stop()?);
-        let (seen, felt) = (seen.outage(vip, fault).unwrap(), felt.outage(vip, fault).unwrap());
-        assert!(felt.length_ns >= 200_000_000 && seen.length_ns < felt.length_ns, "{seen}; {felt}");
+        pinged.wait_for(vip, None, LIMIT)?;
+        let (seen, pinged) = (witness.stop()?, pinged.stop()?);
+        let (seen, pinged) = (seen.outage(vip, fault).unwrap(), pinged.outage(vip, fault).unwrap());
+        assert!(
+            pinged.length_ns >= 200_000_000 && seen.length_ns < pinged.length_ns,
+            "{seen}; {pinged}"
+        );
     }
     Ok(())
 }
 
 #[test]
-fn an_announcement_is_no_answer_but_is_noted() -> Result<()> {
+fn an_announcement_is_recorded_but_not_counted_as_a_reply() -> Result<()> {
     let site = Site::new()?;
     let vip = "10.77.0.100".parse().unwrap();
     site.ds1.add_address("eth0", &host_address(vip))?;

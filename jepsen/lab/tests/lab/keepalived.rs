@@ -102,7 +102,7 @@ fn a_planned_stop_moves_the_address_with_one_outage_and_no_duplicate() -> Result
 }
 
 #[test]
-fn its_checker_alone_removes_and_adds_with_or_without_ipvs() -> Result<()> {
+fn the_checker_removes_and_adds_a_real_server_with_or_without_ipvs() -> Result<()> {
     let host = Host::new("checker")?;
     let keepalived = Keepalived::check(
         &host,

@@ -8,57 +8,57 @@ use leasehold_lab::disk::{Disk, Make};
 use leasehold_lab::relay::Manners;
 use leasehold_lab::{Host, Lan, Result, now_ns};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Pair {
     lan: Lan,
-    one: Host,
-    other: Host,
+    client: Host,
+    server: Host,
     to: SocketAddrV4,
 }
 
 /// Two hosts, the second of which runs a TCP echo server.
 fn pair(subnet: &str) -> Result<Pair> {
     let lan = Lan::new("lasting", subnet, None)?;
-    let (one, other) = (Host::new("one")?, Host::new("other")?);
-    lan.attach(&one, "eth0", 1)?;
-    let port = lan.attach(&other, "eth0", 2)?;
+    let (client, server) = (Host::new("one")?, Host::new("other")?);
+    lan.attach(&client, "eth0", 1)?;
+    let port = lan.attach(&server, "eth0", 2)?;
     let to = SocketAddrV4::new(port.v4.expect("it has an address"), 7);
-    let listener = other.enter(|| TcpListener::bind(to))?.expect("the port is free");
+    let listener = server.enter(|| TcpListener::bind(to))?.expect("the port is free");
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let mut told = Vec::new();
+            let mut sent = Vec::new();
             // A client that disconnects early needs no reply.
-            let _ = stream.read_to_end(&mut told).and_then(|_| stream.write_all(&told));
+            let _ = stream.read_to_end(&mut sent).and_then(|_| stream.write_all(&sent));
         }
     });
-    Ok(Pair { lan, one, other, to })
+    Ok(Pair { lan, client, server, to })
 }
 
 impl Pair {
     /// Sends `bytes` bytes and reads the echo; returns the time taken.
     fn echo(&self, bytes: usize) -> Result<std::io::Result<Duration>> {
-        self.one.enter(|| {
+        self.client.enter(|| {
             let begun_ns = now_ns();
             let mut stream = TcpStream::connect(self.to)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            let told = vec![7; bytes];
-            stream.write_all(&told)?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
+            let sent = vec![7; bytes];
+            stream.write_all(&sent)?;
             stream.shutdown(std::net::Shutdown::Write)?;
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard)?;
-            assert_eq!(heard, told);
+            let mut echoed = Vec::new();
+            stream.read_to_end(&mut echoed)?;
+            assert_eq!(echoed, sent);
             Ok(Duration::from_nanos(now_ns() - begun_ns))
         })
     }
 }
 
 #[test]
-fn a_relay_delays_reorders_and_repeats_and_harms_nothing() -> Result<()> {
+fn a_relay_delays_reorders_and_duplicates_without_corrupting_data() -> Result<()> {
     let pair = pair("10.79.0.0/24")?;
     let (delay, jitter) = (Duration::from_millis(40), Duration::from_millis(20));
-    let manners = Manners { delay, jitter, repeated_percent: 30, ..Manners::default() };
-    let out = pair.lan.relay(&pair.one, &[&pair.other], manners, 1)?;
+    let impairments = Manners { delay, jitter, repeated_percent: 30, ..Manners::default() };
+    let out = pair.lan.relay(&pair.client, &[&pair.server], impairments, 1)?;
     // The transfer is large enough to use segmentation offload as well as checksum offload.
     let took = pair.echo(200_000)?.expect("it arrives whole");
     assert!(took >= delay * 2, "a connection and an exchange took {took:?}");
@@ -69,19 +69,19 @@ fn a_relay_delays_reorders_and_repeats_and_harms_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_loss_loses_some_and_ends() -> Result<()> {
+fn packet_loss_drops_some_packets_until_it_is_cleared() -> Result<()> {
     let pair = pair("10.80.0.0/24")?;
     let asked = |count: &str| {
         let to = pair.to.ip().to_string();
         // ping can exit with 1 when packets are lost. Only its statistics matter here.
         let line = format!("ping -q -c {count} -i 0.01 -W 1 {to} || true");
-        pair.one.run("sh", &["-c", &line])
+        pair.client.run("sh", &["-c", &line])
     };
     pair.echo(1)?.expect("nothing is lost yet");
-    pair.lan.lose(&[&pair.one], &[&pair.other], 50)?;
+    pair.lan.lose(&[&pair.client], &[&pair.server], 50)?;
     let text = asked("100")?;
     assert!(!text.contains(" 0% packet loss") && !text.contains("100% packet loss"), "{text}");
-    pair.lan.lose(&[&pair.one], &[&pair.other], 0)?;
+    pair.lan.lose(&[&pair.client], &[&pair.server], 0)?;
     let text = asked("20")?;
     assert!(text.contains(" 0% packet loss"), "{text}");
     Ok(())
@@ -103,14 +103,14 @@ fn a_disk_is_full_until_it_is_freed_and_stalls_until_it_thaws() -> Result<()> {
     write().expect("there is room again");
     disk.stall()?;
     assert!(disk.is_stalled());
-    let (told, done) = std::sync::mpsc::sync_channel(1);
-    let other = directory.join("other");
+    let (sender, done) = std::sync::mpsc::sync_channel(1);
+    let late_file = directory.join("other");
     let writer = std::thread::spawn(move || {
-        let _ = told.send(std::fs::write(other, b"late"));
+        let _ = sender.send(std::fs::write(late_file, b"late"));
     });
     assert!(done.recv_timeout(Duration::from_millis(200)).is_err(), "a write waits");
     disk.thaw()?;
-    done.recv_timeout(PATIENCE).expect("it goes on").expect("and is done");
+    done.recv_timeout(TIMEOUT).expect("it goes on").expect("and is done");
     writer.join().expect("it ended");
     drop(disk);
     let mounts = std::fs::read_to_string("/proc/self/mounts").expect("Linux has it");

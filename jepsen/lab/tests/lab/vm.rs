@@ -9,14 +9,14 @@ use leasehold_lab::vm::{Job, inside};
 const TRACE: &str = "/leasehold-vm-was-here";
 
 #[test]
-fn a_program_runs_there_with_this_machines_files_and_leaves_no_trace_here() -> Result<()> {
+fn a_program_in_the_vm_sees_the_hosts_files_but_cannot_change_them() -> Result<()> {
     let script = format!(
         "modprobe ip_vs && ipvsadm -Ln && ip netns add x && ip -n x link add br0 type bridge && \
          [ \"$LEASEHOLD_TOLD\" = \"it's so\" ] && touch {TRACE} && \
          seq 1000 && exit 3"
     );
-    let told = ("LEASEHOLD_TOLD".to_owned(), "it's so".to_owned());
-    let job = Job { env: vec![told], ..Job::new(["sh", "-c", &script]) };
+    let variable = ("LEASEHOLD_TOLD".to_owned(), "it's so".to_owned());
+    let job = Job { env: vec![variable], ..Job::new(["sh", "-c", &script]) };
     assert!(!inside());
     let ended = job.run()?;
     assert_eq!(ended.status, 3, "{}", ended.said);
@@ -27,13 +27,13 @@ fn a_program_runs_there_with_this_machines_files_and_leaves_no_trace_here() -> R
 }
 
 #[test]
-fn a_signal_is_told_as_a_shell_tells_it() -> Result<()> {
+fn a_signal_is_reported_as_128_plus_its_number() -> Result<()> {
     assert_eq!(Job::new(["sh", "-c", "kill -KILL $$"]).run()?.status, 137);
     Ok(())
 }
 
 #[test]
-fn one_that_does_not_end_is_ended() {
+fn a_job_is_killed_at_its_time_limit() {
     let limit = Duration::from_secs(15);
     let endless = Job { limit, ..Job::new(["sh", "-c", "echo here it is; while :; do :; done"]) };
     let error = endless.run().expect_err("it never ends").to_string();

@@ -63,7 +63,7 @@ fn a_cut_of_one_tcp_port_leaves_the_rest() -> Result<()> {
     let (lan, [a, b, _]) = three()?;
     let listen = || std::net::TcpListener::bind(("10.78.0.2", 7400));
     let _listener = b.enter(listen)?.unwrap();
-    let other = b.enter(|| std::net::TcpListener::bind(("10.78.0.2", 7401)))?.unwrap();
+    let unblocked = b.enter(|| std::net::TcpListener::bind(("10.78.0.2", 7401)))?.unwrap();
     let connects = |port: u16| {
         let address = (IpAddr::from([10, 78, 0, 2]), port).into();
         let limit = Duration::from_millis(500);
@@ -72,12 +72,12 @@ fn a_cut_of_one_tcp_port_leaves_the_rest() -> Result<()> {
     assert!(connects(7400)?);
     lan.cut(&[&b], &[&a], Traffic::Tcp(7400))?;
     assert!(!connects(7400)? && connects(7401)?);
-    drop(other);
+    drop(unblocked);
     Ok(())
 }
 
 #[test]
-fn the_end_of_a_cable_decides_what_the_host_sees() -> Result<()> {
+fn a_link_shows_no_carrier_or_down_depending_on_the_end() -> Result<()> {
     let (lan, [a, b, _]) = three()?;
     lan.link_down(&a, End::Bridge)?;
     until("the host to see the loss of carrier", LIMIT, || {
@@ -131,15 +131,15 @@ fn a_tree_is_killed_although_its_root_is_dead() -> Result<()> {
 }
 
 #[test]
-fn a_frozen_tree_goes_on_when_thawed() -> Result<()> {
+fn a_frozen_tree_resumes_when_thawed() -> Result<()> {
     let host = Host::new("frozen")?;
     let program = "while :; do echo tick; sleep 0.01; done";
     let process = Program::new("ticker", "sh").args(["-c", program]).start(&host)?;
     process.wait_for_line("tick", LIMIT)?;
     process.freeze_tree()?;
     let mark = process.mark();
-    let unheard = process.wait_for_line_after(mark + 1, "tick", Duration::from_millis(100));
-    assert!(unheard.is_err());
+    let while_frozen = process.wait_for_line_after(mark + 1, "tick", Duration::from_millis(100));
+    assert!(while_frozen.is_err());
     process.thaw_tree();
     process.wait_for_line_after(mark + 1, "tick", LIMIT)?;
     Ok(())

@@ -46,31 +46,31 @@ pub(crate) struct Ledger {
     pub(crate) acknowledged: BTreeMap<u64, u64>,
 }
 
-pub(super) async fn run(parts: Parts, group: RaftNode, mut errands: mpsc::Receiver<Errand>) {
+pub(super) async fn run(parts: Parts, raft: RaftNode, mut requests: mpsc::Receiver<Errand>) {
     if parts.founds {
-        while let Err(why) = form(&parts, &group).await {
+        while let Err(why) = form(&parts, &raft).await {
             parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
             tokio::time::sleep(PAUSE).await;
         }
     }
-    tokio::spawn(introduce(parts.clone(), group.clone()));
-    while let Some(errand) = errands.recv().await {
-        tokio::spawn(carry_out(parts.clone(), group.clone(), errand));
+    tokio::spawn(introduce(parts.clone(), raft.clone()));
+    while let Some(request) = requests.recv().await {
+        tokio::spawn(carry_out(parts.clone(), raft.clone(), request));
     }
 }
 
 /// Commits this daemon's incarnation to the log, which ends the leases of earlier incarnations.
-async fn introduce(parts: Parts, group: RaftNode) {
+async fn introduce(parts: Parts, raft: RaftNode) {
     let (node, incarnation) = (parts.node, parts.life.1);
     loop {
-        let known = group.state().borrow().members.get(&node).map(|one| one.incarnation);
+        let known = raft.state().borrow().members.get(&node).map(|member| member.incarnation);
         if known >= Some(incarnation) {
             return;
         }
         if let Ok(proposed) =
-            group.propose(Command::Started { node, incarnation, format: FORMAT }).await
+            raft.propose(Command::Started { node, incarnation, format: FORMAT }).await
         {
-            let mut state = group.state();
+            let mut state = raft.state();
             if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
                 return;
             }
@@ -79,26 +79,26 @@ async fn introduce(parts: Parts, group: RaftNode) {
     }
 }
 
-async fn propose(group: &RaftNode, command: Command) -> Result<Proposed, String> {
-    group.propose(command).await.map_err(|error| error.to_string())
+async fn propose(raft: &RaftNode, command: Command) -> Result<Proposed, String> {
+    raft.propose(command).await.map_err(|error| error.to_string())
 }
 
 /// Founds the cluster, admits every other host and makes it a voter.
-async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
-    if group.state().borrow().cluster.is_empty() {
+async fn form(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    if raft.state().borrow().cluster.is_empty() {
         // Ignore the error: an earlier attempt may have initialised Raft already.
-        drop(group.found().await);
+        drop(raft.found().await);
         let (name, address) = ("host-0".to_owned(), address_of(0));
-        propose(group, Command::Found { cluster: "simulated".to_owned(), name, address }).await?;
+        propose(raft, Command::Found { cluster: "simulated".to_owned(), name, address }).await?;
     }
     for host in 1..parts.hosts {
         let name = format!("host-{host}");
         let peer = Peer { name: name.clone(), address: address_of(host) };
-        let known = parts.ledger.lock().ok().and_then(|one| one.nodes.get(&host).copied());
+        let known = parts.ledger.lock().ok().and_then(|ledger| ledger.nodes.get(&host).copied());
         let node = match known {
             Some(node) => node,
             None => {
-                let node = admit(group, name, peer.address.clone()).await?;
+                let node = admit(raft, name, peer.address.clone()).await?;
                 parts
                     .ledger
                     .lock()
@@ -108,64 +108,64 @@ async fn form(parts: &Parts, group: &RaftNode) -> Result<(), String> {
                 node
             }
         };
-        group.add_learner(node, peer).await.map_err(|error| error.to_string())?;
-        group.promote(node).await.map_err(|error| error.to_string())?;
+        raft.add_learner(node, peer).await.map_err(|error| error.to_string())?;
+        raft.promote(node).await.map_err(|error| error.to_string())?;
     }
-    configure(parts, group).await?;
+    configure(parts, raft).await?;
     parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?.formed = true;
     Ok(())
 }
 
-async fn admit(group: &RaftNode, name: String, address: String) -> Result<NodeId, String> {
+async fn admit(raft: &RaftNode, name: String, address: String) -> Result<NodeId, String> {
     let hash = format!("token-{name}");
     let (role, expires_unix_ms) = (Role::Director, u64::MAX);
-    propose(group, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
-    let admission = propose(group, Command::Admit { token_hash: hash, name, address }).await?;
+    propose(raft, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
+    let admission = propose(raft, Command::Admit { token_hash: hash, name, address }).await?;
     let Outcome::Admitted { node, .. } = admission.outcome else {
         return Err(format!("{:?}", admission.outcome));
     };
     Ok(node)
 }
 
-async fn carry_out(parts: Parts, group: RaftNode, errand: Errand) {
+async fn carry_out(parts: Parts, raft: RaftNode, request: Errand) {
     let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
-    let result = match errand {
-        Errand::RestoreAddress if !changes(&group.state().borrow()).is_multiple_of(4) => return,
-        Errand::Configure | Errand::RestoreAddress => configure(&parts, &group).await,
+    let result = match request {
+        Errand::RestoreAddress if !changes(&raft.state().borrow()).is_multiple_of(4) => return,
+        Errand::Configure | Errand::RestoreAddress => configure(&parts, &raft).await,
         Errand::Drain(host, drained) => match node(host) {
             Some(node)
-                if group
+                if raft
                     .state()
                     .borrow()
                     .members
                     .get(&node)
-                    .is_some_and(|one| one.drained == drained) =>
+                    .is_some_and(|member| member.drained == drained) =>
             {
                 return;
             }
-            Some(node) => propose(&group, Command::Drain { node, drained }).await.map(drop),
+            Some(node) => propose(&raft, Command::Drain { node, drained }).await.map(drop),
             None => Ok(()),
         },
-        Errand::Pin(on, host) => match node(host) {
-            Some(node) => propose(&group, Command::Pin { group: on, node }).await.map(drop),
+        Errand::Pin(group, host) => match node(host) {
+            Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
             None => Ok(()),
         },
         Errand::Retime(profile) => {
             let to = profile.map_or(parts.timing, Timing::profile);
-            if group.state().borrow().timing(parts.timing) == to {
+            if raft.state().borrow().timing(parts.timing) == to {
                 return;
             }
             let (from, to) = (Box::new(parts.timing), Box::new(to));
-            let done = propose(&group, Command::Retime { from, to, choice: Choice::Manual }).await;
+            let done = propose(&raft, Command::Retime { from, to, choice: Choice::Manual }).await;
             done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
         }
-        Errand::Transfer => match group.successor() {
-            Some(to) => group.transfer_leadership(to).await.map_err(|error| error.to_string()),
+        Errand::Transfer => match raft.successor() {
+            Some(to) => raft.transfer_leadership(to).await.map_err(|error| error.to_string()),
             None => Ok(()),
         },
     };
-    let told = json!({"errand": format!("{errand:?}"), "refused": result.err()});
-    parts.world.lock().note(parts.host(), "errand", &told);
+    let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
+    parts.world.lock().note(parts.host(), "errand", &event);
 }
 
 /// The number of configuration changes that `state` has applied.
@@ -176,18 +176,18 @@ pub(crate) fn changes(state: &State) -> u64 {
 
 /// Proposes each changed item as a separate log entry, so that faults and other writers can
 /// interleave.
-async fn in_parts(group: &RaftNode, base: &State, config: &Config) -> Result<Proposed, String> {
+async fn in_parts(raft: &RaftNode, base: &State, config: &Config) -> Result<Proposed, String> {
     let mut last: Option<Proposed> = None;
     for part in base.parts(config, Note::default(), 1) {
         let follows = last.map(|last| last.index);
-        last = Some(propose(group, Command::Revise(Part { follows, ..part })).await?);
+        last = Some(propose(raft, Command::Revise(Part { follows, ..part })).await?);
     }
     last.ok_or_else(|| "the revision has no parts".to_owned())
 }
 
 /// Proposes the next configuration, which increments the change counter and moves an address.
-async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
-    let state = group.state().borrow().clone();
+async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    let state = raft.state().borrow().clone();
     let number = changes(&state) + 1;
     let floor = highest(parts);
     let config = document(number)?;
@@ -195,9 +195,9 @@ async fn configure(parts: &Parts, group: &RaftNode) -> Result<(), String> {
     // so multi-entry drafts would keep replacing each other. Use a single entry for that change.
     let restores_address = number % 4 == 1;
     let done = if number.is_multiple_of(3) && !restores_address {
-        in_parts(group, &state, &config).await?
+        in_parts(raft, &state, &config).await?
     } else {
-        propose(group, Command::whole(config, Some(state.revision), Note::default())).await?
+        propose(raft, Command::whole(config, Some(state.revision), Note::default())).await?
     };
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));

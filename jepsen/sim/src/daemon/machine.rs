@@ -25,7 +25,7 @@ struct Machine {
     desired: watch::Sender<Desired>,
 }
 
-pub(super) async fn run(parts: Parts, group: RaftNode, to_leader: ToLeader) {
+pub(super) async fn run(parts: Parts, raft: RaftNode, to_leader: ToLeader) {
     let settings = Settings {
         node: parts.node,
         name: format!("host-{}", parts.host()),
@@ -46,11 +46,11 @@ pub(super) async fn run(parts: Parts, group: RaftNode, to_leader: ToLeader) {
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
     let programmed = done.subscribe();
     tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
-    let mut state = group.state();
+    let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {
         state = without_retiring(state);
     }
-    let leadership = group.leadership();
+    let leadership = raft.leadership();
     // No simulated configuration has connection sync.
     let handed_over = watch::channel(0).1;
     let inputs =
@@ -106,8 +106,8 @@ async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::
         }
         let mut world = parts.world.lock();
         let fenced = &world.kernels[host].vips;
-        if bindings.iter().all(|one| fenced.get(&one.address) == Some(&one.group)) {
-            let bound: BTreeSet<IpAddr> = bindings.iter().map(|one| one.address).collect();
+        if bindings.iter().all(|binding| fenced.get(&binding.address) == Some(&binding.group)) {
+            let bound: BTreeSet<IpAddr> = bindings.iter().map(|binding| binding.address).collect();
             world.bind(host, bound);
             done.send_replace(serial);
         }

@@ -58,8 +58,8 @@ impl Parts {
 }
 
 /// Runs the daemon until Raft fails. A simulated crash drops this future with its runtime.
-pub(crate) async fn run(parts: Parts, errands: mpsc::Receiver<Errand>) {
-    let why = match serve(&parts, errands).await {
+pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<Errand>) {
+    let why = match serve(&parts, requests).await {
         Ok(why) | Err(why) => why,
     };
     // Keep the directory's path out of the trace.
@@ -68,7 +68,7 @@ pub(crate) async fn run(parts: Parts, errands: mpsc::Receiver<Errand>) {
     *parts.ended.lock().expect("nothing that holds this lock panics") = Some(why);
 }
 
-async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String, String> {
+async fn serve(parts: &Parts, requests: mpsc::Receiver<Errand>) -> Result<String, String> {
     let opened = store::open_on(Box::new(parts.disk.clone()), &parts.dir);
     let (opened, writer) = opened.map_err(|error| error.to_string())?;
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
@@ -80,30 +80,30 @@ async fn serve(parts: &Parts, errands: mpsc::Receiver<Errand>) -> Result<String,
     };
     let wires: Arc<dyn Channels> =
         Arc::new(Wires { life: parts.life, network: parts.network.clone() });
-    let group = RaftNode::start(settings, opened, wires.clone());
-    let group = group.await.map_err(|error| error.to_string())?;
-    let governor = governor::spawn(group.clone());
+    let raft = RaftNode::start(settings, opened, wires.clone());
+    let raft = raft.await.map_err(|error| error.to_string())?;
+    let governor = governor::spawn(raft.clone());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
-        raft: group.raft_service(Some(Arc::new(calling_node))),
+        raft: raft.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
-            raft: group.clone(),
+            raft: raft.clone(),
             governor: governor.clone(),
             disk: None,
         }),
     });
     if parts.plant != Some(Plant::LeaderUnreached) {
-        tokio::spawn(group.clone().stay_reachable());
+        tokio::spawn(raft.clone().stay_reachable());
     }
-    tokio::spawn(note_leadership(parts.clone(), group.clone(), governor.clone()));
-    let to_leader = ToLeader::new(governor, &group, wires);
-    tokio::spawn(machine::run(parts.clone(), group.clone(), to_leader));
-    tokio::spawn(clerk::run(parts.clone(), group.clone(), errands));
-    Ok(group.fatal().await)
+    tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
+    let to_leader = ToLeader::new(governor, &raft, wires);
+    tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader));
+    tokio::spawn(clerk::run(parts.clone(), raft.clone(), requests));
+    Ok(raft.fatal().await)
 }
 
 /// Writes changes of leadership into the trace.
-async fn note_leadership(parts: Parts, group: RaftNode, governor: governor::Handle) {
-    let (mut leadership, mut noted) = (group.leadership(), None);
+async fn note_leadership(parts: Parts, raft: RaftNode, governor: governor::Handle) {
+    let (mut leadership, mut noted) = (raft.leadership(), None);
     while leadership.changed().await.is_ok() {
         let term = leadership.borrow_and_update().own_term();
         if std::mem::replace(&mut noted, term) == term {

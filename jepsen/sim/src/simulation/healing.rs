@@ -88,15 +88,15 @@ impl Simulation {
 
     pub(super) fn follow_healing(&mut self, since: u64, asked: u64) {
         let (took, ttl) = (self.now - since, self.bounds.ttl_ms * TICK);
-        let is_silent = |address: &&IpAddr| self.site.world.lock().answerers(**address).is_empty();
-        let silent: Vec<IpAddr> = self.addresses.iter().filter(is_silent).copied().collect();
-        if !silent.is_empty() {
+        let is_down = |address: &&IpAddr| self.site.world.lock().answerers(**address).is_empty();
+        let down: Vec<IpAddr> = self.addresses.iter().filter(is_down).copied().collect();
+        if !down.is_empty() {
             self.last_silence = self.now;
         }
         // Require three ttls without an outage. This rules out a lease left over from before the
         // handicap, and a lease that is lost repeatedly.
         let is_steady = self.now - self.last_silence.max(since) > 3 * ttl;
-        if silent.is_empty() && (self.handicap.is_none() || is_steady) {
+        if down.is_empty() && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
                 self.longest_heal = self.longest_heal.max(took);
             }
@@ -107,7 +107,7 @@ impl Simulation {
         } else if took > HEALS_WITHIN * ttl.max(SECOND) {
             let (seconds, handicap) = (took / SECOND, self.handicap);
             let why = format!(
-                "{silent:?} still down {seconds} s after healing; remaining fault: {handicap:?}"
+                "{down:?} still down {seconds} s after healing; remaining fault: {handicap:?}"
             );
             self.site.world.lock().accuse(why);
         } else if self.now >= asked + SECOND {
@@ -123,7 +123,10 @@ impl Simulation {
             asked.ask(Errand::RestoreAddress);
             asked.ask(Errand::Retime(None));
             for host in 0..self.hosts.len() {
-                asked.ask(Errand::Drain(host, self.handicap.is_some_and(|one| one.drains(host))));
+                asked.ask(Errand::Drain(
+                    host,
+                    self.handicap.is_some_and(|handicap| handicap.drains(host)),
+                ));
             }
         }
     }

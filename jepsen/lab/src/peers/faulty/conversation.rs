@@ -9,7 +9,7 @@ use socket2::SockRef;
 use super::{Behaviour, PAGE, Protocol, Shared};
 
 /// The read timeout: longer than any checker takes to send its request or to close.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TRICKLE_EVERY: Duration = Duration::from_millis(500);
 
@@ -19,23 +19,23 @@ pub(super) fn hold(
     behaviour: Behaviour,
     shared: &Shared,
 ) -> Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let mut speaker = Speaker { stream, behaviour, shared };
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
+    let mut connection = Connection { stream, behaviour, shared };
     match protocol {
-        Protocol::Http => speaker.http(),
-        Protocol::Smtp => speaker.smtp(),
-        Protocol::Plain => speaker.say("well met, and no more\r\n"),
-        Protocol::Tcp | Protocol::Dns | Protocol::Udp => speaker.wait_for_the_end(),
+        Protocol::Http => connection.http(),
+        Protocol::Smtp => connection.smtp(),
+        Protocol::Plain => connection.send("well met, and no more\r\n"),
+        Protocol::Tcp | Protocol::Dns | Protocol::Udp => connection.wait_for_the_end(),
     }
 }
 
-struct Speaker<'a> {
+struct Connection<'a> {
     stream: TcpStream,
     behaviour: Behaviour,
     shared: &'a Shared,
 }
 
-impl Speaker<'_> {
+impl Connection<'_> {
     fn http(&mut self) -> Result<()> {
         let mut lines = BufReader::new(self.stream.try_clone()?).lines();
         while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
@@ -54,26 +54,26 @@ impl Speaker<'_> {
             "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\
              Connection: close\r\n\r\n"
         )?;
-        self.say(page)
+        self.send(page)
     }
 
     fn smtp(&mut self) -> Result<()> {
         if self.behaviour == Behaviour::Refusing {
-            return self.say("421 lab closing\r\n");
+            return self.send("421 lab closing\r\n");
         }
-        self.say("220 lab ready\r\n")?;
+        self.send("220 lab ready\r\n")?;
         let mut lines = BufReader::new(self.stream.try_clone()?).lines();
         while let Some(line) = lines.next().transpose()? {
             if line.to_ascii_uppercase().starts_with("QUIT") {
-                return self.say("221 lab closing\r\n");
+                return self.send("221 lab closing\r\n");
             }
-            self.say("250 lab\r\n")?;
+            self.send("250 lab\r\n")?;
         }
         Ok(())
     }
 
     /// Sends `text`, altered by the selected fault.
-    fn say(&mut self, text: &str) -> Result<()> {
+    fn send(&mut self, text: &str) -> Result<()> {
         let first = &text.as_bytes()[..text.len() / 2];
         match self.behaviour {
             Behaviour::Well | Behaviour::Deaf | Behaviour::Refusing | Behaviour::Other => {

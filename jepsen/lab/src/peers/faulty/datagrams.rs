@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::{Behaviour, Protocol, Shared};
 
 /// How often the thread checks whether to stop.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn open(address: SocketAddrV4) -> Result<UdpSocket> {
     let socket = UdpSocket::bind(address)?;
-    socket.set_read_timeout(Some(LOOK_EVERY))?;
+    socket.set_read_timeout(Some(POLL_INTERVAL))?;
     Ok(socket)
 }
 
@@ -76,12 +76,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_has_the_questions_number_and_says_how_it_went() {
+    fn a_dns_response_has_the_query_id_and_a_response_code() {
         let mut question = vec![0xab, 0xcd, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1];
         question.extend(b"\x02ab\x00\x00\x01\x00\x01and more");
-        let well = dns(&question, false).expect("an answer");
-        assert_eq!(well[..12], [0xab, 0xcd, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
-        assert_eq!((&well[12..20], well.len()), (&question[12..20], 20 + 16));
+        let good = dns(&question, false).expect("an answer");
+        assert_eq!(good[..12], [0xab, 0xcd, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
+        assert_eq!((&good[12..20], good.len()), (&question[12..20], 20 + 16));
         let bad = dns(&question, true).expect("an answer");
         assert_eq!((bad[3] & 0x0f, bad[7], bad.len()), (2, 0, 20));
         assert!((0..20).all(|length| dns(&question[..length], false).is_none()));

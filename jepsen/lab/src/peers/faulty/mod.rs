@@ -196,8 +196,8 @@ impl Faulty {
         queue(0)?;
         let address = self.address.into();
         let fillers = self.host.enter(|| -> Vec<TcpStream> {
-            let one = || TcpStream::connect_timeout(&address, FULL_AFTER).ok();
-            std::iter::from_fn(one).take(FILLERS_MAX).collect()
+            let connect = || TcpStream::connect_timeout(&address, FULL_AFTER).ok();
+            std::iter::from_fn(connect).take(FILLERS_MAX).collect()
         })?;
         if fillers.len() == FILLERS_MAX {
             return Err(LabError::Argument(format!("cannot fill the accept queue of {address}")));

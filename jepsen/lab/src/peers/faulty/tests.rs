@@ -20,12 +20,12 @@ fn ask(host: &Host, address: SocketAddrV4) -> std::io::Result<String> {
     asked.expect("the host is there")
 }
 
-fn is_well(answer: &std::io::Result<String>) -> bool {
+fn is_healthy(answer: &std::io::Result<String>) -> bool {
     answer.as_ref().is_ok_and(|text| text.starts_with("HTTP/1.1 200") && text.ends_with(PAGE))
 }
 
 #[test]
-fn each_fault_of_a_page_is_seen_and_is_over_when_it_is_healed() -> Result<()> {
+fn each_http_fault_is_visible_until_it_is_healed() -> Result<()> {
     let (host, address) = site()?;
     let mut server = Faulty::start(&host, address, Protocol::Http)?;
     let kind = |answer: std::io::Result<String>| answer.map_err(|error| error.kind());
@@ -37,10 +37,10 @@ fn each_fault_of_a_page_is_seen_and_is_over_when_it_is_healed() -> Result<()> {
         Behaviour::Resetting,
         Behaviour::Deaf,
     ] {
-        assert!(is_well(&ask(&host, address)), "before {behaviour:?}");
+        assert!(is_healthy(&ask(&host, address)), "before {behaviour:?}");
         server.behave(behaviour)?;
         let seen = ask(&host, address);
-        assert!(!is_well(&seen), "{behaviour:?}");
+        assert!(!is_healthy(&seen), "{behaviour:?}");
         match behaviour {
             Behaviour::Refusing => assert!(seen.is_ok_and(|text| text.starts_with("HTTP/1.1 500"))),
             Behaviour::Other => assert!(seen.is_ok_and(|text| text.starts_with("HTTP/1.1 200"))),
@@ -58,12 +58,12 @@ fn each_fault_of_a_page_is_seen_and_is_over_when_it_is_healed() -> Result<()> {
     server.stop()?;
     assert_eq!(kind(ask(&host, address)), Err(std::io::ErrorKind::ConnectionRefused));
     server.start_again()?;
-    assert!(is_well(&ask(&host, address)));
+    assert!(is_healthy(&ask(&host, address)));
     Ok(())
 }
 
 #[test]
-fn one_that_is_deaf_can_be_ended() -> Result<()> {
+fn a_server_that_is_not_accepting_can_be_stopped() -> Result<()> {
     let (host, address) = site()?;
     let mut server = Faulty::start(&host, address, Protocol::Tcp)?;
     server.behave(Behaviour::Deaf)?;
