@@ -20,7 +20,8 @@ pub(super) enum Handicap {
     Firewall(usize),
     /// The host's disk completes no writes. Lease renewals need no disk write.
     HungDisk(usize),
-    /// Large messages to the host are lost, as with a wrong MTU: the next configuration never arrives.
+    /// Large messages to the host are lost, as with a wrong MTU, so the next configuration never
+    /// arrives.
     SmallPackets(usize),
     /// Every host except `director` is drained, and `director` is cut off from `leader`.
     Cut { leader: usize, director: usize },
