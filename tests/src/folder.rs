@@ -58,21 +58,21 @@ impl Deref for Folder {
 }
 
 /// Waits for the next line.
-pub fn next(told: &Receiver<String>) -> String {
-    told.recv_timeout(SOON).expect("nothing was told")
+pub fn next(receiver: &Receiver<String>) -> String {
+    receiver.recv_timeout(SOON).expect("nothing was told")
 }
 
 fn make_pipe(path: PathBuf, mode: &str) -> (PathBuf, Receiver<String>) {
     let made = Command::new("mkfifo").args(["-m", mode]).arg(&path).status();
     assert!(made.expect("mkfifo").success());
     let file = fs::OpenOptions::new().read(true).write(true).open(&path).expect("the pipe");
-    let (tell, told) = sync_channel(1024);
+    let (sender, receiver) = sync_channel(1024);
     std::thread::spawn(move || {
         for line in BufReader::new(file.take(1 << 20)).lines().map_while(std::io::Result::ok) {
-            if tell.send(line).is_err() {
+            if sender.send(line).is_err() {
                 return;
             }
         }
     });
-    (path, told)
+    (path, receiver)
 }

@@ -32,5 +32,5 @@ pub fn metric(host: &Host, series: &str) -> Option<f64> {
     let samples = text.lines().filter(|line| line.starts_with(series));
     samples
         .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
-        .reduce(|sum: f64, one| sum + one)
+        .reduce(|sum: f64, sample| sum + sample)
 }

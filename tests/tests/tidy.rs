@@ -143,8 +143,8 @@ fn cores_are_pure() {
         if PURE.contains(&name.as_str()) {
             faults.extend(impure(&dependencies_of(&name)).map(|used| {
                 format!(
-                    "{folder}: {name} must do no I/O, but depends on {used}; pass the data in as an \
-                     argument"
+                    "{folder}: {name} must do no I/O, but depends on {used}; pass the data in as \
+                     an argument"
                 )
             }));
         }
@@ -174,7 +174,7 @@ fn members_take_the_workspaces_lints() {
 }
 
 #[test]
-fn sources_keep_the_house_rules() {
+fn sources_follow_the_project_rules() {
     let mut files = Vec::new();
     collect(&root(), &mut files);
     assert!(files.len() > 20, "the sources were not found");
@@ -241,13 +241,17 @@ fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     });
     used.map(first_word)
         .filter(|used| *used != own && depth(used).is_some() && depth(used) <= depth(own))
-        .map(|used| format!("{path}: module {own} may not use {used}, whose rank is not lower; see the order of \
-                 the `mod` declarations in node/src"))
+        .map(|used| {
+            format!(
+                "{path}: module {own} may not use {used}, whose rank is not lower; see the order \
+                 of the `mod` declarations in node/src"
+            )
+        })
         .collect()
 }
 
 fn first_word(text: &str) -> &str {
-    text.trim_start().split(|one: char| !one.is_alphanumeric() && one != '_').next().unwrap_or("")
+    text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or("")
 }
 
 fn impure(used: &[String]) -> impl Iterator<Item = &String> {
@@ -360,7 +364,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-mod judged {
+mod self_tests {
     //! Tests that each rule detects a violation.
 
     use super::*;
@@ -399,7 +403,7 @@ mod judged {
     }
 
     #[test]
-    fn an_impure_dependency_is_found_also_at_a_distance() {
+    fn an_indirect_impure_dependency_is_found() {
         assert!(impure(&dependencies_of("leasehold-proto")).any(|used| used == "tokio"));
     }
 
@@ -429,7 +433,7 @@ mod judged {
     }
 
     #[test]
-    fn a_missing_head_a_long_file_and_a_sleeping_test_are_found() {
+    fn a_missing_module_comment_a_long_file_and_a_sleeping_test_are_found() {
         assert_eq!(source_faults("x/src/y.rs", "use x;").len(), 1);
         let long = "//! x\n".repeat(LINES_MAX + 1);
         assert_eq!(source_faults("x/src/y.rs", &long).len(), 1);

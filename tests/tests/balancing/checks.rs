@@ -7,7 +7,7 @@ use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Result, find_binary};
 use leasehold_tests::Folder;
 
-fn say(folder: &Folder, name: &str, number: i32) {
+fn write_number(folder: &Folder, name: &str, number: i32) {
     // The rename is atomic, so a reader sees either the old number or the new one.
     let (fresh, path) = (folder.join("fresh"), folder.join(name));
     fs::write(&fresh, format!("{number}\n")).expect("a file can be written");
@@ -20,16 +20,16 @@ fn wait_for(cluster: &Cluster, address: &str, state: &str, weight: u64) -> Resul
     cluster.wait_for(&what, |cluster| {
         let status = cluster.status(0)?;
         let all = status["virtual_servers"][0]["real_servers"].as_array()?.clone();
-        let one = all.iter().find(|one| one["address"] == address)?;
-        (one["state"] == state && one["weight"] == weight).then_some(())
+        let server = all.iter().find(|entry| entry["address"] == address)?;
+        (server["state"] == state && server["weight"] == weight).then_some(())
     })
 }
 
 #[test]
-fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()> {
+fn script_file_and_ping_checks_set_state_and_weight() -> Result<()> {
     let folder = Folder::readable();
-    say(&folder, "status", 0);
-    say(&folder, "load", 3);
+    write_number(&folder, "status", 0);
+    write_number(&folder, "load", 3);
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.nodes()[0].host.sysctl("net.ipv4.ip_forward", "1")?;
     let vip = "192.168.1.100".parse().expect("an address");
@@ -53,11 +53,11 @@ fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()
     let pinged = format!("{echo}:80");
     wait_for(&cluster, &pinged, "up", 1)?;
 
-    say(&folder, "status", 12);
+    write_number(&folder, "status", 12);
     wait_for(&cluster, "192.168.1.8:80", "up", 10)?;
-    say(&folder, "status", 1);
+    write_number(&folder, "status", 1);
     wait_for(&cluster, "192.168.1.8:80", "down", 0)?;
-    say(&folder, "load", -3);
+    write_number(&folder, "load", -3);
     wait_for(&cluster, "192.168.1.9:80", "up", 0)?;
     cluster.client.ip("link set eth0 down")?;
     wait_for(&cluster, &pinged, "down", 0)?;
@@ -67,7 +67,7 @@ fn programs_files_and_echoes_take_real_servers_out_and_weigh_them() -> Result<()
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.8:80", "7"])?;
     cluster.cli(0, &["rs", "weight", &format!("{vip}:80"), "192.168.1.9:80", "7"])?;
     wait_for(&cluster, "192.168.1.9:80", "up", 7)?;
-    say(&folder, "status", 0);
+    write_number(&folder, "status", 0);
     wait_for(&cluster, "192.168.1.8:80", "up", 7)?;
     cluster.client.ip("link set eth0 up")?;
     wait_for(&cluster, &pinged, "up", 1)

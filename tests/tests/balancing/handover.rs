@@ -39,8 +39,8 @@ fn sync_daemons(cluster: &Cluster, index: usize) -> Result<String> {
 /// Waits until the director runs a backup sync daemon or, if `listens` is false, no sync daemon.
 fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
     let what = if listens { "a backup daemon" } else { "no sync daemon" };
-    let is_so = |all: &String| if listens { all.contains("backup") } else { all.is_empty() };
-    until(what, LATER, || sync_daemons(cluster, index).ok().filter(is_so)).map(drop)
+    let is_expected = |all: &String| if listens { all.contains("backup") } else { all.is_empty() };
+    until(what, LATER, || sync_daemons(cluster, index).ok().filter(is_expected)).map(drop)
 }
 
 /// Connects to each VIP, runs `change` to move the VIPs, and only then sends the requests. The
@@ -58,7 +58,8 @@ fn survive(
     };
     let streams = VIPS.into_iter().map(connect).collect::<Result<Vec<_>>>()?;
     change(cluster, holder)?;
-    cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|one| *one != holder))?;
+    cluster
+        .wait_for("another holder", |all| all.holder(INSTANCE).filter(|next| *next != holder))?;
     for (vip, mut stream) in streams {
         let mut page = String::new();
         stream
@@ -98,7 +99,7 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
 }
 
 #[test]
-fn a_change_to_nftables_ends_the_sync_daemons() -> Result<()> {
+fn switching_to_nftables_stops_the_sync_daemons() -> Result<()> {
     with_module("ip_vs", || {
         let site = NatSite::start()?;
         let cluster = &site.cluster;

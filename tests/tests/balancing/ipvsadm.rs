@@ -7,28 +7,28 @@ use leasehold_lab::vm::with_module;
 use leasehold_lab::{Result, find_binary, until};
 
 /// A virtual server in TOML, and the lines that `ipvsadm -Sn` should print for it.
-struct Word {
+struct Service {
     toml: String,
     ipvsadm: Vec<String>,
 }
 
-fn word(toml: &str, ipvsadm: &[&str]) -> Word {
-    Word {
+fn service(toml: &str, ipvsadm: &[&str]) -> Service {
+    Service {
         toml: format!("[[virtual_server]]\n{toml}\n"),
         ipvsadm: ipvsadm.iter().map(|line| (*line).to_owned()).collect(),
     }
 }
 
 /// One TCP service per scheduler, each on its own port.
-fn schedulers() -> Vec<Word> {
+fn schedulers() -> Vec<Service> {
     let all =
         ["rr", "wrr", "lc", "wlc", "lblc", "lblcr", "sh", "mh", "dh", "fo", "ovf", "sed", "nq"];
-    let one = |(port, name): (u16, &str)| {
+    let build = |(port, name): (u16, &str)| {
         let toml = format!(
             "address = \"192.168.1.100:{port}\"\nlb_algo = \"{name}\"\nlb_kind = \"DR\"\n\
              real_server = [{{ address = \"192.168.1.7:{port}\", weight = 3 }}]"
         );
-        word(
+        service(
             &toml,
             &[
                 &format!("-A -t 192.168.1.100:{port} -s {name}"),
@@ -36,10 +36,10 @@ fn schedulers() -> Vec<Word> {
             ],
         )
     };
-    (1000..).zip(all).map(one).collect()
+    (1000..).zip(all).map(build).collect()
 }
 
-fn flags() -> Vec<Word> {
+fn flags() -> Vec<Service> {
     let cases = [
         (1100, "sh", "\"sh-port\"", "sh-port"),
         (1101, "sh", "\"sh-fallback\", \"sh-port\"", "sh-fallback,sh-port"),
@@ -47,39 +47,39 @@ fn flags() -> Vec<Word> {
         (1103, "mh", "\"mh-port\"", "mh-port"),
         (1104, "rr", "\"flag-3\"", "flag-3"),
     ];
-    let one = |(port, name, flags, read): (u16, &str, &str, &str)| {
+    let build = |(port, name, flags, read): (u16, &str, &str, &str)| {
         let toml = format!(
             "address = \"192.168.1.100:{port}\"\nlb_algo = \"{name}\"\nflags = [{flags}]\n\
              real_server = []"
         );
-        word(&toml, &[&format!("-A -t 192.168.1.100:{port} -s {name} -b {read}")])
+        service(&toml, &[&format!("-A -t 192.168.1.100:{port} -s {name} -b {read}")])
     };
-    cases.map(one).into()
+    cases.map(build).into()
 }
 
-fn persistence() -> Vec<Word> {
+fn persistence() -> Vec<Service> {
     vec![
-        word(
+        service(
             "address = \"192.168.1.100:1200\"\nlb_algo = \"rr\"\npersistence_timeout = 50\n\
              real_server = []",
             &["-A -t 192.168.1.100:1200 -s rr -p 50"],
         ),
-        word(
+        service(
             "address = \"192.168.1.100:1201\"\nlb_algo = \"rr\"\npersistence_timeout = 360\n\
              persistence_granularity = \"255.255.255.0\"\nreal_server = []",
             &["-A -t 192.168.1.100:1201 -s rr -p 360 -M 255.255.255.0"],
         ),
-        word(
+        service(
             "address = \"[fd00::100]:1202\"\nlb_algo = \"rr\"\npersistence_timeout = 60\n\
              persistence_granularity = 64\nreal_server = []",
             &["-A -t [fd00::100]:1202 -s rr -p 60 -M 64"],
         ),
-        word(
+        service(
             "address = \"192.168.1.100:5060\"\nprotocol = \"udp\"\nlb_algo = \"rr\"\n\
              persistence_timeout = 60\npersistence_engine = \"sip\"\nops = true\nreal_server = []",
             &["-A -u 192.168.1.100:5060 -s rr -p 60 --pe sip -o"],
         ),
-        word(
+        service(
             "address = \"192.168.1.100:0\"\nlb_algo = \"rr\"\npersistence_timeout = 60\n\
              real_server = []",
             &["-A -t 192.168.1.100:0 -s rr -p 60"],
@@ -87,9 +87,9 @@ fn persistence() -> Vec<Word> {
     ]
 }
 
-fn protocols_and_families() -> Vec<Word> {
+fn protocols_and_families() -> Vec<Service> {
     vec![
-        word(
+        service(
             "address = \"192.168.1.100:1300\"\nprotocol = \"udp\"\nlb_algo = \"rr\"\nops = true\n\
              real_server = [{ address = \"10.9.0.1:53\" }]",
             &[
@@ -97,7 +97,7 @@ fn protocols_and_families() -> Vec<Word> {
                 "-a -u 192.168.1.100:1300 -r 10.9.0.1:53 -m -w 1",
             ],
         ),
-        word(
+        service(
             "address = \"192.168.1.100:1301\"\nprotocol = \"sctp\"\nlb_algo = \"rr\"\n\
              real_server = [{ address = \"10.9.0.1:1301\" }]",
             &[
@@ -105,17 +105,17 @@ fn protocols_and_families() -> Vec<Word> {
                 "-a --sctp-service 192.168.1.100:1301 -r 10.9.0.1:1301 -m -w 1",
             ],
         ),
-        word(
+        service(
             "address = \"[fd00::100]:1302\"\nlb_algo = \"wrr\"\n\
              real_server = [{ address = \"[fd00::7]:80\", weight = 9 }]",
             &["-A -t [fd00::100]:1302 -s wrr", "-a -t [fd00::100]:1302 -r [fd00::7]:80 -m -w 9"],
         ),
-        word(
+        service(
             "fwmark = 7\ninstance = \"VI_1\"\nlb_algo = \"rr\"\nlb_kind = \"DR\"\n\
              real_server = [{ address = \"192.168.1.7:0\" }]",
             &["-A -f 7 -s rr", "-a -f 7 -r 192.168.1.7:0 -g -w 1"],
         ),
-        word(
+        service(
             "fwmark = 8\nfamily = \"inet6\"\ninstance = \"VI_6\"\nlb_algo = \"rr\"\n\
              lb_kind = \"DR\"\nreal_server = [{ address = \"[fd00::7]:0\" }]",
             &["-A -f 8 -6 -s rr", "-a -f 8 -6 -r [fd00::7]:0 -g -w 1"],
@@ -123,14 +123,14 @@ fn protocols_and_families() -> Vec<Word> {
     ]
 }
 
-fn methods() -> Vec<Word> {
+fn methods() -> Vec<Service> {
     let tunnel = |port: u16, kind: &str, read: &str| {
         let toml = format!(
             "address = \"192.168.1.100:{port}\"\nlb_algo = \"rr\"\nlb_kind = {kind}\n\
              real_server = [{{ address = \"10.9.0.1:{port}\" }}]"
         );
         let real = format!("-a -t 192.168.1.100:{port} -r 10.9.0.1:{port} -i -w 1{read}");
-        word(&toml, &[&format!("-A -t 192.168.1.100:{port} -s rr"), &real])
+        service(&toml, &[&format!("-A -t 192.168.1.100:{port} -s rr"), &real])
     };
     vec![
         tunnel(1400, "\"TUN\"", " --tun-type ipip"),
@@ -140,7 +140,7 @@ fn methods() -> Vec<Word> {
             " --tun-type gue --tun-port 6080 --tun-remcsum",
         ),
         tunnel(1402, "{ tunnel = \"gre\", checksum = \"csum\" }", " --tun-type gre --tun-csum"),
-        word(
+        service(
             "address = \"192.168.1.100:1403\"\nlb_algo = \"rr\"\nreal_server = [\n\
              { address = \"192.168.1.8:1403\", lb_kind = \"DR\" },\n\
              { address = \"10.9.0.1:80\", weight = 0, uthreshold = 100, lthreshold = 50 }]",
@@ -150,7 +150,7 @@ fn methods() -> Vec<Word> {
                 "-a -t 192.168.1.100:1403 -r 192.168.1.8:1403 -g -w 1",
             ],
         ),
-        word(
+        service(
             "address = \"192.168.1.100:1404\"\nlb_algo = \"rr\"\n\
              sorry_server = \"10.9.0.9:80\"\n\
              real_server = [{ address = \"10.9.0.1:80\", weight = 0 }]",
@@ -159,7 +159,7 @@ fn methods() -> Vec<Word> {
     ]
 }
 
-fn all() -> Vec<Word> {
+fn all() -> Vec<Service> {
     [schedulers(), flags(), persistence(), protocols_and_families(), methods()]
         .into_iter()
         .flatten()
@@ -183,31 +183,31 @@ fn what_is_set_is_what_ipvsadm_reads() -> Result<()> {
         let mut toml = instance("VI_1", 51, &[v4]);
         toml.push_str(&instance("VI_6", 52, &[v6]).replace("/24", "/64"));
         toml.push_str("[global]\nlvs_timeouts = { tcp = 901, tcpfin = 121, udp = 301 }\n");
-        let words = all();
-        words.iter().for_each(|word| toml.push_str(&word.toml));
+        let services = all();
+        services.iter().for_each(|service| toml.push_str(&service.toml));
         let mut wanted: Vec<String> =
-            words.iter().flat_map(|word| word.ipvsadm.iter().cloned()).collect();
+            services.iter().flat_map(|service| service.ipvsadm.iter().cloned()).collect();
         wanted.sort();
         cluster.apply("toml", &toml)?;
-        let mut is = Vec::new();
+        let mut actual = Vec::new();
         let done = until("every service", LATER, || {
-            is = saved(&cluster)?;
-            (is == wanted).then_some(())
+            actual = saved(&cluster)?;
+            (actual == wanted).then_some(())
         });
-        println!("{}", is.join("\n"));
-        assert_eq!(is, wanted, "{done:?}");
+        println!("{}", actual.join("\n"));
+        assert_eq!(actual, wanted, "{done:?}");
         let timeouts = cluster.nodes()[0].host.run("ipvsadm", &["-L", "--timeout"])?;
         assert!(timeouts.contains("901 121 301"), "{timeouts}");
         // `ipvsadm -Sn` does not print the connection thresholds.
         let limits = cluster.nodes()[0].host.run("ipvsadm", &["-Ln", "--thresholds"])?;
         let mut limits = limits.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let wanted = ["->", "10.9.0.1:80", "100", "50", "0", "0"];
-        assert!(limits.any(|words| words == wanted), "{wanted:?}");
+        assert!(limits.any(|services| services == wanted), "{wanted:?}");
         println!("{}", cluster.cli(0, &["ipvs"])?);
         let ours = cluster.cli(0, &["ipvs", "--json"])?;
         let ours: serde_json::Value = serde_json::from_str(&ours).expect("JSON");
         let count = ours["services"].as_array().map_or(0, Vec::len);
-        assert_eq!(count, words.len());
+        assert_eq!(count, services.len());
 
         // A service that another program created stays when Leasehold removes its own services.
         let host = &cluster.nodes()[0].host;

@@ -24,7 +24,7 @@ struct Case {
 
 /// Stops a real server's nginx and starts it again, while a client sends requests. Returns the
 /// director that holds the VIP afterwards.
-fn goes_and_returns(case: &Case, cluster: &Cluster, real: &mut RealServer) -> Result<usize> {
+fn restart_real_server(case: &Case, cluster: &Cluster, real: &mut RealServer) -> Result<usize> {
     let client = &cluster.client;
     let (mut answered, mut failed) = (0, 0);
     let stopped = Instant::now();
@@ -56,7 +56,7 @@ fn goes_and_returns(case: &Case, cluster: &Cluster, real: &mut RealServer) -> Re
 /// kill of the new holder's daemon.
 fn survives(case: &Case, cluster: &mut Cluster, real: &mut [RealServer]) -> Result<()> {
     let client = cluster.client.clone();
-    let holder = goes_and_returns(case, cluster, &mut real[0])?;
+    let holder = restart_real_server(case, cluster, &mut real[0])?;
 
     cluster.daemon(holder)?.kill_tree()?;
     cluster.wait_longer_for("another director to answer", LATER, || {
@@ -106,7 +106,8 @@ fn wait_for_rounds(cluster: &Cluster, vip: &str, real: &[RealServer]) -> Result<
         last = ask_often(&cluster.client, vip, 9).ok()?;
         let round: BTreeSet<&String> = last[..real.len()].iter().collect();
         let again = last.iter().zip(last.iter().cycle().skip(real.len())).take(9 - real.len());
-        let in_turn = round.len() == real.len() && again.into_iter().all(|(one, next)| one == next);
+        let in_turn =
+            round.len() == real.len() && again.into_iter().all(|(answer, next)| answer == next);
         in_turn.then_some(())
     });
     seen.map_err(|error| LabError::Argument(format!("{error}: the last were {last:?}")))
@@ -140,8 +141,8 @@ fn tunnels_by_weighted_round_robin() -> Result<()> {
             RealServer::start(&back, "rs2", 184, case.vip, Mode::Tunnel)?,
             RealServer::start(&cluster.lan, "rs3", 183, case.vip, Mode::Tunnel)?,
         ];
-        for one in &real[..2] {
-            one.host.ip("route add 192.168.1.50 dev eth1")?;
+        for server in &real[..2] {
+            server.host.ip("route add 192.168.1.50 dev eth1")?;
         }
         wait_for_holders_table(&cluster, case.instance, &case.table)?;
         wait_for_rounds(&cluster, case.vip, &real)?;
@@ -150,9 +151,9 @@ fn tunnels_by_weighted_round_robin() -> Result<()> {
 }
 
 /// Starts two real servers on the directors' network.
-fn beside(cluster: &Cluster, vip: &str, nth: [u16; 2]) -> Result<Vec<RealServer>> {
-    let one = |(name, nth)| RealServer::start(&cluster.lan, name, nth, vip, Mode::Direct);
-    ["rs1", "rs2"].into_iter().zip(nth).map(one).collect()
+fn start_real_servers(cluster: &Cluster, vip: &str, nth: [u16; 2]) -> Result<Vec<RealServer>> {
+    let start_server = |(name, nth)| RealServer::start(&cluster.lan, name, nth, vip, Mode::Direct);
+    ["rs1", "rs2"].into_iter().zip(nth).map(start_server).collect()
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn direct_by_least_connections() -> Result<()> {
             without_first: rows(&[service, real[1]]),
         };
         let mut cluster = start(&case, "192.168.188.0/24", "eth0")?;
-        let mut real = beside(&cluster, case.vip, [107, 110])?;
+        let mut real = start_real_servers(&cluster, case.vip, [107, 110])?;
         wait_for_holders_table(&cluster, case.instance, &case.table)?;
         let answers = answers_of(&cluster, &cluster.client, case.vip, 6)?;
         for name in ["rs1", "rs2"] {
@@ -193,22 +194,22 @@ fn direct_and_persistent() -> Result<()> {
             without_first: rows(&[service, ("10.0.0.80:80", "Route", "0"), other]),
         };
         let mut cluster = start(&case, "10.0.0.0/24", "eth0")?;
-        let mut real = beside(&cluster, case.vip, [80, 194])?;
+        let mut real = start_real_servers(&cluster, case.vip, [80, 194])?;
         wait_for_holders_table(&cluster, case.instance, &case.table)?;
         let answers = answers_of(&cluster, &cluster.client, case.vip, 6)?;
         assert!(answers.iter().all(|answer| *answer == answers[0]), "one client: {answers:?}");
         real[0].stop();
         wait_for_holders_table(&cluster, case.instance, &case.without_first)?;
         // A new client, which has no persistence entry.
-        let stranger = Host::new("stranger")?;
-        cluster.lan.attach(&stranger, "eth0", 51)?;
-        let answers = answers_of(&cluster, &stranger, case.vip, 3)?;
+        let new_client = Host::new("stranger")?;
+        cluster.lan.attach(&new_client, "eth0", 51)?;
+        let answers = answers_of(&cluster, &new_client, case.vip, 3)?;
         assert!(answers.iter().all(|answer| answer == "rs2"), "{answers:?}");
         real[0].start_again()?;
         let holder = wait_for_holders_table(&cluster, case.instance, &case.table)?;
         cluster.daemon(holder)?.kill_tree()?;
         cluster.wait_longer_for("another director to answer", LATER, || {
-            ask(&stranger, case.vip)?;
+            ask(&new_client, case.vip)?;
             cluster.holder(case.instance).filter(|next| *next != holder)
         })?;
         cluster.mark_down(holder);
@@ -229,7 +230,7 @@ fn direct_by_round_robin() -> Result<()> {
             without_first: rows(&[service, real[1]]),
         };
         let mut cluster = start(&case, "192.168.1.0/24", "enp0s3")?;
-        let mut real = beside(&cluster, case.vip, [11, 12])?;
+        let mut real = start_real_servers(&cluster, case.vip, [11, 12])?;
         wait_for_holders_table(&cluster, case.instance, &case.table)?;
         wait_for_rounds(&cluster, case.vip, &real)?;
         survives(&case, &mut cluster, &mut real)

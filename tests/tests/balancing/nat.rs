@@ -16,7 +16,7 @@ fn counted(answers: &[String]) -> BTreeMap<&str, usize> {
 
 /// Returns `times` consecutive replies that all passed through the same holder. On a slow machine
 /// the VIP may move, and the new holder starts its own round-robin cycle.
-fn of_one_holder(site: &NatSite, times: usize) -> Result<Vec<String>> {
+fn answers_from_one_holder(site: &NatSite, times: usize) -> Result<Vec<String>> {
     let epoch = || site.cluster.instance(NatSite::INSTANCE)?["epoch"].as_u64();
     until("answers of one holder", LATER, || {
         let before = epoch()?;
@@ -30,16 +30,16 @@ fn of_one_holder(site: &NatSite, times: usize) -> Result<Vec<String>> {
 fn balances(site: &mut NatSite) -> Result<()> {
     let client = site.cluster.client.clone();
     site.apply("rr", [1, 1, 1], "")?;
-    let answers = of_one_holder(site, 9)?;
+    let answers = answers_from_one_holder(site, 9)?;
     for turn in answers.windows(3) {
         assert_eq!(counted(turn).len(), 3, "{answers:?}");
     }
     site.apply("wrr", [3, 1, 1], "")?;
-    let told = until("the new weights", LATER, || {
+    let reweighted = until("the new weights", LATER, || {
         let answers = ask_often(&client, NatSite::VIP, 10).ok()?;
         (counted(&answers) == [("rs1", 6), ("rs2", 2), ("rs3", 2)].into()).then_some(())
     });
-    told?;
+    reweighted?;
     site.apply("rr", [1, 1, 1], "persistence_timeout = 60")?;
     until("one server for one client", LATER, || {
         let answers = ask_often(&client, NatSite::VIP, 6).ok()?;
@@ -52,13 +52,13 @@ fn balances(site: &mut NatSite) -> Result<()> {
         site.cluster.holder(NatSite::INSTANCE).filter(|next| *next != holder)
     })?;
     site.cluster.mark_down(holder);
-    let answers = of_one_holder(site, 6)?;
+    let answers = answers_from_one_holder(site, 6)?;
     assert_eq!(counted(&answers).len(), 3, "{answers:?} by {next}");
     Ok(())
 }
 
 #[test]
-fn with_what_this_kernel_has() -> Result<()> {
+fn with_the_default_dataplane() -> Result<()> {
     balances(&mut NatSite::start()?)
 }
 
@@ -79,7 +79,7 @@ fn with_ipvs() -> Result<()> {
 }
 
 #[test]
-fn with_nftables_no_connection_is_lost_to_a_change_and_the_table_is_mended() -> Result<()> {
+fn with_nftables_a_change_loses_no_connection_and_a_deleted_table_is_restored() -> Result<()> {
     let site = NatSite::start()?;
     let global = "[global]\ndataplane = \"nftables\"\n";
     let config = |weights| format!("{global}{}", NatSite::config("wrr", weights, ""));
@@ -105,7 +105,7 @@ fn with_nftables_no_connection_is_lost_to_a_change_and_the_table_is_mended() -> 
 }
 
 #[test]
-fn a_director_that_passes_nothing_on_leaves_it_to_another() -> Result<()> {
+fn a_director_without_ip_forwarding_hands_over() -> Result<()> {
     let site = NatSite::start()?;
     let holder = site.apply("rr", [1, 1, 1], "")?;
     site.cluster.nodes()[holder].host.sysctl("net.ipv4.ip_forward", "0")?;
@@ -121,7 +121,7 @@ fn a_director_that_passes_nothing_on_leaves_it_to_another() -> Result<()> {
 }
 
 #[test]
-fn a_director_on_which_docker_was_installed_leaves_it_to_another() -> Result<()> {
+fn a_director_whose_firewall_drops_forwarded_packets_hands_over() -> Result<()> {
     let site = NatSite::start()?;
     let holder = site.apply("rr", [1, 1, 1], "")?;
     let rules = "add table ip filter; \
@@ -137,7 +137,7 @@ fn a_director_on_which_docker_was_installed_leaves_it_to_another() -> Result<()>
 }
 
 #[test]
-fn without_ipvs_what_needs_it_is_refused() -> Result<()> {
+fn features_that_need_ipvs_are_refused_without_it() -> Result<()> {
     let site = NatSite::start()?;
     if has_module("ip_vs") {
         let least = NatSite::config("lc", [1, 1, 1], "");
@@ -156,7 +156,7 @@ fn without_ipvs_what_needs_it_is_refused() -> Result<()> {
 }
 
 #[test]
-fn with_nftables_what_it_can_not_do_is_refused() -> Result<()> {
+fn features_that_nftables_lacks_are_refused() -> Result<()> {
     let site = NatSite::start()?;
     let refused = |scheduler, more: &str| {
         let config = NatSite::config(scheduler, [1, 1, 1], more);
@@ -193,9 +193,8 @@ fn one_that_is_removed_finishes_what_it_began() -> Result<()> {
         std::thread::scope(|scope| {
             let download = scope.spawn(|| {
                 let url = format!("http://{}/big", NatSite::VIP);
-                let words =
-                    ["-s", "--max-time", "100", "-o", "/dev/null", "-w", "%{size_download}"];
-                client.run("curl", &[&words[..], &[url.as_str()]].concat())
+                let args = ["-s", "--max-time", "100", "-o", "/dev/null", "-w", "%{size_download}"];
+                client.run("curl", &[&args[..], &[url.as_str()]].concat())
             });
             until("the download to begin", LATER, || {
                 let text = site.cluster.nodes()[holder].host.run("ipvsadm", &["-Lcn"]).ok()?;

@@ -7,8 +7,8 @@ use leasehold_lab::{Result, until};
 /// A configuration with these real servers. Each has a TCP check with default settings, as is
 /// common.
 fn config(real: &[&str]) -> String {
-    let one = |at: &&str| format!("{{ address = \"{at}\", check = [{{ type = \"tcp\" }}] }}");
-    let real: Vec<String> = real.iter().map(one).collect();
+    let entry = |at: &&str| format!("{{ address = \"{at}\", check = [{{ type = \"tcp\" }}] }}");
+    let real: Vec<String> = real.iter().map(entry).collect();
     let config = NatSite::config("rr", [1, 1, 1], "sorry_server = \"10.9.0.3:80\"");
     let before = config.split("real_server = [").next().unwrap_or_default();
     format!("{before}real_server = [{}]\n", real.join(", "))
@@ -17,12 +17,12 @@ fn config(real: &[&str]) -> String {
 fn state(cluster: &Cluster, director: usize, address: &str) -> Option<String> {
     let status = cluster.status(director)?;
     let all = status["virtual_servers"][0]["real_servers"].as_array()?.clone();
-    let one = all.iter().find(|one| one["address"] == address)?;
-    one["state"].as_str().map(str::to_owned)
+    let server = all.iter().find(|entry| entry["address"] == address)?;
+    server["state"].as_str().map(str::to_owned)
 }
 
 #[test]
-fn who_serves_goes_on_until_a_new_real_server_has_passed() -> Result<()> {
+fn a_new_real_server_gets_no_traffic_until_its_check_passes() -> Result<()> {
     let mut site = NatSite::start()?;
     let client = site.cluster.client.clone();
     site.real[0].stop();
@@ -36,8 +36,8 @@ fn who_serves_goes_on_until_a_new_real_server_has_passed() -> Result<()> {
 
     // Add one server that refuses connections, and one that never replies, so its check is slow to
     // fail.
-    let (refuses, silent) = ("10.9.0.1:81", "10.9.0.77:80");
-    site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, silent]))?;
+    let (refuses, unresponsive) = ("10.9.0.1:81", "10.9.0.77:80");
+    site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, unresponsive]))?;
     let answers = ask_often(&client, NatSite::VIP, 40)?;
     assert!(answers.iter().all(|answer| answer == "rs3"), "{answers:?}");
     let holder = site.cluster.wait_for_holder(NatSite::INSTANCE)?;
@@ -45,7 +45,7 @@ fn who_serves_goes_on_until_a_new_real_server_has_passed() -> Result<()> {
         (state(cluster, holder, refuses)? == "down").then_some(())
     })?;
 
-    site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, silent, "10.9.0.2:80"]))?;
+    site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, unresponsive, "10.9.0.2:80"]))?;
     answered("rs2")?;
     let answers = ask_often(&client, NatSite::VIP, 20)?;
     assert!(answers.iter().all(|answer| answer == "rs2"), "{answers:?}");

@@ -36,18 +36,18 @@ fn start() -> Result<Cluster> {
 fn real_server(cluster: &Cluster, director: usize, address: &str) -> Option<Value> {
     let status = cluster.status(director)?;
     let servers = status["virtual_servers"].as_array()?;
-    let server = servers.iter().find(|one| one["name"] == WEB)?;
+    let server = servers.iter().find(|server| server["name"] == WEB)?;
     let real = server["real_servers"].as_array()?;
-    real.iter().find(|one| one["address"] == address).cloned()
+    real.iter().find(|entry| entry["address"] == address).cloned()
 }
 
 /// Waits until every director reports this override for the real server.
-fn wait_for_word(cluster: &Cluster, address: &str, word: Option<&str>) -> Result<()> {
-    cluster.wait_for(&format!("{word:?} of {address} everywhere"), |this| {
+fn wait_for_override(cluster: &Cluster, address: &str, wanted: Option<&str>) -> Result<()> {
+    cluster.wait_for(&format!("{wanted:?} of {address} everywhere"), |this| {
         (0..this.nodes().len())
             .all(|director| {
                 real_server(this, director, address)
-                    .is_some_and(|real| real["override"].as_str() == word)
+                    .is_some_and(|real| real["override"].as_str() == wanted)
             })
             .then_some(())
     })
@@ -56,25 +56,25 @@ fn wait_for_word(cluster: &Cluster, address: &str, word: Option<&str>) -> Result
 /// Returns a follower and the leader.
 fn follower(cluster: &Cluster) -> Result<(usize, usize)> {
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
-    let other = (0..cluster.nodes().len()).find(|one| *one != leader);
-    other.map(|one| (one, leader)).ok_or_else(|| LabError::Argument("it is alone".to_owned()))
+    let other = (0..cluster.nodes().len()).find(|index| *index != leader);
+    other.map(|index| (index, leader)).ok_or_else(|| LabError::Argument("it is alone".to_owned()))
 }
 
 #[test]
-fn a_word_said_to_one_director_is_known_to_all_and_outlives_them() -> Result<()> {
+fn an_override_reaches_all_directors_and_survives_restarts() -> Result<()> {
     let mut cluster = start()?;
     let (eight, nine) = ("192.168.1.8:80", "192.168.1.9:80");
     cluster.apply("toml", &config(&[eight, nine]))?;
     let (follower, leader) = follower(&cluster)?;
-    wait_for_word(&cluster, nine, None)?;
-    let said = cluster.cli(follower, &["rs", "drain", WEB, nine])?;
-    assert_eq!(said.trim(), format!("{nine} of {WEB} takes no new connections"));
-    wait_for_word(&cluster, nine, Some("drain"))?;
-    wait_for_word(&cluster, eight, None)?;
+    wait_for_override(&cluster, nine, None)?;
+    let output = cluster.cli(follower, &["rs", "drain", WEB, nine])?;
+    assert_eq!(output.trim(), format!("{nine} of {WEB} takes no new connections"));
+    wait_for_override(&cluster, nine, Some("drain"))?;
+    wait_for_override(&cluster, eight, None)?;
     cluster.cli(leader, &["rs", "weight", "tcp://192.168.1.100:80", eight, "65535"])?;
-    wait_for_word(&cluster, eight, Some("weight 65535"))?;
+    wait_for_override(&cluster, eight, Some("weight 65535"))?;
     cluster.cli(follower, &["rs", "disable", "192.168.1.100", "80", nine])?;
-    wait_for_word(&cluster, nine, Some("disable"))?;
+    wait_for_override(&cluster, nine, Some("disable"))?;
     let status = cluster.cli(follower, &["status"])?;
     let line = status.lines().find(|line| line.contains(nine)).unwrap_or_default();
     assert!(line.contains("disabled") && line.ends_with("operator: disable"), "{status}");
@@ -88,29 +88,29 @@ fn a_word_said_to_one_director_is_known_to_all_and_outlives_them() -> Result<()>
         cluster.run(director)?;
     }
     cluster.wait_for_voters()?;
-    wait_for_word(&cluster, nine, Some("disable"))?;
-    wait_for_word(&cluster, eight, Some("weight 65535"))?;
+    wait_for_override(&cluster, nine, Some("disable"))?;
+    wait_for_override(&cluster, eight, Some("weight 65535"))?;
 
-    let said = cluster.cli(follower, &["rs", "enable", WEB, nine])?;
-    assert!(said.contains("disable is over"), "{said}");
-    wait_for_word(&cluster, nine, None)?;
+    let output = cluster.cli(follower, &["rs", "enable", WEB, nine])?;
+    assert!(output.contains("disable is over"), "{output}");
+    wait_for_override(&cluster, nine, None)?;
     // An override survives a new configuration that keeps the real server, but not one that removes
     // it.
     cluster.apply("toml", &config(&[nine, eight]))?;
-    wait_for_word(&cluster, eight, Some("weight 65535"))?;
-    let said = cluster.apply("toml", &config(&[nine]))?;
-    println!("{said}");
+    wait_for_override(&cluster, eight, Some("weight 65535"))?;
+    let output = cluster.apply("toml", &config(&[nine]))?;
+    println!("{output}");
     cluster.apply("toml", &config(&[nine, eight]))?;
-    wait_for_word(&cluster, eight, None)
+    wait_for_override(&cluster, eight, None)
 }
 
 #[test]
-fn a_name_that_is_not_there_is_refused_with_the_nearest() -> Result<()> {
+fn an_unknown_name_is_refused_with_a_suggestion() -> Result<()> {
     let cluster = start()?;
     cluster.apply("toml", &config(&["192.168.1.8:80"]))?;
     let (follower, _) = follower(&cluster)?;
     let refused =
-        |words: &[&str]| cluster.cli(follower, words).expect_err("it is not there").to_string();
+        |args: &[&str]| cluster.cli(follower, args).expect_err("it is not there").to_string();
     let why = refused(&["rs", "drain", WEB, "192.168.1.8:81"]);
     let nearest =
         format!("192.168.1.8:81 is no real server of {WEB}; the nearest is 192.168.1.8:80");
@@ -125,16 +125,16 @@ fn a_name_that_is_not_there_is_refused_with_the_nearest() -> Result<()> {
 /// leader.
 fn seen(cluster: &Cluster, leader: usize, address: &str) -> Option<(Vec<String>, Vec<String>)> {
     let real = real_server(cluster, leader, address)?;
-    let down = real["down_for"].as_array()?.iter().map(|one| one["director"].as_str());
+    let down = real["down_for"].as_array()?.iter().map(|entry| entry["director"].as_str());
     let up = real["up_for"].as_array()?.iter().map(Value::as_str);
     let names = |all: Vec<Option<&str>>| -> Option<Vec<String>> {
-        all.into_iter().map(|one| one.map(str::to_owned)).collect()
+        all.into_iter().map(|name| name.map(str::to_owned)).collect()
     };
     Some((names(down.collect())?, names(up.collect())?))
 }
 
 #[test]
-fn a_real_server_that_one_director_can_not_reach_is_told_with_where_to_look() -> Result<()> {
+fn a_real_server_that_only_one_director_cannot_reach_is_reported() -> Result<()> {
     let cluster = start()?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
@@ -155,19 +155,19 @@ fn a_real_server_that_one_director_can_not_reach_is_told_with_where_to_look() ->
     assert!(!explained.contains(nine), "{explained}");
 
     cluster.nodes()[holder].host.ip("route add blackhole 192.168.1.9/32")?;
-    let blind = names[holder].clone();
-    let leader = wait_for_seen(std::slice::from_ref(&blind))?;
-    let others: Vec<_> = names.iter().filter(|name| **name != blind).cloned().collect();
-    let told = format!(
-        "{WEB}: real server {nine} is down for {blind} (holder) and up for {}: look at the path \
-         from {blind}",
+    let cut_off = names[holder].clone();
+    let leader = wait_for_seen(std::slice::from_ref(&cut_off))?;
+    let others: Vec<_> = names.iter().filter(|name| **name != cut_off).cloned().collect();
+    let expected = format!(
+        "{WEB}: real server {nine} is down for {cut_off} (holder) and up for {}: look at the path \
+         from {cut_off}",
         others.join(" and ")
     );
     let explained = cluster.cli(holder, &["explain", "VI_1"])?;
-    assert!(explained.contains(&told), "{explained}");
+    assert!(explained.contains(&expected), "{explained}");
     println!("{explained}");
     let status = cluster.cli(leader, &["status"])?;
-    let note = format!("down for {blind}, up for {}", others.join(" "));
+    let note = format!("down for {cut_off}, up for {}", others.join(" "));
     assert!(status.contains(&note), "{status}");
     println!("{status}");
 

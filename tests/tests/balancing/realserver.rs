@@ -27,11 +27,11 @@ impl Site {
         Ok(Site { host, client, _lan: lan, state })
     }
 
-    fn run(&self, words: &str) -> Result<String> {
+    fn run(&self, args: &str) -> Result<String> {
         let binary = find_binary()?.display().to_string();
         let state = self.state.display().to_string();
         let mut all: Vec<&str> = vec!["realserver"];
-        all.extend(words.split_whitespace());
+        all.extend(args.split_whitespace());
         all.extend(["--state-dir", &state]);
         self.host.run(&binary, &all)
     }
@@ -50,7 +50,7 @@ impl Site {
     }
 
     /// Whether the client gets an ARP reply for the VIP.
-    fn is_answered_for(&self) -> bool {
+    fn gets_arp_reply(&self) -> bool {
         self.client.run("arping", &["-c", "1", "-w", "1", "-I", "eth0", VIP]).is_ok()
     }
 }
@@ -62,8 +62,8 @@ impl Drop for Site {
 }
 
 /// Asserts that the real server accepts packets for the VIP, but does not reply to ARP for it.
-fn is_silent_and_takes_packets_in(site: &Site) -> Result<()> {
-    assert!(!site.is_answered_for(), "nobody may answer for the VIP");
+fn accepts_packets_without_arp(site: &Site) -> Result<()> {
+    assert!(!site.gets_arp_reply(), "nobody may answer for the VIP");
     let port = site.host.ip("-o link show dev eth0")?;
     let mac = port.split("link/ether ").nth(1).and_then(|rest| rest.split(' ').next());
     let mac = mac.ok_or_else(|| LabError::Argument("no hardware address".to_owned()))?;
@@ -73,14 +73,14 @@ fn is_silent_and_takes_packets_in(site: &Site) -> Result<()> {
 }
 
 #[test]
-fn dr_is_silent_takes_packets_in_and_leaves_no_trace() -> Result<()> {
+fn dr_accepts_packets_without_arp_and_is_fully_undone() -> Result<()> {
     let site = Site::new()?;
     let before = site.dump()?;
     let printed = site.run(&format!("up --vip {VIP} --mode dr --print"))?;
     assert_eq!(site.dump()?, before, "printing changes nothing");
     let done = site.run(&format!("up --vip {VIP} --mode dr"))?;
     assert_eq!(done, printed);
-    is_silent_and_takes_packets_in(&site)?;
+    accepts_packets_without_arp(&site)?;
     assert_eq!(site.run(&format!("up --vip {VIP} --mode dr"))?, "nothing to do\n");
     site.run(&format!("down --vip {VIP}"))?;
     assert_eq!(site.dump()?, before);
@@ -91,7 +91,7 @@ fn dr_is_silent_takes_packets_in_and_leaves_no_trace() -> Result<()> {
 /// Simulates a kill after each step of `up`. The last recorded step may or may not have been
 /// carried out.
 #[test]
-fn wherever_it_was_interrupted_it_is_undone_exactly() -> Result<()> {
+fn an_interrupted_setup_is_fully_undone() -> Result<()> {
     let site = Site::new()?;
     let before = site.dump()?;
     let commands = site.run(&format!("up --vip {VIP} --mode dr --print"))?;
@@ -115,10 +115,10 @@ fn wherever_it_was_interrupted_it_is_undone_exactly() -> Result<()> {
 fn forget_after(state: &Path, steps: usize) {
     let path = state.join("realserver.json");
     let text = std::fs::read_to_string(&path).expect("it was written");
-    let mut memory: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    let done = memory["done"].as_array_mut().expect("a list");
+    let mut journal: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    let done = journal["done"].as_array_mut().expect("a list");
     done.truncate(steps);
-    std::fs::write(&path, memory.to_string()).expect("a disk");
+    std::fs::write(&path, journal.to_string()).expect("a disk");
 }
 
 fn undo(host: &Host, command: &str) -> Result<()> {
@@ -130,7 +130,7 @@ fn undo(host: &Host, command: &str) -> Result<()> {
 }
 
 #[test]
-fn what_another_vip_needs_and_what_another_hand_changed_stays() -> Result<()> {
+fn down_keeps_settings_that_another_vip_needs_or_another_program_changed() -> Result<()> {
     let site = Site::new()?;
     let before = site.dump()?;
     site.run(&format!("up --vip {VIP} --vip 10.77.0.101 --mode dr"))?;
@@ -139,15 +139,15 @@ fn what_another_vip_needs_and_what_another_hand_changed_stays() -> Result<()> {
     assert!(left.contains("10.77.0.101/32") && !left.contains(VIP), "{left}");
     assert!(left.contains("all/arp_ignore:1"), "{left}");
     site.host.sysctl("net.ipv4.conf.all.arp_ignore", "2")?;
-    let told = site.run("down --vip 10.77.0.101")?;
-    assert!(told.contains("# net.ipv4.conf.all.arp_ignore is 2 and was set to 1: left as it is"));
+    let output = site.run("down --vip 10.77.0.101")?;
+    assert!(output.contains("# net.ipv4.conf.all.arp_ignore is 2 and was set to 1: left as it is"));
     site.host.sysctl("net.ipv4.conf.all.arp_ignore", "0")?;
     assert_eq!(site.dump()?, before);
     Ok(())
 }
 
 #[test]
-fn nat_gives_the_old_default_route_back() -> Result<()> {
+fn nat_restores_the_old_default_route() -> Result<()> {
     let site = Site::new()?;
     let before = site.dump()?;
     site.run(&format!("up --vip {VIP} --mode nat --gateway 10.77.0.254"))?;
@@ -164,7 +164,7 @@ fn nat_gives_the_old_default_route_back() -> Result<()> {
 }
 
 #[test]
-fn tun_has_a_tunnel_or_says_that_there_is_none() -> Result<()> {
+fn tun_has_a_tunnel_or_reports_the_missing_module() -> Result<()> {
     if !inside() {
         let site = Site::new()?;
         let before = site.dump()?;
@@ -179,7 +179,7 @@ fn tun_has_a_tunnel_or_says_that_there_is_none() -> Result<()> {
         let site = Site::new()?;
         let before = site.dump()?;
         site.run(&format!("up --vip {VIP} --mode tun"))?;
-        is_silent_and_takes_packets_in(&site)?;
+        accepts_packets_without_arp(&site)?;
         assert_eq!(site.run(&format!("up --vip {VIP} --mode tun"))?, "nothing to do\n");
         site.run(&format!("down --vip {VIP}"))?;
         assert_eq!(site.dump()?, before);
@@ -188,11 +188,11 @@ fn tun_has_a_tunnel_or_says_that_there_is_none() -> Result<()> {
 }
 
 #[test]
-fn what_can_not_be_is_refused_and_changes_nothing() -> Result<()> {
+fn invalid_arguments_are_refused_and_change_nothing() -> Result<()> {
     let site = Site::new()?;
     site.host.ip(&format!("addr add {VIP}/24 dev eth0"))?;
     let before = site.dump()?;
-    let refused = |words: &str| site.run(words).expect_err("it can't be").to_string();
+    let refused = |args: &str| site.run(args).expect_err("it can't be").to_string();
     let cases = [
         (format!("up --vip {VIP} --mode dr"), format!("{VIP} is on eth0 already: take it off")),
         ("up --vip 127.0.0.1 --mode dr".to_owned(), "127.0.0.1 can't be a VIP".to_owned()),
@@ -203,9 +203,9 @@ fn what_can_not_be_is_refused_and_changes_nothing() -> Result<()> {
             "--gateway is for --mode nat".to_owned(),
         ),
     ];
-    for (words, wanted) in cases {
-        let why = refused(&words);
-        assert!(why.contains(&wanted), "{words}: {why}");
+    for (args, wanted) in cases {
+        let why = refused(&args);
+        assert!(why.contains(&wanted), "{args}: {why}");
     }
     assert_eq!(site.dump()?, before);
     Ok(())

@@ -30,25 +30,25 @@ fn script(folder: &Folder, sink: &Path) -> String {
 }
 
 /// Receives `number` lines. If some are missing, panics with the lines that did arrive.
-fn several(told: &Receiver<String>, number: usize) -> Vec<String> {
+fn several(receiver: &Receiver<String>, number: usize) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     while all.len() < number {
-        let line = told.recv_timeout(SOON);
+        let line = receiver.recv_timeout(SOON);
         all.push(line.unwrap_or_else(|_| panic!("no more was told than {all:#?}")));
     }
     all
 }
 
 /// Returns the unread lines of a pipe whose writers have exited.
-fn rest(path: &Path, told: &Receiver<String>) -> Vec<String> {
+fn rest(path: &Path, receiver: &Receiver<String>) -> Vec<String> {
     const END: &str = "the end";
     fs::write(path, format!("{END}\n")).expect("the pipe");
-    std::iter::repeat_with(|| next(told)).take_while(|line| line != END).collect()
+    std::iter::repeat_with(|| next(receiver)).take_while(|line| line != END).collect()
 }
 
 /// Receives two lines and sorts them, because scripts for different servers run concurrently.
-fn next_two(told: &Receiver<String>) -> [String; 2] {
-    let mut two = [next(told), next(told)];
+fn next_two(receiver: &Receiver<String>) -> [String; 2] {
+    let mut two = [next(receiver), next(receiver)];
     two.sort();
     two
 }
@@ -56,33 +56,33 @@ fn next_two(told: &Receiver<String>) -> [String; 2] {
 /// Starts an SMTP relay on port 25 of `host`. Returns a receiver of the mails' subjects.
 fn relay(host: &Host) -> Result<Receiver<String>> {
     let listener = host.enter(|| TcpListener::bind("0.0.0.0:25"))?.expect("a port");
-    let (tell, told) = sync_channel(1024);
+    let (sender, receiver) = sync_channel(1024);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             // Errors are ignored: the sender retries after a broken connection.
-            let _ = stream.and_then(|stream| take_mail(&stream, &tell));
+            let _ = stream.and_then(|stream| take_mail(&stream, &sender));
         }
     });
-    Ok(told)
+    Ok(receiver)
 }
 
 /// Starts a web server on port 80 of `host`. Returns a receiver of the posted JSON bodies.
 fn webhook(host: &Host) -> Result<Receiver<Value>> {
     let listener = host.enter(|| TcpListener::bind("0.0.0.0:80"))?.expect("a port");
-    let (tell, told) = sync_channel(1024);
+    let (sender, receiver) = sync_channel(1024);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut request = BufReader::new(&stream);
             request.by_ref().lines().map_while(|line| line.ok()).find(String::is_empty);
             let body = serde_json::Deserializer::from_reader(request).into_iter().next();
-            let _ = tell.send(body.expect("a body").expect("JSON"));
+            let _ = sender.send(body.expect("a body").expect("JSON"));
             let _ = (&stream).write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
         }
     });
-    Ok(told)
+    Ok(receiver)
 }
 
-fn take_mail(mut stream: &TcpStream, tell: &SyncSender<String>) -> std::io::Result<()> {
+fn take_mail(mut stream: &TcpStream, sender: &SyncSender<String>) -> std::io::Result<()> {
     stream.write_all(b"220 relay\r\n")?;
     let (mut data, mut subject) = (false, None);
     for line in BufReader::new(stream).lines() {
@@ -93,7 +93,7 @@ fn take_mail(mut stream: &TcpStream, tell: &SyncSender<String>) -> std::io::Resu
             (Some(text), _) if line.starts_with(' ') => text.push_str(&line),
             _ => {
                 if let Some(text) = subject.take() {
-                    let _ = tell.send(text);
+                    let _ = sender.send(text);
                 }
             }
         }
@@ -125,17 +125,17 @@ fn start(directors: usize, profile: &'static str) -> Result<Cluster> {
 /// The address that a host has on the LAN.
 fn address(host: &Host) -> Result<String> {
     let all = host.ip("-4 -o addr show dev eth0")?;
-    let mine = all.split_whitespace().find_map(|word| word.split_once('/'));
+    let mine = all.split_whitespace().find_map(|action| action.split_once('/'));
     Ok(mine.expect("an address").0.to_owned())
 }
 
 fn epoch(cluster: &Cluster, instance: &str) -> u64 {
-    let one = cluster.instance(instance).expect("a status");
-    one["epoch"].as_u64().expect("an epoch")
+    let status = cluster.instance(instance).expect("a status");
+    status["epoch"].as_u64().expect("an epoch")
 }
 
 #[test]
-fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<()> {
+fn each_state_change_of_a_real_server_reaches_every_sink_once() -> Result<()> {
     let folder = Folder::writable();
     let ((sink, scripts), (all, all_lines)) = (folder.pipe("sink"), folder.private_pipe("all"));
     let (pipe, lines) = folder.private_pipe("pipe");
@@ -144,14 +144,14 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
     cluster.lan.attach(&real, "eth0", 9)?;
     let web = Web::start(&real)?;
     let mails = relay(&cluster.client)?;
-    let told = script(&folder, &sink);
+    let program = script(&folder, &sink);
     let text = format!(
         "[global.alerts]\nscript_user = \"nobody\"\nnotify_fifo = \"{}\"\nlvs_notify_fifo = \"{}\"\n\
          smtp_server = \"{}\"\nnotification_email = [\"ops@example.com\"]\nsmtp_alert_checker = true\n\
          {}[[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n\
-         quorum_up = \"{told} quorum_up\"\nquorum_down = \"{told} quorum_down\"\n\
+         quorum_up = \"{program} quorum_up\"\nquorum_down = \"{program} quorum_down\"\n\
          [[virtual_server.real_server]]\naddress = \"{REAL}:80\"\n\
-         notify_up = \"{told} notify_up\"\nnotify_down = \"{told} notify_down\"\n\
+         notify_up = \"{program} notify_up\"\nnotify_down = \"{program} notify_down\"\n\
          check = [{{ type = \"tcp\", delay_loop_ms = 100, retry = 0 }}]\n",
         all.display(),
         pipe.display(),
@@ -173,14 +173,15 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
     let epoch = epoch(&cluster, "VI_1");
 
     let check = |up: bool, why: &str| {
-        let (word, state) = if up { ("up", "UP") } else { ("down", "DOWN") };
+        let (action, state) = if up { ("up", "UP") } else { ("down", "DOWN") };
         let wanted = [format!("RS {rs} {vs} {state}"), format!("VS {vs} {state}")];
         assert_eq!([next(&lines), next(&lines)], wanted);
         let [notify, quorum] = next_two(&scripts);
         let start =
-            format!("notify_{word} 0 RS {VIP}:80 {REAL}:80 {state} ds1 {epoch} nobody {why}");
+            format!("notify_{action} 0 RS {VIP}:80 {REAL}:80 {state} ds1 {epoch} nobody {why}");
         assert!(notify.starts_with(&start), "{notify:?} does not begin with {start:?}");
-        let start = format!("quorum_{word} 0 VS {VIP}:80 - {state} ds1 {epoch} nobody the weight");
+        let start =
+            format!("quorum_{action} 0 VS {VIP}:80 - {state} ds1 {epoch} nobody the weight");
         assert!(quorum.starts_with(&start), "{quorum:?} does not begin with {start:?}");
         let mailed = [
             format!("[ds1] Realserver {rs} of virtual server {vs} - {state}"),
@@ -216,20 +217,20 @@ fn a_real_server_that_goes_and_comes_back_is_told_once_in_every_way() -> Result<
 }
 
 #[test]
-fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up() -> Result<()> {
+fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Result<()> {
     let folder = Folder::writable();
     let ((sink, scripts), (pipe, lines)) = (folder.pipe("sink"), folder.private_pipe("pipe"));
     let mut cluster = start(2, "wan")?;
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
     let _web = Web::start(&real)?;
-    let told = script(&folder, &sink);
+    let program = script(&folder, &sink);
     let text = format!(
         "[global.alerts]\nscript_user = \"nobody\"\nvrrp_notify_fifo = \"{}\"\n{}\
          [[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n\
-         omega = true\nquorum_up = \"{told} quorum_up\"\nquorum_down = \"{told} quorum_down\"\n\
+         omega = true\nquorum_up = \"{program} quorum_up\"\nquorum_down = \"{program} quorum_down\"\n\
          [[virtual_server.real_server]]\naddress = \"{REAL}:80\"\n\
-         notify_up = \"{told} notify_up\"\nnotify_down = \"{told} notify_down\"\n\
+         notify_up = \"{program} notify_up\"\nnotify_down = \"{program} notify_down\"\n\
          check = [{{ type = \"tcp\", delay_loop_ms = 100, retry = 0 }}]\n",
         pipe.display(),
         instance("VI_1", 51, &[VIP.parse().expect("an address")]),
@@ -281,7 +282,7 @@ fn with_omega_it_is_told_where_it_is_served_and_goes_down_where_it_is_given_up()
 
 /// There are more real servers than scripts may run at once, and each server's script hangs.
 #[test]
-fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Result<()> {
+fn hung_scripts_delay_no_check_lease_or_instance_notification() -> Result<()> {
     const MANY: u16 = 70;
     let folder = Folder::writable();
     let ((sink, scripts), (pipe, lines)) = (folder.pipe("sink"), folder.private_pipe("pipe"));
@@ -289,14 +290,14 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
     let real = Host::new("rs1")?;
     cluster.lan.attach(&real, "eth0", 9)?;
     let web = Web::start(&real)?;
-    let one = |port: u16| {
+    let real_server = |port: u16| {
         format!(
             "[[virtual_server.real_server]]\naddress = \"{REAL}:{port}\"\n\
              notify_down = \"/usr/bin/sleep 60\"\n\
              check = [{{ type = \"tcp\", delay_loop_ms = 100, warmup_ms = 0, retry = 0 }}]\n"
         )
     };
-    let hanging: String = (1000..1000 + MANY).chain([80]).map(one).collect();
+    let hanging: String = (1000..1000 + MANY).chain([80]).map(real_server).collect();
     let text = format!(
         "[global.alerts]\nscript_user = \"nobody\"\nlvs_notify_fifo = \"{}\"\n{}\
          notify = \"{}\"\n[[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n{hanging}",
@@ -307,8 +308,8 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
     cluster.apply("toml", &text)?;
     // Both directors report every real server on a closed port as down.
     let down = |line: &String| line.starts_with("RS ") && line.ends_with(" DOWN");
-    let told = std::iter::repeat_with(|| next(&lines)).filter(down).take(2 * usize::from(MANY));
-    assert_eq!(told.collect::<BTreeSet<_>>().len(), usize::from(MANY));
+    let reported = std::iter::repeat_with(|| next(&lines)).filter(down).take(2 * usize::from(MANY));
+    assert_eq!(reported.collect::<BTreeSet<_>>().len(), usize::from(MANY));
     let holder = cluster.wait_for_holder("VI_1")?;
     let began = epoch(&cluster, "VI_1");
     // Health checks keep running.
@@ -316,16 +317,16 @@ fn scripts_that_hang_delay_no_check_no_lease_and_no_news_of_instances() -> Resul
     let began_at = Instant::now();
     for _ in 0..2 {
         let line = format!("RS [{REAL}]:tcp:80 [{VIP}]:tcp:80 DOWN");
-        assert!(std::iter::repeat_with(|| next(&lines)).take(4).any(|one| one == line));
+        assert!(std::iter::repeat_with(|| next(&lines)).take(4).any(|received| received == line));
     }
     // Checks run ten times a second, whereas waiting for a hung script would take 30 s.
     assert!(began_at.elapsed() < Duration::from_secs(5), "{:?}", began_at.elapsed());
     assert_eq!(epoch(&cluster, "VI_1"), began, "the lease is the same");
     // Notifications about instances keep working too.
-    let other = cluster.nodes()[1 - holder].name.clone();
-    cluster.cli(holder, &["move", "VI_1", "--to", &other])?;
-    let words = format!(" MASTER {other} ");
-    assert!(std::iter::repeat_with(|| next(&scripts)).any(|line| line.contains(&words)));
+    let next_holder = cluster.nodes()[1 - holder].name.clone();
+    cluster.cli(holder, &["move", "VI_1", "--to", &next_holder])?;
+    let expected = format!(" MASTER {next_holder} ");
+    assert!(std::iter::repeat_with(|| next(&scripts)).any(|line| line.contains(&expected)));
     // On a stop, the daemon waits only a limited time for hung scripts.
     cluster.daemon(holder)?.kill(Signal::SIGTERM)?;
     cluster.daemon(holder)?.wait(SOON)?;
@@ -352,8 +353,8 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     cluster.apply("toml", &text)?;
     assert!(next(&lines).starts_with("VS "));
     // The FIFO gets its line at once, even while alerts are muted.
-    let set = |word: &str, port: u16| -> Result<()> {
-        cluster.cli(0, &["rs", word, &format!("{VIP}:80"), &format!("{REAL}:{port}")])?;
+    let set = |action: &str, port: u16| -> Result<()> {
+        cluster.cli(0, &["rs", action, &format!("{VIP}:80"), &format!("{REAL}:{port}")])?;
         assert!(next(&lines).starts_with(&format!("RS [{REAL}]:tcp:{port} ")));
         Ok(())
     };

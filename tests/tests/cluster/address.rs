@@ -32,7 +32,7 @@ fn stop(cluster: &mut Cluster, index: usize) -> Result<()> {
 fn wait_for(cluster: &Cluster, name: &str, address: &str) -> Result<()> {
     let there = |status: &Value| {
         let mut nodes = status["nodes"].as_array()?.iter();
-        nodes.any(|one| one["name"] == name && one["address"] == address).then_some(())
+        nodes.any(|node| node["name"] == name && node["address"] == address).then_some(())
     };
     cluster.wait_for(&format!("{name} to be known at {address}"), |this| {
         (0..this.nodes().len()).try_for_each(|index| there(&this.status(index)?))
@@ -41,18 +41,21 @@ fn wait_for(cluster: &Cluster, name: &str, address: &str) -> Result<()> {
 }
 
 #[test]
-fn a_member_that_moved_comes_back_by_whatever_is_tried_first() -> Result<()> {
+fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let first = last_octet(&cluster, 2);
 
     // First: `member address` on the member itself, while its daemon runs.
     renumber(&cluster, 2, first, 203)?;
-    let says = format!("this machine no longer has 192.168.1.{first}, where the others reach ds3");
+    let problem =
+        format!("this machine no longer has 192.168.1.{first}, where the others reach ds3");
     // A poll between the removal and the addition finds no address to suggest, so wait for the next
     // poll.
-    let suggests = "`leasehold member address ds3 192.168.1.203:7400`";
+    let remedy = "`leasehold member address ds3 192.168.1.203:7400`";
     cluster.wait_for("ds3 to say what is wrong", |this| {
-        this.cli(2, &["status"]).ok().filter(|text| text.contains(&says) && text.contains(suggests))
+        this.cli(2, &["status"])
+            .ok()
+            .filter(|text| text.contains(&problem) && text.contains(remedy))
     })?;
     let refused = cluster.cli(2, &["member", "address", "ds3", &listen(99)]).unwrap_err();
     assert!(refused.to_string().contains("does not have 192.168.1.99"), "{refused}");
@@ -95,9 +98,9 @@ fn a_site_that_is_renumbered_as_a_whole_stays_the_same_cluster() -> Result<()> {
     let all: Vec<_> =
         (0..3).map(|index| format!("ds{}={}", index + 1, listen(211 + index))).collect();
     for index in 0..3 {
-        let words =
+        let args =
             [&["recover", "--address"], &*all.iter().map(String::as_str).collect::<Vec<_>>()];
-        cluster.cli(index, &words.concat())?;
+        cluster.cli(index, &args.concat())?;
         cluster.run(index)?;
     }
     for index in 0..3 {

@@ -28,13 +28,13 @@ fn examine(cluster: &Cluster, index: usize) -> Option<(String, String)> {
     let script = format!("{} --data-dir {data_dir} doctor --json; true", binary.display());
     let json = cluster.nodes()[index].host.run("sh", &["-c", &script]).ok()?;
     let found: Vec<Value> = serde_json::from_str(json.trim()).ok()?;
-    let found = found.iter().find(|one| one["check"] == "certificate")?;
+    let found = found.iter().find(|finding| finding["check"] == "certificate")?;
     let text = |key: &str| found[key].as_str().map(str::to_owned);
     Some((text("verdict")?, text("finding")?))
 }
 
 #[test]
-fn a_certificate_is_made_anew_long_before_it_ends() -> Result<()> {
+fn a_certificate_is_renewed_long_before_it_expires() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { witness: true, ..Plan::new(find_binary()?) })?;
     let witness = cluster.nodes().len() - 1;
     for index in [1, witness] {
@@ -57,10 +57,10 @@ fn a_certificate_is_made_anew_long_before_it_ends() -> Result<()> {
 }
 
 /// Runs the command on each member in turn, with its daemon stopped, as the manual describes.
-fn on_all(cluster: &mut Cluster, words: &[&str]) -> Result<()> {
+fn on_all(cluster: &mut Cluster, args: &[&str]) -> Result<()> {
     for index in 0..cluster.nodes().len() {
         cluster.stop(index)?;
-        cluster.cli(index, words)?;
+        cluster.cli(index, args)?;
         cluster.run(index)?;
         cluster.wait_for_voters()?;
     }
@@ -89,7 +89,7 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
 
     let seen = observer.stop()?;
     let outage = seen.outage(vip, begun);
-    assert!(outage.as_ref().is_none_or(|one| one.length_ns < 3_000_000_000), "{outage:?}");
+    assert!(outage.as_ref().is_none_or(|outage| outage.length_ns < 3_000_000_000), "{outage:?}");
     assert_eq!(seen.duplicates(vip, Returns::Granted(&cluster.grants("VI_1")?)), []);
 
     let bundle = format!("{file}.client");

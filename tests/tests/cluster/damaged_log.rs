@@ -48,15 +48,15 @@ fn replace_log(cluster: &Cluster, bytes: &[u8]) {
 }
 
 /// Runs a command that must fail with exit status 1 and one line, and returns that line.
-fn refusal(cluster: &Cluster, words: &[&str]) -> Result<String> {
+fn refusal(cluster: &Cluster, args: &[&str]) -> Result<String> {
     let node = &cluster.nodes()[0];
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", node.host.path().display())).arg(find_binary()?);
-    command.arg("--data-dir").arg(&node.data_dir).args(words).env("RUST_LOG", "off");
+    command.arg("--data-dir").arg(&node.data_dir).args(args).env("RUST_LOG", "off");
     let output = command.output().expect("nsenter");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{words:?}: {said}");
-    Ok(said)
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!((output.status.code(), stderr.lines().count()), (Some(1), 1), "{args:?}: {stderr}");
+    Ok(stderr)
 }
 
 /// Returns a copy of the stopped member's log that makes the storage engine panic. Corrupts the
@@ -82,18 +82,18 @@ fn every_command_that_reads_the_log_gives_advice() -> Result<()> {
     cluster.stop(0)?;
     let damaged = damaged_copy(&cluster)?;
     replace_log(&cluster, &damaged);
-    for words in [&["run"], &["close"], &["recover"], RENUMBER] {
-        let said = refusal(&cluster, words)?;
+    for args in [&["run"], &["close"], &["recover"], RENUMBER] {
+        let stderr = refusal(&cluster, args)?;
         let expected = format!("leasehold: {}: {PANICKED}", log_of(&cluster).display());
-        assert!(said.starts_with(&expected), "{words:?}: {said}");
-        assert!(said.contains("leasehold member remove NAME"), "{words:?}: {said}");
+        assert!(stderr.starts_with(&expected), "{args:?}: {stderr}");
+        assert!(stderr.contains("leasehold member remove NAME"), "{args:?}: {stderr}");
     }
     assert!(fs::read(log_of(&cluster)).expect("a log") == damaged, "it is kept for inspection");
     Ok(())
 }
 
 #[test]
-fn close_removes_addresses_and_services_before_the_log_ends_it() -> Result<()> {
+fn close_removes_addresses_and_services_despite_a_damaged_log() -> Result<()> {
     let mut cluster = configured_alone()?;
     let is_bound = |cluster: &Cluster| {
         cluster.nodes()[0].host.ip("addr show dev eth0").expect("ip").contains("192.168.1.100")

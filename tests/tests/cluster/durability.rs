@@ -14,7 +14,7 @@ use leasehold_lab::{LabError, Result, Signal, find_binary};
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
-fn what_was_acknowledged_is_there_after_all_were_killed_at_once() -> Result<()> {
+fn acknowledged_changes_survive_a_kill_of_all_members() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let mut expected = String::new();
     for round in 0..3_u8 {
@@ -62,7 +62,7 @@ fn apply(cluster: &Cluster, last: u8) -> Result<String> {
 /// The disk behaves as on Linux: after a failed sync the data can still be read, but is lost at a
 /// power failure.
 #[test]
-fn what_a_failed_sync_left_is_not_built_upon() -> Result<()> {
+fn data_from_a_failed_sync_is_not_trusted_after_a_restart() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 64)), ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     for round in 0..6_u8 {
@@ -106,7 +106,7 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
     let mut cluster = Cluster::start(&plan)?;
     let acknowledged = RefCell::new(apply(&cluster, 100)?);
     let holder = cluster.wait_for_holder("VI_1")?;
-    let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|one| one["epoch"].clone());
+    let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|status| status["epoch"].clone());
     let before = epoch(&cluster);
     for disk in cluster.nodes().iter().filter_map(|node| node.disk()) {
         disk.fill()?;
@@ -142,18 +142,18 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
 }
 
 #[test]
-fn a_log_that_was_closed_in_good_order_is_not_written_anew() -> Result<()> {
+fn a_cleanly_closed_log_is_not_rewritten() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     apply(&cluster, 100)?;
     let log = cluster.nodes()[0].data_dir.join("store/raft/log.redb");
     let file = || std::fs::metadata(&log).expect("a log").ino();
     let first = file();
-    for (signal, anew) in [(Signal::SIGTERM, false), (Signal::SIGKILL, true)] {
+    for (signal, is_rewritten) in [(Signal::SIGTERM, false), (Signal::SIGKILL, true)] {
         cluster.daemon(0)?.kill(signal)?;
         cluster.daemon(0)?.wait(SOON)?;
         cluster.mark_down(0);
         cluster.run(0)?;
-        assert_eq!(file() != first, anew, "{signal}");
+        assert_eq!(file() != first, is_rewritten, "{signal}");
     }
     cluster.wait_for_voters()
 }

@@ -47,8 +47,8 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
     let (mut cluster, vip) = serving()?;
     cluster.stop(2)?;
     for node in cluster.nodes() {
-        let words = "qdisc add dev eth0 root tbf rate 5mbit burst 64kb latency 50ms";
-        node.host.run("tc", &words.split(' ').collect::<Vec<_>>())?;
+        let args = "qdisc add dev eth0 root tbf rate 5mbit burst 64kb latency 50ms";
+        node.host.run("tc", &args.split(' ').collect::<Vec<_>>())?;
     }
     cluster.wait_for_holder(INSTANCE)?;
     // A full queue delays a reply by 150 ms.

@@ -8,7 +8,7 @@ use leasehold_tests::{INSTANCE, serving};
 use serde_json::Value;
 
 /// Three ttls, plus a margin for a busy machine with two cores.
-const SILENT_AT_MOST: Duration = Duration::from_secs(5);
+const MAX_OUTAGE: Duration = Duration::from_secs(5);
 
 fn leader(status: &Value) -> Option<&str> {
     status["cluster"]["leader"].as_str()
@@ -17,45 +17,45 @@ fn leader(status: &Value) -> Option<&str> {
 /// A firewall blocks the leader's peer port. The leader's outgoing connections still work, but the
 /// other members cannot connect to it.
 #[test]
-fn a_leader_that_nobody_reaches_gives_the_office_away() -> Result<()> {
+fn an_unreachable_leader_transfers_leadership() -> Result<()> {
     let (cluster, vip) = serving()?;
-    let deaf = cluster.wait_for("a leader", Cluster::leader)?;
-    let name = cluster.nodes()[deaf].name.clone();
-    cluster.cli(deaf, &["drain", &name])?;
-    let deaf = cluster.wait_for("a leader", Cluster::leader)?;
-    let name = cluster.nodes()[deaf].name.clone();
-    let others: Vec<usize> = (0..3).filter(|index| *index != deaf).collect();
+    let blocked = cluster.wait_for("a leader", Cluster::leader)?;
+    let name = cluster.nodes()[blocked].name.clone();
+    cluster.cli(blocked, &["drain", &name])?;
+    let blocked = cluster.wait_for("a leader", Cluster::leader)?;
+    let name = cluster.nodes()[blocked].name.clone();
+    let others: Vec<usize> = (0..3).filter(|index| *index != blocked).collect();
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
     let begun = now_ns();
-    let host = &cluster.nodes()[deaf].host;
+    let host = &cluster.nodes()[blocked].host;
     host.run("nft", &["add table ip shut"])?;
     host.run("nft", &["add chain ip shut input { type filter hook input priority 0; }"])?;
     host.run("nft", &["add rule ip shut input tcp dport 7400 drop"])?;
     let next = cluster.wait_for("another leader, which all agree on", |this| {
-        let said: Vec<_> = (0..3).map(|index| this.status(index)).collect::<Option<_>>()?;
-        let first = leader(&said[0])?.to_owned();
-        let agreed = said.iter().all(|one| leader(one) == Some(&first));
+        let statuses: Vec<_> = (0..3).map(|index| this.status(index)).collect::<Option<_>>()?;
+        let first = leader(&statuses[0])?.to_owned();
+        let agreed = statuses.iter().all(|status| leader(status) == Some(&first));
         (agreed && first != name).then_some(first)
     })?;
     observer.wait_for(vip, None, SOON)?;
     for index in 0..3 {
-        let told = cluster.cli(index, &["explain", INSTANCE])?;
-        assert!(told.contains("is held by"), "{told}");
+        let explained = cluster.cli(index, &["explain", INSTANCE])?;
+        assert!(explained.contains("is held by"), "{explained}");
     }
     // Watch long enough for leadership to be rebalanced, and for a second attempt at that.
     observer.wait_for_silence(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
     let status = cluster.status(others[0]).expect("it answers");
     assert_ne!(leader(&status), Some(name.as_str()), "after {next}");
     let seen = observer.stop()?;
-    let silent = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
-    assert!(Duration::from_nanos(silent) < SILENT_AT_MOST, "{silent} ns");
+    let outage_ns = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
+    assert!(Duration::from_nanos(outage_ns) < MAX_OUTAGE, "{outage_ns} ns");
     assert_eq!(seen.duplicates(vip, Returns::AtMost(1)), []);
     Ok(())
 }
 
 #[test]
-fn members_come_and_go_though_one_is_away() -> Result<()> {
+fn members_are_added_and_removed_while_one_is_down() -> Result<()> {
     let (mut cluster, _) = serving()?;
     // A member that joined but never started does not keep later members from becoming voters.
     let late = cluster.admit("ds4", "director", "relaxed")?;
@@ -86,16 +86,17 @@ fn members_come_and_go_though_one_is_away() -> Result<()> {
     let stays: Vec<usize> = [0, 1, 2, after].into_iter().filter(|index| *index != holder).collect();
     cluster.daemon(stays[2])?.kill_tree()?;
     cluster.mark_down(stays[2]);
-    let silent = &cluster.nodes()[stays[2]].name;
+    let unreachable = &cluster.nodes()[stays[2]].name;
     cluster.wait_for("the leader to miss it", |this| {
-        let said = stays[..2].iter().filter_map(|index| this.status(*index));
-        said.flat_map(|status| status["nodes"].as_array().cloned().unwrap_or_default())
-            .find(|node| node["name"] == silent.as_str() && node["state"] == "silent")
+        let statuses = stays[..2].iter().filter_map(|index| this.status(*index));
+        statuses
+            .flat_map(|status| status["nodes"].as_array().cloned().unwrap_or_default())
+            .find(|node| node["name"] == unreachable.as_str() && node["state"] == "silent")
     })?;
     let name = cluster.nodes()[stays[1]].name.clone();
     let refused = cluster
         .wait_for("a refusal", |this| this.cli(stays[0], &["member", "remove", &name]).err())?;
-    assert!(refused.to_string().contains(&format!("{silent} must run")), "{refused}");
-    cluster.cli(stays[0], &["member", "remove", silent])?;
+    assert!(refused.to_string().contains(&format!("{unreachable} must run")), "{refused}");
+    cluster.cli(stays[0], &["member", "remove", unreachable])?;
     Ok(())
 }

@@ -45,10 +45,11 @@ fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> 
     let seen = observer.stop()?;
     assert_eq!(epoch(&cluster), before);
     assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
-    let silent_ms =
-        seen.worst_outage(begun).map_or(0, |one| one.length_ns.saturating_sub(one.unasked_ns))
-            / 1_000_000;
-    assert!(silent_ms < 500, "silent for {silent_ms} ms");
+    let outage_ms = seen
+        .worst_outage(begun)
+        .map_or(0, |outage| outage.length_ns.saturating_sub(outage.unasked_ns))
+        / 1_000_000;
+    assert!(outage_ms < 500, "silent for {outage_ms} ms");
     assert!((0..3).all(|index| cluster.is_up(index)));
     Ok(())
 }
@@ -58,7 +59,7 @@ fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> 
 fn at_once(
     cluster: &Cluster,
     count: usize,
-    words: impl Fn(usize) -> String,
+    args: impl Fn(usize) -> String,
 ) -> Result<Vec<Process>> {
     let (node, binary) = (&cluster.nodes()[HOLDER], find_binary()?);
     let path = node.data_dir.with_file_name(format!("gate-{}", now_ns()));
@@ -66,7 +67,7 @@ fn at_once(
     gate.lock().expect("a lock");
     let start = |nth| {
         let program = Program::new("caller", "flock").arg("--shared").arg(&path).arg(&binary);
-        program.arg("--data-dir").arg(&node.data_dir).args(words(nth).split(' ')).start(&node.host)
+        program.arg("--data-dir").arg(&node.data_dir).args(args(nth).split(' ')).start(&node.host)
     };
     (0..count).map(start).collect()
 }
@@ -78,8 +79,8 @@ fn succeeds(caller: &Process) -> Result<bool> {
 #[test]
 fn two_hundred_callers_at_once_and_ten_that_never_read() -> Result<()> {
     moves_no_lease(&Plan::new(find_binary()?), |cluster| {
-        let deaf = at_once(cluster, 10, |_| "history --follow".to_owned())?;
-        for watcher in &deaf {
+        let watchers = at_once(cluster, 10, |_| "history --follow".to_owned())?;
+        for watcher in &watchers {
             watcher.wait_for_line("root", SOON)?;
             watcher.freeze_tree()?;
         }
@@ -154,12 +155,12 @@ fn a_change_that_affects_all_directors_alike() -> Result<()> {
     moves_no_lease(&Plan::new(find_binary()?), |cluster| {
         let reported_by = |count, what: &str| {
             cluster.wait_for(&format!("`{what}` of {count} directors"), |this| {
-                let told = this.cli(HOLDER, &["explain", INSTANCE]).ok()?;
-                (told.matches(what).count() == count).then_some(())
+                let explained = this.cli(HOLDER, &["explain", INSTANCE]).ok()?;
+                (explained.matches(what).count() == count).then_some(())
             })
         };
         // Without forwarding, a NAT service impairs each director.
-        cluster.nodes().iter().try_for_each(|one| one.host.sysctl("net.ipv4.ip_forward", "0"))?;
+        cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "0"))?;
         for (servers, impaired) in [(1, 3), (0, 0)].repeat(3) {
             cluster.apply("toml", &document(servers))?;
             reported_by(impaired, "ip_forward is 0")?;

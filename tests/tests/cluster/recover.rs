@@ -42,7 +42,7 @@ fn epoch(cluster: &Cluster, index: usize) -> u64 {
 }
 
 #[test]
-fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
+fn a_survivor_becomes_a_new_cluster_after_confirmation() -> Result<()> {
     let mut pins = Vec::new();
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
@@ -53,8 +53,8 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
     let data_dir = cluster.nodes()[0].data_dir.clone();
     let lost = settings(&data_dir);
 
-    let said = refused(&recover(&cluster, 0, "ds2 ds3\n"));
-    assert!(said.contains("is in use by pid"), "{said}");
+    let error = refused(&recover(&cluster, 0, "ds2 ds3\n"));
+    assert!(error.contains("is in use by pid"), "{error}");
     // The other members continue without the survivor, and grant leases that are missing from its
     // log.
     cluster.daemon(0)?.kill_tree()?;
@@ -66,23 +66,23 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
     let holder = cluster.wait_for("a holder among the others", |this| {
         this.holder("VI_1").filter(|holder| *holder != 0)
     })?;
-    let other = 3 - holder;
-    cluster.cli(1, &["move", "VI_1", "--to", &cluster.nodes()[other].name])?;
+    let next = 3 - holder;
+    cluster.cli(1, &["move", "VI_1", "--to", &cluster.nodes()[next].name])?;
     cluster
-        .wait_for("the instance to move", |this| (this.holder("VI_1")? == other).then_some(()))?;
-    let last_epoch = epoch(&cluster, other);
+        .wait_for("the instance to move", |this| (this.holder("VI_1")? == next).then_some(()))?;
+    let last_epoch = epoch(&cluster, next);
     for index in 1..3 {
         cluster.daemon(index)?.kill_tree()?;
         cluster.mark_down(index);
     }
     cluster.run(1)?;
-    let said = refused(&recover(&cluster, 0, "ds2 ds3\n"));
-    assert!(said.contains("ds2 answers at 192.168.1."), "{said}");
+    let error = refused(&recover(&cluster, 0, "ds2 ds3\n"));
+    assert!(error.contains("ds2 answers at 192.168.1."), "{error}");
     cluster.daemon(1)?.kill_tree()?;
     cluster.mark_down(1);
     for typed in ["", "yes\n", "ds2\n", "ds3 ds2\n"] {
-        let said = refused(&recover(&cluster, 0, typed));
-        assert!(said.ends_with("is not `ds2 ds3`: nothing was changed"), "{said}");
+        let error = refused(&recover(&cluster, 0, typed));
+        assert!(error.ends_with("is not `ds2 ds3`: nothing was changed"), "{error}");
         assert_eq!(settings(&data_dir), lost);
     }
 
@@ -115,7 +115,7 @@ fn one_survivor_becomes_a_new_cluster_once_the_lost_are_named() -> Result<()> {
     cluster.wait_for("ds4 to be heard", |this| {
         let status = this.status(0)?;
         let mut nodes = status["nodes"].as_array()?.iter();
-        nodes.any(|one| one["name"] == "ds4" && one["state"] == "up").then_some(())
+        nodes.any(|node| node["name"] == "ds4" && node["state"] == "up").then_some(())
     })?;
     cluster.cli(0, &["move", "VI_1", "--to", "ds4"])?;
     observer.wait_for(vip, Some(cluster.nodes()[added].port.mac), SOON)?;

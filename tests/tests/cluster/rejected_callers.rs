@@ -7,7 +7,7 @@ use leasehold_lab::{Result, find_binary};
 #[test]
 fn a_token_admits_one_machine_once() -> Result<()> {
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
-    let other = Cluster::start(&Plan {
+    let other_cluster = Cluster::start(&Plan {
         directors: 1,
         subnet: "192.168.2.0/24",
         ..Plan::new(find_binary()?)
@@ -16,7 +16,7 @@ fn a_token_admits_one_machine_once() -> Result<()> {
     let directory = cluster.nodes()[0].data_dir.parent().unwrap().join("new");
     let new = directory.display().to_string();
     let join = |token: &str, listen: &str| {
-        let words = [
+        let args = [
             "--data-dir",
             &new,
             "join",
@@ -30,10 +30,10 @@ fn a_token_admits_one_machine_once() -> Result<()> {
         ];
         let _ = std::fs::remove_dir_all(&directory);
         let binary = find_binary()?.display().to_string();
-        cluster.nodes()[0].host.run(&binary, &words)
+        cluster.nodes()[0].host.run(&binary, &args)
     };
     let listen = "192.168.1.77:7400";
-    let foreign = other.cli(0, &["token", "create"])?;
+    let foreign = other_cluster.cli(0, &["token", "create"])?;
     let refused = join(foreign.trim(), listen).unwrap_err().to_string();
     assert!(refused.contains("does not answer as a member of the token's cluster"), "{refused}");
 

@@ -7,8 +7,8 @@ use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
 use leasehold_tests::{INSTANCE, serving, settings};
 use serde_json::Value;
 
-fn json(cluster: &Cluster, index: usize, words: &[&str]) -> Result<Value> {
-    Ok(serde_json::from_str(&cluster.cli(index, words)?).expect("JSON"))
+fn json(cluster: &Cluster, index: usize, args: &[&str]) -> Result<Value> {
+    Ok(serde_json::from_str(&cluster.cli(index, args)?).expect("JSON"))
 }
 
 /// Waits until every running member has restarted Raft with `profile`, and no earlier, longer ttl
@@ -26,13 +26,14 @@ fn wait_for(cluster: &Cluster, profile: &str) -> Result<()> {
 #[test]
 fn a_change_moves_no_vip_and_decides_how_long_a_link_cut_takes() -> Result<()> {
     let (mut cluster, vip) = serving()?;
-    let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).map(|one| one["epoch"].clone());
+    let epoch =
+        |cluster: &Cluster| cluster.instance(INSTANCE).map(|status| status["epoch"].clone());
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
     let (before, begun) = (epoch(&cluster), now_ns());
     for (index, profile) in ["wan", "relaxed", "wan"].into_iter().enumerate() {
-        let said = cluster.cli(index, &["timing", profile])?;
-        assert!(said.starts_with(&format!("the timing is {profile} (ttl ")), "{said}");
+        let output = cluster.cli(index, &["timing", profile])?;
+        assert!(output.starts_with(&format!("the timing is {profile} (ttl ")), "{output}");
         wait_for(&cluster, profile)?;
     }
     let seen = observer.stop()?;
@@ -64,7 +65,7 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
     wait_for(&cluster, "lifetime")?;
     cluster.wait_for("the timing in every node.json", |this| {
         let mut all = this.nodes().iter().map(|node| settings(&node.data_dir));
-        all.all(|one| one["timing"]["ttl"]["secs"] == 6).then_some(())
+        all.all(|stored| stored["timing"]["ttl"]["secs"] == 6).then_some(())
     })?;
     // A daemon whose systemd unit still names the initial profile can start.
     cluster.stop(2)?;
@@ -78,19 +79,22 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
 #[test]
 fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
     let cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;
-    let survey = json(&cluster, 1, &["timing", "--measure", "--json"])?;
-    assert!(survey["members"]["ds3"]["round_trips_us"]["ds1"].as_u64() > Some(0), "{survey}");
-    assert!(survey["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{survey}");
-    let said = cluster.cli(0, &["timing", "--auto"])?;
-    assert!(said.ends_with("it follows what the leader measures\n"), "{said}");
+    let measurement = json(&cluster, 1, &["timing", "--measure", "--json"])?;
+    assert!(
+        measurement["members"]["ds3"]["round_trips_us"]["ds1"].as_u64() > Some(0),
+        "{measurement}"
+    );
+    assert!(measurement["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{measurement}");
+    let output = cluster.cli(0, &["timing", "--auto"])?;
+    assert!(output.ends_with("it follows what the leader measures\n"), "{output}");
     // The stall is long enough to delay a wake-up by more than the slack of `relaxed`.
     cluster.wait_longer_for("a late wake-up", Duration::from_secs(60), || {
         cluster.daemon(2).ok()?.kill(Signal::SIGSTOP).ok()?;
         // Sleeps for the length of the stall, which is shorter than the guard's timeout.
         std::thread::sleep(Duration::from_millis(300));
         cluster.daemon(2).ok()?.kill(Signal::SIGCONT).ok()?;
-        let survey = json(&cluster, 0, &["timing", "--measure", "--json"]).ok()?;
-        (survey["members"]["ds3"]["late_us"].as_u64() > Some(150_000)).then_some(())
+        let measurement = json(&cluster, 0, &["timing", "--measure", "--json"]).ok()?;
+        (measurement["members"]["ds3"]["late_us"].as_u64() > Some(150_000)).then_some(())
     })?;
     let table = cluster.cli(0, &["timing", "--measure"])?;
     assert!(table.ends_with("this site bears the profile wan\n"), "{table}");

@@ -10,7 +10,7 @@ use leasehold_tests::{root, serving};
 use serde_json::{Value, json};
 
 /// The timeout in seconds for one run of the client. The client normally exits sooner.
-const WITHIN: &str = "120";
+const TIMEOUT_SECS: &str = "120";
 
 /// Debian's interpreter, which can import Debian's Python packages.
 const PYTHON: &str = "/usr/bin/python3";
@@ -30,7 +30,11 @@ impl Client {
         fs::create_dir_all(&work).expect("a directory");
         let data = root().join("tests/data/api");
         let status = Command::new("timeout")
-            .args([WITHIN, "protoc", "--plugin=protoc-gen-grpc_python=/usr/bin/grpc_python_plugin"])
+            .args([
+                TIMEOUT_SECS,
+                "protoc",
+                "--plugin=protoc-gen-grpc_python=/usr/bin/grpc_python_plugin",
+            ])
             .args(["-I", &root().join("proto/proto").display().to_string()])
             .args(["-I", &data.display().to_string()])
             .arg(format!("--python_out={}", work.display()))
@@ -42,18 +46,22 @@ impl Client {
     }
 
     /// Runs the client on a director's machine.
-    fn run(&self, cluster: &Cluster, director: usize, words: &[&str]) -> Result<String> {
+    fn run(&self, cluster: &Cluster, director: usize, args: &[&str]) -> Result<String> {
         let program = root().join("tests/data/api/client.py").display().to_string();
         let work = self.work.display().to_string();
-        let mut all = vec![WITHIN, PYTHON, program.as_str(), work.as_str()];
-        all.extend_from_slice(words);
-        let said = cluster.nodes()[director].host.run("timeout", &all)?;
-        if said.trim_end().ends_with("done") { Ok(said) } else { Err(LabError::Argument(said)) }
+        let mut all = vec![TIMEOUT_SECS, PYTHON, program.as_str(), work.as_str()];
+        all.extend_from_slice(args);
+        let output = cluster.nodes()[director].host.run("timeout", &all)?;
+        if output.trim_end().ends_with("done") {
+            Ok(output)
+        } else {
+            Err(LabError::Argument(output))
+        }
     }
 }
 
 #[test]
-fn a_python_client_speaks_it() -> Result<()> {
+fn a_python_client_can_use_the_api() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let client = Client::new(&cluster);
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
@@ -77,7 +85,7 @@ fn a_python_client_speaks_it() -> Result<()> {
     client.run(&cluster, 1, &["stranger", &address, &name, &file])?;
 
     // A member that is left alone has no leader, and reports that.
-    for director in (0..3).filter(|one| *one != follower) {
+    for director in (0..3).filter(|index| *index != follower) {
         cluster.daemon(director)?.kill_tree()?;
     }
     client.run(&cluster, follower, &["health", &own, "NOT_SERVING"])?;
@@ -90,7 +98,7 @@ fn a_python_client_speaks_it() -> Result<()> {
     let shown = cluster.cli(follower, &["status"])?;
     let none = format!("leader none: no quorum, or an election under way (last {was}, ");
     assert!(shown.contains(&none), "{shown}");
-    for director in (0..3).filter(|one| *one != follower) {
+    for director in (0..3).filter(|index| *index != follower) {
         cluster.mark_down(director);
         cluster.run(director)?;
     }
@@ -116,10 +124,10 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
         let file = client.work.join(format!("{role}.pem")).display().to_string();
         let bundle = cluster.cli(0, &["member", "certificate", "ops", "--role", role])?;
         fs::write(&file, bundle).expect("a file");
-        let said = client.run(&cluster, 0, &["calls", address, &name, &file])?;
-        println!("{role}: {}", said.replace('\n', ", "));
-        let verdicts: Vec<_> = said.lines().filter_map(|line| line.split_once(' ')).collect();
-        assert_eq!(verdicts.len(), proto().matches("  rpc ").count(), "{said}");
+        let output = client.run(&cluster, 0, &["calls", address, &name, &file])?;
+        println!("{role}: {}", output.replace('\n', ", "));
+        let verdicts: Vec<_> = output.lines().filter_map(|line| line.split_once(' ')).collect();
+        assert_eq!(verdicts.len(), proto().matches("  rpc ").count(), "{output}");
         for (call, verdict) in verdicts {
             let is_listed = allowed.contains(&format!("`{call}`"));
             assert_eq!(verdict == "allowed", is_listed, "{call} is {verdict} for {role}");
@@ -145,7 +153,7 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
 /// Simulates an upgrade to stricter validation: a member proposes a document that this version
 /// would refuse.
 #[test]
-fn a_document_that_is_valid_no_longer_is_not_gone_back_to() -> Result<()> {
+fn rollback_to_a_document_that_became_invalid_is_refused() -> Result<()> {
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.wait_for("a leader", Cluster::leader)?;
     let client = Client::new(&cluster);
@@ -168,18 +176,18 @@ fn a_document_that_is_valid_no_longer_is_not_gone_back_to() -> Result<()> {
     client.run(&cluster, 0, &["member", address, &name, &file, &command])?;
 
     let history = || cluster.cli(0, &["history", "--json"]);
-    let told: Value = serde_json::from_str(&history()?).expect("the history");
-    let bad = told["revisions"][0]["revision"].as_u64().expect("a revision").to_string();
+    let listed: Value = serde_json::from_str(&history()?).expect("the history");
+    let bad = listed["revisions"][0]["revision"].as_u64().expect("a revision").to_string();
     cluster.apply("toml", &document)?;
     let before = (history()?, cluster.cli(0, &["export"])?);
-    let told = format!(
+    let expected = format!(
         "revision {bad} can't be served any more: instance.VI_1.preempt_delay_ms: \
          preempt_delay_ms 2000000 is out of range; 0 to 1000000; `leasehold export --revision \
          {bad}` prints it, to be changed and applied"
     );
-    for words in [&["rollback", &bad] as &[&str], &["rollback", &bad, "--dry-run"]] {
-        let why = cluster.cli(0, words).expect_err("it is refused").to_string();
-        assert!(why.contains(&told), "{why}");
+    for args in [&["rollback", &bad] as &[&str], &["rollback", &bad, "--dry-run"]] {
+        let why = cluster.cli(0, args).expect_err("it is refused").to_string();
+        assert!(why.contains(&expected), "{why}");
     }
     assert_eq!((history()?, cluster.cli(0, &["export"])?), before, "nothing was changed");
     let printed = cluster.cli(0, &["export", "--revision", &bad])?;
@@ -233,13 +241,13 @@ fn missing(proto: &str, docs: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_call_or_field_that_is_not_told_of_is_missed() {
+fn an_undocumented_call_or_field_is_detected() {
     let proto = "service A {\n  rpc B(C) returns (D);\n}\nmessage C {\n  // e = 1;\n  \
                  optional uint64 e = 1;\n  enum F {\n    G = 0;\n  }\n}\nmessage D {}\n";
-    let told = "\n### `B`\n`C`: `e`, `G`; `D`\n";
-    assert_eq!(missing(proto, told), Vec::<String>::new());
-    assert_eq!(missing(proto, &told.replace("`e`", "e")), ["e of C"]);
-    assert_eq!(missing(proto, &told.replace("`G`", "G")), ["G of C"]);
-    assert_eq!(missing(proto, &told.replace("### `B`", "### B")), ["the call B"]);
+    let docs = "\n### `B`\n`C`: `e`, `G`; `D`\n";
+    assert_eq!(missing(proto, docs), Vec::<String>::new());
+    assert_eq!(missing(proto, &docs.replace("`e`", "e")), ["e of C"]);
+    assert_eq!(missing(proto, &docs.replace("`G`", "G")), ["G of C"]);
+    assert_eq!(missing(proto, &docs.replace("### `B`", "### B")), ["the call B"]);
     assert_eq!(missing(proto, "\n### `B`\n`C`\n# `e` `G`\n`D`\n"), ["e of C", "G of C"]);
 }

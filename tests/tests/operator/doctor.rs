@@ -23,18 +23,18 @@ fn examine(cluster: &Cluster, index: usize) -> (Vec<Value>, String) {
     let script = format!("{binary} --data-dir {data_dir} doctor --json; true");
     let json = node.host.run("sh", &["-c", &script]).expect("JSON");
     let mut found: Vec<Value> = serde_json::from_str(json.trim()).expect("JSON");
-    found.retain(|one| one["check"] != "disk");
+    found.retain(|finding| finding["check"] != "disk");
     (found, line)
 }
 
 fn failures(cluster: &Cluster, index: usize) -> Vec<String> {
     let (found, _) = examine(cluster, index);
-    let failed = found.iter().filter(|one| one["verdict"] == "failure");
-    failed.map(|one| one["finding"].as_str().expect("words").to_owned()).collect()
+    let failed = found.iter().filter(|finding| finding["verdict"] == "failure");
+    failed.map(|finding| finding["finding"].as_str().expect("words").to_owned()).collect()
 }
 
 #[test]
-fn what_is_broken_is_found_and_named() -> Result<()> {
+fn faults_are_found_and_reported() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip: IpAddr = VIP.parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;
@@ -48,9 +48,9 @@ fn what_is_broken_is_found_and_named() -> Result<()> {
     }
 
     // A machine outside the cluster has the VIP, like a forgotten keepalived router.
-    let stranger = Host::new("stranger")?;
-    let port = cluster.lan.attach(&stranger, "eth0", 77)?;
-    stranger.ip(&format!("addr add {VIP}/24 dev eth0"))?;
+    let outsider = Host::new("stranger")?;
+    let port = cluster.lan.attach(&outsider, "eth0", 77)?;
+    outsider.ip(&format!("addr add {VIP}/24 dev eth0"))?;
     let (found, line) = (failures(&cluster, 0), examine(&cluster, 0).1);
     let expected = format!(
         "{VIP} is held here, and {} on eth0 answers for it too: take it from that machine",
@@ -60,9 +60,9 @@ fn what_is_broken_is_found_and_named() -> Result<()> {
     assert!(line.contains("failed: "), "{line}");
     assert_eq!(failures(&cluster, 1).len(), 1, "two machines answer, says a third");
     cluster.cli(0, &["move", "VI_1", "--to", "ds2"])?;
-    let said = format!("{VIP} on eth0 is answered for by {} too", port.mac);
-    cluster.daemon(1)?.wait_for_line(&said, SOON)?;
-    stranger.ip(&format!("addr del {VIP}/24 dev eth0"))?;
+    let warning = format!("{VIP} on eth0 is answered for by {} too", port.mac);
+    cluster.daemon(1)?.wait_for_line(&warning, SOON)?;
+    outsider.ip(&format!("addr del {VIP}/24 dev eth0"))?;
 
     // A peer is cut off.
     cluster.lan.isolate(&cluster.nodes()[2].host)?;
@@ -74,13 +74,14 @@ fn what_is_broken_is_found_and_named() -> Result<()> {
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     let (found, _) = examine(&cluster, 0);
-    let said = |text: &str| found.iter().any(|one| one["finding"].to_string().contains(text));
-    assert!(said("no daemon answers on"), "{found:?}");
+    let has_finding =
+        |text: &str| found.iter().any(|finding| finding["finding"].to_string().contains(text));
+    assert!(has_finding("no daemon answers on"), "{found:?}");
     Ok(())
 }
 
 #[test]
-fn the_fence_of_a_node_that_is_no_more_is_named_and_removed() -> Result<()> {
+fn the_fence_of_a_former_node_is_reported_and_removed() -> Result<()> {
     let mut pins = Vec::new();
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip: IpAddr = VIP.parse().expect("an address");
@@ -99,15 +100,15 @@ fn the_fence_of_a_node_that_is_no_more_is_named_and_removed() -> Result<()> {
     let (binary, shown) = (find_binary()?.display().to_string(), data_dir.display().to_string());
     let listen = format!("{}:7400", cluster.nodes()[0].port.v4.expect("an address"));
     let peer = cluster.peer_address(1)?;
-    let words = ["--data-dir", &shown, "join", "--name", "ds1", "--listen", &listen, "--token"];
-    host.run(&binary, &[words.as_slice(), &[token.trim(), &peer]].concat())?;
+    let args = ["--data-dir", &shown, "join", "--name", "ds1", "--listen", &listen, "--token"];
+    host.run(&binary, &[args.as_slice(), &[token.trim(), &peer]].concat())?;
     pins.push(PinDir::new(pin_dir(&settings(&data_dir)))?);
     let daemon = Program::new("ds1", &binary).args(["--data-dir", &shown, "run"]).start(host)?;
     daemon.wait_for_line(" up ", SOON)?;
     cluster.wait_for("ds1 to be heard", |this| {
         let nodes = this.status(this.leader()?)?;
         let mut nodes = nodes["nodes"].as_array()?.iter();
-        nodes.any(|one| one["name"] == "ds1" && one["state"] == "up").then_some(())
+        nodes.any(|node| node["name"] == "ds1" && node["state"] == "up").then_some(())
     })?;
 
     let old = pin_dir(&lost);
@@ -137,18 +138,18 @@ fn pin_dir(settings: &Value) -> String {
 }
 
 #[test]
-fn a_stranger_that_answers_for_an_ipv6_vip_is_named() -> Result<()> {
+fn a_foreign_host_that_replies_for_an_ipv6_vip_is_reported() -> Result<()> {
     let cluster =
         Cluster::start(&Plan { subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) })?;
-    let stranger = Host::new("stranger")?;
-    let port = cluster.lan.attach(&stranger, "eth0", 77)?;
-    stranger.add_address("eth0", "fd77::100/64")?;
+    let outsider = Host::new("stranger")?;
+    let port = cluster.lan.attach(&outsider, "eth0", 77)?;
+    outsider.add_address("eth0", "fd77::100/64")?;
     let vip: IpAddr = "fd77::100".parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]).replace("/24", "/64"))?;
     let holder = cluster.wait_for_holder("VI_1")?;
     let line = format!("{vip} on eth0 is answered for by {} too", port.mac);
     cluster.daemon(holder)?.wait_for_line(&line, SOON)?;
     let found = failures(&cluster, holder);
-    assert!(found.iter().any(|one| one.contains(&port.mac.to_string())), "{found:?}");
+    assert!(found.iter().any(|finding| finding.contains(&port.mac.to_string())), "{found:?}");
     Ok(())
 }

@@ -76,13 +76,13 @@ const DIRECT: Site = Site {
     ],
 };
 
-fn say(cluster: &Cluster, director: usize, line: &str) -> Result<String> {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    cluster.cli(director, &words)
+fn run_line(cluster: &Cluster, director: usize, line: &str) -> Result<String> {
+    let args: Vec<&str> = line.split_whitespace().collect();
+    cluster.cli(director, &args)
 }
 
 fn refused(cluster: &Cluster, line: &str) -> String {
-    say(cluster, 1, line).expect_err(line).to_string()
+    run_line(cluster, 1, line).expect_err(line).to_string()
 }
 
 /// The document that results from importing the site's keepalived.conf files.
@@ -106,18 +106,18 @@ fn two_sites_from_nothing() -> Result<()> {
         let cluster = Cluster::start(&plan("192.168.1.0/24", "eth1")?)?;
         for site in [TUNNELS, DIRECT] {
             for (nth, line) in site.commands.iter().enumerate() {
-                let said = say(&cluster, nth % 3, line)?;
-                println!("leasehold {line}\n{said}");
+                let output = run_line(&cluster, nth % 3, line)?;
+                println!("leasehold {line}\n{output}");
             }
             assert_eq!(cluster.cli(2, &["export"])?.trim(), imported(&cluster, &site)?.trim());
             // Remove everything again. Removing the last instance needs `--allow-empty`.
             let vs = site.commands.iter().find(|line| line.starts_with("vs add ")).expect("one");
             let vs = vs.split_whitespace().find(|word| word.ends_with(":80")).expect("a name");
-            say(&cluster, 0, &format!("vs rm {vs}"))?;
+            run_line(&cluster, 0, &format!("vs rm {vs}"))?;
             let why = refused(&cluster, "instance rm VI_1");
             assert!(why.contains("--allow-empty"), "{why}");
-            say(&cluster, 1, "instance rm VI_1 --allow-empty")?;
-            say(&cluster, 1, "global set router_id=")?;
+            run_line(&cluster, 1, "instance rm VI_1 --allow-empty")?;
+            run_line(&cluster, 1, "global set router_id=")?;
             assert_eq!(cluster.cli(0, &["export"])?.trim(), "");
         }
         Ok(())
@@ -130,7 +130,7 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     cluster
         .apply("toml", &instance("VI_1", 51, &["192.168.1.100".parse().expect("an address")]))?;
     let before = revision(&cluster, 0)?;
-    let would = say(&cluster, 1, "vs add 192.168.1.100:80 -s rr --dry-run")?;
+    let would = run_line(&cluster, 1, "vs add 192.168.1.100:80 -s rr --dry-run")?;
     assert_eq!(
         would.trim(),
         format!(
@@ -138,24 +138,26 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
              192.168.1.100:80: 0 real servers\nnothing would move, as directors report themselves now"
         )
     );
-    assert_eq!(say(&cluster, 2, "export")?.matches("virtual_server").count(), 0);
+    assert_eq!(run_line(&cluster, 2, "export")?.matches("virtual_server").count(), 0);
 
-    let said = say(&cluster, 1, "vs add 192.168.1.100:80 -s rr")?;
-    let now = said.trim().strip_prefix("192.168.1.100:80 is added: revision ").expect("a revision");
+    let output = run_line(&cluster, 1, "vs add 192.168.1.100:80 -s rr")?;
+    let now =
+        output.trim().strip_prefix("192.168.1.100:80 is added: revision ").expect("a revision");
     let now: u64 = now.strip_suffix(" is in force").and_then(|now| now.parse().ok()).expect("one");
-    assert!(now > before, "{said}");
-    say(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.8:80 -w 3")?;
-    say(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.9:80 check=tcp retry=0")?;
-    let list = say(&cluster, 0, "vs list")?;
+    assert!(now > before, "{output}");
+    run_line(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.8:80 -w 3")?;
+    run_line(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.9:80 check=tcp retry=0")?;
+    let list = run_line(&cluster, 0, "vs list")?;
     assert_eq!(
         list,
         "192.168.1.100:80 lb_algo=rr\n  -> 192.168.1.8:80 weight=3\n  -> 192.168.1.9:80 \
          check=tcp check.retry=0\n"
     );
     let json: serde_json::Value =
-        serde_json::from_str(&say(&cluster, 0, "vs list 192.168.1.100 80 --json")?).expect("JSON");
+        serde_json::from_str(&run_line(&cluster, 0, "vs list 192.168.1.100 80 --json")?)
+            .expect("JSON");
     assert_eq!(json[0]["real_server"][0]["weight"], 3, "{json}");
-    let same = say(&cluster, 0, "rs set 192.168.1.100:80 192.168.1.8:80 weight=3")?;
+    let same = run_line(&cluster, 0, "rs set 192.168.1.100:80 192.168.1.8:80 weight=3")?;
     assert!(same.starts_with("nothing changed: it is so at revision "), "{same}");
 
     let at = revision(&cluster, 0)?;
@@ -172,10 +174,10 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     assert_eq!(revision(&cluster, 0)?, at, "nothing half done");
 
     // An override is deleted together with its real server.
-    say(&cluster, 0, "rs drain 192.168.1.100:80 192.168.1.8:80")?;
-    say(&cluster, 1, "vs rm 192.168.1.100:80")?;
-    say(&cluster, 2, "vs add 192.168.1.100:80 -s rr")?;
-    say(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.8:80")?;
+    run_line(&cluster, 0, "rs drain 192.168.1.100:80 192.168.1.8:80")?;
+    run_line(&cluster, 1, "vs rm 192.168.1.100:80")?;
+    run_line(&cluster, 2, "vs add 192.168.1.100:80 -s rr")?;
+    run_line(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.8:80")?;
     cluster.wait_for("the real server, undrained", |this| {
         let status = this.status(2)?;
         let real = &status["virtual_servers"][0]["real_servers"][0];
@@ -185,26 +187,31 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
 
 /// Each editor adds ten real servers, concurrently with the other editors. No server may be lost.
 #[test]
-fn of_eight_editors_none_loses_a_change() -> Result<()> {
+fn eight_concurrent_editors_lose_no_change() -> Result<()> {
     const EDITORS: u16 = 8;
     const EACH: u16 = 10;
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     cluster
         .apply("toml", &instance("VI_1", 51, &["192.168.1.100".parse().expect("an address")]))?;
-    say(&cluster, 0, "vs add 192.168.1.100:80 -s rr")?;
+    run_line(&cluster, 0, "vs add 192.168.1.100:80 -s rr")?;
     let before = revision(&cluster, 0)?;
     let edit = |editor: u16| -> Result<()> {
         for nth in 1..=EACH {
             let address = format!("10.{editor}.0.{nth}:80");
-            say(&cluster, usize::from(editor % 3), &format!("rs add 192.168.1.100:80 {address}"))?;
+            run_line(
+                &cluster,
+                usize::from(editor % 3),
+                &format!("rs add 192.168.1.100:80 {address}"),
+            )?;
         }
         Ok(())
     };
     std::thread::scope(|scope| -> Result<()> {
-        let editors: Vec<_> = (0..EDITORS).map(|one| scope.spawn(move || edit(one))).collect();
-        editors.into_iter().try_for_each(|one| one.join().expect("no panic"))
+        let editors: Vec<_> =
+            (0..EDITORS).map(|editor| scope.spawn(move || edit(editor))).collect();
+        editors.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
     })?;
-    let list = say(&cluster, 1, "vs list")?;
+    let list = run_line(&cluster, 1, "vs list")?;
     for editor in 0..EDITORS {
         for nth in 1..=EACH {
             let line = format!("-> 10.{editor}.0.{nth}:80\n");

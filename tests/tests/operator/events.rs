@@ -9,8 +9,8 @@ use leasehold_tests::http::{get, metric};
 use leasehold_tests::{Folder, INSTANCE, serving};
 use serde_json::Value;
 
-fn events(cluster: &Cluster, member: usize, words: &[&str]) -> Option<Vec<Value>> {
-    let text = cluster.cli(member, &[&["events", "--json"], words].concat()).ok()?;
+fn events(cluster: &Cluster, member: usize, args: &[&str]) -> Option<Vec<Value>> {
+    let text = cluster.cli(member, &[&["events", "--json"], args].concat()).ok()?;
     text.lines().map(|line| serde_json::from_str(line).ok()).collect()
 }
 
@@ -29,10 +29,11 @@ fn wait_for_event(cluster: &Cluster, member: usize, parts: &[&str]) -> Result<Va
 fn wait_for_status(
     cluster: &Cluster,
     member: usize,
-    is_it: impl Fn(&str) -> bool,
+    matches: impl Fn(&str) -> bool,
 ) -> Result<String> {
-    cluster
-        .wait_for("a status", |this| this.cli(member, &["status"]).ok().filter(|text| is_it(text)))
+    cluster.wait_for("a status", |this| {
+        this.cli(member, &["status"]).ok().filter(|text| matches(text))
+    })
 }
 
 fn name(cluster: &Cluster, member: usize) -> String {
@@ -40,7 +41,7 @@ fn name(cluster: &Cluster, member: usize) -> String {
 }
 
 #[test]
-fn every_member_tells_who_moved_a_vip_and_why_also_after_a_restart() -> Result<()> {
+fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result<()> {
     let (mut cluster, _) = serving()?;
     let first = cluster.wait_for_holder(INSTANCE)?;
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
@@ -65,8 +66,8 @@ fn every_member_tells_who_moved_a_vip_and_why_also_after_a_restart() -> Result<(
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
     Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
-    let heard = format!("the lease expired; {lost} was last heard at");
-    let expired = wait_for_event(&cluster, other, &[&heard])?;
+    let cause = format!("the lease expired; {lost} was last heard at");
+    let expired = wait_for_event(&cluster, other, &[&cause])?;
     assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
     wait_for_event(&cluster, other, &[&format!("{lost} is lost")])?;
     let host = &cluster.nodes()[other].host;
@@ -85,7 +86,7 @@ fn every_member_tells_who_moved_a_vip_and_why_also_after_a_restart() -> Result<(
 }
 
 #[test]
-fn a_lost_quorum_is_said_everywhere_and_so_is_its_return() -> Result<()> {
+fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let (mut cluster, _) = serving()?;
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let others = [(holder + 1) % 3, (holder + 2) % 3];
@@ -116,24 +117,24 @@ fn a_lost_quorum_is_said_everywhere_and_so_is_its_return() -> Result<()> {
     assert_eq!(get(&host, "/healthz").map(|answer| answer.0), Some(200));
     let desk = cluster.desk(holder);
     let [explain, history] = [desk.send(&["explain", INSTANCE]), desk.send(&["history"])]
-        .map(|errand| errand.answer(SOON).expect("an answer").unwrap_err().to_string());
+        .map(|command| command.answer(SOON).expect("an answer").unwrap_err().to_string());
     assert!(explain.contains("nobody can: 1 of 3 voters"), "{explain}");
     assert!(history.contains("no quorum") && !history.contains('{'), "{history}");
 
     cluster.lan.heal_all()?;
     cluster.daemon(holder)?.wait_for_line_after(mark, "quorum is back", SOON)?;
     let log = cluster.daemon(holder)?.output();
-    let said = log[mark..].iter().take_while(|line| !line.contains("quorum is back"));
-    let said: Vec<_> = said.filter(|line| line.contains("quorum lost")).collect();
-    assert!(said.len() == 1 && said[0].contains("ERROR"), "{said:#?}");
+    let logged = log[mark..].iter().take_while(|line| !line.contains("quorum is back"));
+    let logged: Vec<_> = logged.filter(|line| line.contains("quorum lost")).collect();
+    assert!(logged.len() == 1 && logged[0].contains("ERROR"), "{logged:#?}");
     // The events that the member recorded while it was isolated reach the other members.
     let alone = name(&cluster, holder);
     wait_for_event(&cluster, others[1], &[&format!("{alone} has no quorum")])?;
     wait_for_event(&cluster, others[1], &[&format!("{alone} has a quorum again")])?;
     cluster.wait_for("the VIP's silence to be on record", |this| {
         let all = events(this, others[1], &["--instance", INSTANCE])?;
-        let silent = |event: &Value| event["closed_ms"].as_u64().or(event["silent_ms"].as_u64());
-        all.iter().any(|event| silent(event) >= Some(1000)).then_some(())
+        let outage_ms = |event: &Value| event["closed_ms"].as_u64().or(event["silent_ms"].as_u64());
+        all.iter().any(|event| outage_ms(event) >= Some(1000)).then_some(())
     })?;
     cluster.wait_for("readiness", |_| get(&host, "/readyz").filter(|answer| answer.0 == 200))?;
     Ok(())
@@ -152,7 +153,8 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         flag.display()
     );
     cluster.apply_with("toml", &text, &["-m", "track the application"])?;
-    cluster.wait_for("ds1 to hold it", |this| this.holder(INSTANCE).filter(|one| *one == 0))?;
+    cluster
+        .wait_for("ds1 to hold it", |this| this.holder(INSTANCE).filter(|holder| *holder == 0))?;
     wait_for_event(&cluster, 1, &["applied revision", "track the application"])?;
 
     cluster.wait_for("a repair", |this| {
@@ -175,11 +177,11 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
     let cause = "ds1 has priority 71 (-30: script chk_app exited with 1";
     wait_for_event(&cluster, 1, &["moved from ds1 to ds2", cause, "ds2 has 100"])?;
 
-    let homeless = instance("VI_2", 52, &["192.168.1.101".parse().expect("an address")]);
+    let unservable = instance("VI_2", 52, &["192.168.1.101".parse().expect("an address")]);
     for node in cluster.nodes() {
         node.host.ip("link add down0 type veth peer name down1")?;
     }
-    cluster.apply("toml", &(text + &homeless.replace("eth0", "down0")))?;
+    cluster.apply("toml", &(text + &unservable.replace("eth0", "down0")))?;
     for member in 0..2 {
         let first = "NOBODY HOLDS VI_2: no director is eligible (ds1: interface down0 is down";
         wait_for_status(&cluster, member, |text| text.starts_with(first))?;
@@ -188,7 +190,7 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
 }
 
 #[test]
-fn news_waits_for_stalled_disks_and_costs_no_lease() -> Result<()> {
+fn events_wait_for_stalled_disks_and_cost_no_lease() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 128)), ..Plan::new(find_binary()?) };
     let (cluster, vip) = (Cluster::start(&plan)?, [192, 168, 1, 100].into());
     cluster.apply("toml", &(instance(INSTANCE, 88, &[vip]) + "director.ds1.priority = 150\n"))?;
@@ -207,9 +209,9 @@ fn news_waits_for_stalled_disks_and_costs_no_lease() -> Result<()> {
     let disks = || cluster.nodes().iter().filter_map(|node| node.disk());
     disks().try_for_each(|disk| disk.slow_syncs(Duration::from_secs(4)))?;
     cluster.nodes()[0].host.ip(&format!("address delete {vip}/24 dev eth0"))?;
-    let silence =
+    let outage =
         observer.wait_for_silence(vip, Duration::from_millis(1500), Duration::from_secs(4));
-    assert!(silence.is_err(), "the VIP fell silent");
+    assert!(outage.is_err(), "the VIP fell silent");
     disks().try_for_each(|disk| disk.slow_syncs(Duration::ZERO))?;
     wait_for_event(&cluster, 1, &["ds1", "192.168.1.100"]).map(drop)
 }

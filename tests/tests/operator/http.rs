@@ -40,12 +40,13 @@ fn wait_for_metric(cluster: &Cluster, series: &str, value: f64) -> Result<()> {
 
 /// The names of Leasehold's metrics in a text.
 fn names(text: &str) -> BTreeSet<&str> {
-    let words = text.split(|one: char| !one.is_ascii_alphanumeric() && one != '_');
+    let words =
+        text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
     words.filter(|word| word.starts_with("leasehold_")).collect()
 }
 
 #[test]
-fn metrics_pass_promtool_follow_the_facts_and_are_all_documented() -> Result<()> {
+fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> {
     let (cluster, web, _real) = site(vec!["--keepalived-metrics"])?;
     let host = &cluster.nodes()[0].host;
     let router = r#"{iname="VI_1",intf="eth0",vrid="51""#;
@@ -81,8 +82,8 @@ fn metrics_pass_promtool_follow_the_facts_and_are_all_documented() -> Result<()>
     let listed = cluster.cli(0, &["rs", "list", "192.168.1.100:80"])?;
     assert!(listed.contains("down") && listed.contains("refused"), "{listed}");
     cluster.wait_for("its event", |this| {
-        let told = "real server 192.168.1.9:80 of 192.168.1.100:80 is down for ds1";
-        this.cli(0, &["events", "--instance", INSTANCE]).ok().filter(|all| all.contains(told))
+        let expected = "real server 192.168.1.9:80 of 192.168.1.100:80 is down for ds1";
+        this.cli(0, &["events", "--instance", INSTANCE]).ok().filter(|all| all.contains(expected))
     })?;
     Ok(())
 }
@@ -109,7 +110,8 @@ fn the_listener_is_optional_read_only_and_bounded() -> Result<()> {
     cluster.wait_for("the port", |_| get(&host, "/readyz").filter(|answer| answer.0 == 200))?;
     assert!(host.enter(|| TcpStream::connect("192.168.1.1:9740"))?.is_err(), "loopback only");
 
-    let code = |request: &str| exchange(&host, &format!("{request}\r\n\r\n")).map(|one| one.0);
+    let code =
+        |request: &str| exchange(&host, &format!("{request}\r\n\r\n")).map(|response| response.0);
     assert_eq!(code("POST /metrics HTTP/1.1"), Some(405));
     assert_eq!(code("GET /node.json HTTP/1.1"), Some(404));
     assert_eq!(code("GET /status.json HTTP/1.1\r\nHost: example.com:9740"), Some(421));

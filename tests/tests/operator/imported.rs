@@ -13,26 +13,26 @@ fn instance(more: &str) -> String {
 /// Waits until the leader's `status` and `explain` both show `text`.
 fn wait_until_shown(cluster: &Cluster, text: &str) -> Result<()> {
     cluster.wait_for(text, |this| {
-        let shows = |words| this.cli(this.leader()?, words).ok().filter(|all| all.contains(text));
+        let shows = |args| this.cli(this.leader()?, args).ok().filter(|all| all.contains(text));
         shows(&["status"]).and(shows(&["explain", "A"])).map(drop)
     })
 }
 
 #[test]
-fn an_instance_without_vips_tells_its_script_of_each_epoch() -> Result<()> {
+fn an_instance_without_vips_notifies_its_script_of_each_epoch() -> Result<()> {
     let folder = Folder::readable();
-    let (sink, told) = folder.pipe("sink");
+    let (sink, lines) = folder.pipe("sink");
     let text = format!("#!/bin/sh\necho $LEASEHOLD_NODE $LEASEHOLD_EPOCH > {}\n", sink.display());
     let take = folder.program("take", &text);
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     cluster.apply("conf", &instance(&format!("notify_master {}", take.display())))?;
     let taken = || {
-        let line = next(&told);
+        let line = next(&lines);
         let (node, epoch) = line.split_once(' ').expect("a node and an epoch");
         (node.to_owned(), epoch.parse::<u64>().expect("a number"))
     };
     let (first, epoch) = taken();
-    let holder = cluster.nodes().iter().position(|one| one.name == first).expect("a director");
+    let holder = cluster.nodes().iter().position(|node| node.name == first).expect("a director");
     cluster.daemon(holder)?.kill_tree()?;
     cluster.mark_down(holder);
     let (_, later) = std::iter::repeat_with(taken).find(|(node, _)| *node != first).expect("one");
@@ -41,7 +41,7 @@ fn an_instance_without_vips_tells_its_script_of_each_epoch() -> Result<()> {
 }
 
 #[test]
-fn a_missing_check_is_ignored_until_it_is_there_and_each_director_runs_its_own() -> Result<()> {
+fn a_missing_script_is_ignored_until_it_exists_and_each_director_runs_its_own() -> Result<()> {
     let folder = Folder::readable();
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let files = [0, 1].map(|index| {

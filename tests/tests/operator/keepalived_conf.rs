@@ -58,10 +58,10 @@ fn keepalived_reads_every_document_that_leasehold_writes() -> Result<()> {
             let text = export(&binary, path, &director)?;
             let file = folder.join("keepalived.conf");
             fs::write(&file, as_root(&text)).expect("a file in the test's directory");
-            let told = verdict(&host, &file)?;
+            let complaints = verdict(&host, &file)?;
             texts += 1;
-            clean += usize::from(told.is_empty());
-            let unknown = told.iter().filter(|line| {
+            clean += usize::from(complaints.is_empty());
+            let unknown = complaints.iter().filter(|line| {
                 let mut known = EXPECTED.iter().map(|(words, _)| words).chain(&TWICE);
                 !known.any(|words| line.contains(words))
             });
@@ -105,7 +105,7 @@ fn directors(document: &Table) -> BTreeSet<String> {
     let instances = document.get("instance").and_then(Value::as_table);
     let instances = instances.into_iter().flat_map(Table::values);
     let mut all: BTreeSet<String> =
-        instances.flat_map(|one| in_table(one.get("director"))).collect();
+        instances.flat_map(|instance| in_table(instance.get("director"))).collect();
     all.extend(in_table(global).into_iter().filter(|name| !name.contains(' ')));
     if all.is_empty() {
         all.insert("ds1".to_owned());
@@ -155,8 +155,8 @@ fn export(binary: &Path, document: &Path, director: &str) -> Result<String> {
     let mut command = Command::new(binary);
     command.args(["export", "--keepalived", director, "--from"]).arg(document);
     let output = command.output().map_err(|error| LabError::Argument(error.to_string()))?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{} {director}: {said}", document.display());
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{} {director}: {stderr}", document.display());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -183,11 +183,11 @@ fn verdict(host: &Host, file: &Path) -> Result<Vec<String>> {
     // The lab has no DNS server, so keep the resolver's timeout short.
     command.env("RES_OPTIONS", "timeout:1 attempts:1");
     let output = command.output().map_err(|error| LabError::Argument(error.to_string()))?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     match output.status.code() {
         Some(0) => Ok(Vec::new()),
         // keepalived would run, but ignores or changes part of the file. Status 6 concerns scripts.
-        Some(5 | 6) => Ok(said.lines().map(str::to_owned).collect()),
-        other => Ok(vec![format!("keepalived ended with {other:?}: {said}")]),
+        Some(5 | 6) => Ok(stderr.lines().map(str::to_owned).collect()),
+        code => Ok(vec![format!("keepalived ended with {code:?}: {stderr}")]),
     }
 }

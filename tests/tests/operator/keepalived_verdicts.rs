@@ -15,7 +15,7 @@ use leasehold_tests::root;
 
 /// A program's verdict on one file, and its first diagnostic.
 struct Verdict {
-    word: &'static str,
+    outcome: &'static str,
     /// The total number of diagnostics.
     count: usize,
     first: String,
@@ -37,9 +37,9 @@ fn site() -> Result<Host> {
     Ok(host)
 }
 
-fn inside(host: &Host, words: &[&str]) -> Result<Output> {
+fn inside(host: &Host, args: &[&str]) -> Result<Output> {
     let mut command = Command::new("nsenter");
-    command.arg(format!("--net={}", host.path().display())).args(["timeout", "60"]).args(words);
+    command.arg(format!("--net={}", host.path().display())).args(["timeout", "60"]).args(args);
     command.env("RUST_LOG", "off");
     command.output().map_err(|error| LabError::Argument(error.to_string()))
 }
@@ -64,7 +64,7 @@ fn theirs(host: &Host, file: &Path) -> Result<Verdict> {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     // keepalived prints informational lines as well as complaints.
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let word = match output.status.code() {
+    let outcome = match output.status.code() {
         Some(0) => TAKEN,
         Some(5 | 6) => IN_PART,
         Some(_) | None => REFUSED,
@@ -76,7 +76,7 @@ fn theirs(host: &Host, file: &Path) -> Result<Verdict> {
         Some(_) | None => String::new(),
     };
     let first = lines.first().map_or_else(ended, |line| line.replace(&place, "("));
-    Ok(Verdict { word, count: lines.len(), first })
+    Ok(Verdict { outcome, count: lines.len(), first })
 }
 
 fn ours(host: &Host, file: &Path) -> Result<Verdict> {
@@ -84,18 +84,18 @@ fn ours(host: &Host, file: &Path) -> Result<Verdict> {
     let name = file.display().to_string();
     let output = inside(host, &[&binary, "import", &format!("ds1={name}")])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    let said = |line: &&str| line.contains(": warning: ") || line.contains(": error: ");
-    let lines: Vec<&str> = text.lines().filter(said).collect();
+    let is_diagnostic = |line: &&str| line.contains(": warning: ") || line.contains(": error: ");
+    let lines: Vec<&str> = text.lines().filter(is_diagnostic).collect();
     let is_error = |line: &&&str| line.contains(": error: ");
     // Show the first error if there is one, otherwise the first warning.
     let first = lines.iter().find(is_error).or(lines.first()).copied().unwrap_or_default();
     let first = first.trim_start_matches("leasehold: ").replace(&format!("{name}:"), "");
-    let word = match (output.status.code(), lines.is_empty()) {
+    let outcome = match (output.status.code(), lines.is_empty()) {
         (Some(0), true) => TAKEN,
         (Some(0), false) => IN_PART,
         (Some(_) | None, _) => REFUSED,
     };
-    Ok(Verdict { word, count: lines.len(), first })
+    Ok(Verdict { outcome, count: lines.len(), first })
 }
 
 /// The reason for each disagreement, by file name.
@@ -110,10 +110,10 @@ fn cell(verdict: &Verdict) -> String {
     let first = first.replace('|', "\\|").replace('<', "&lt;").replace('`', "'");
     let first = first.replace(|c: char| c.is_control() || c == '\u{fffd}', "?");
     match verdict.count {
-        0 if verdict.first.is_empty() => verdict.word.to_owned(),
-        0 => format!("{}: {first}", verdict.word),
-        1 => format!("{}: `{first}`", verdict.word),
-        more => format!("{}: `{first}` and {} more", verdict.word, more - 1),
+        0 if verdict.first.is_empty() => verdict.outcome.to_owned(),
+        0 => format!("{}: {first}", verdict.outcome),
+        1 => format!("{}: `{first}`", verdict.outcome),
+        more => format!("{}: `{first}` and {} more", verdict.outcome, more - 1),
     }
 }
 
@@ -143,9 +143,9 @@ fn every_disagreement_with_keepalived_is_explained() -> Result<()> {
     for file in files() {
         let (theirs, ours) = (theirs(&host, &file)?, ours(&host, &file)?);
         let name = file.file_stem().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        *counts.entry((theirs.word, ours.word)).or_insert(0) += 1;
+        *counts.entry((theirs.outcome, ours.outcome)).or_insert(0) += 1;
         let reason = reasons.get(&name);
-        if theirs.word == ours.word {
+        if theirs.outcome == ours.outcome {
             agree += 1;
             if reason.is_some() {
                 unexplained.push(format!("{name}: they agree, and a reason is given"));

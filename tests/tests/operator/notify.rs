@@ -10,24 +10,24 @@ use leasehold_lab::{Result, find_binary};
 use leasehold_tests::{Folder, next};
 
 #[test]
-fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() -> Result<()> {
+fn every_change_is_notified_with_its_epoch_and_a_hung_script_delays_no_lease() -> Result<()> {
     let folder = Folder::writable();
     let (pipe, lines) = folder.private_pipe("pipe");
     let (sink, scripts) = folder.pipe("sink");
     let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
-    let told = folder.program(
+    let program = folder.program(
         "told",
         &format!(
             "#!/bin/sh\necho \"$LEASEHOLD_NODE $* $LEASEHOLD_EPOCH $LEASEHOLD_VIPS\" > {}\n",
             sink.display()
         ),
     );
-    let vips = ["192.168.1.100", "192.168.1.101"].map(|one| one.parse().expect("an address"));
+    let vips = ["192.168.1.100", "192.168.1.101"].map(|vip| vip.parse().expect("an address"));
     let text = format!(
         "[global.alerts]\nnotify_fifo = \"{}\"\n{}notify = \"{}\"\n{}notify = \"/usr/bin/tail -f /dev/null\"\n",
         pipe.display(),
         instance("VI_1", 88, &vips[..1]),
-        told.display(),
+        program.display(),
         instance("VI_2", 89, &vips[1..]),
     );
     cluster.apply("toml", &text)?;
@@ -46,10 +46,13 @@ fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() ->
         assert_eq!(vips, "192.168.1.100");
         epochs.push(epoch.parse::<u64>().expect("a number"));
     }
-    assert!(epochs.is_sorted_by(|one, other| one < other), "{epochs:?}");
+    assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "{epochs:?}");
     let status = cluster.status(holder).expect("the daemon answers");
-    let held =
-        status["instances"].as_array().expect("a list").iter().find(|one| one["name"] == "VI_1");
+    let held = status["instances"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|entry| entry["name"] == "VI_1");
     let held = held.expect("VI_1 is there");
     assert_eq!(
         (held["holder"].as_str(), held["epoch"].as_u64()),
@@ -67,7 +70,7 @@ fn every_change_is_told_with_its_epoch_and_a_hanging_script_delays_no_lease() ->
 }
 
 #[test]
-fn a_stop_is_told_after_the_lease_is_given_up() -> Result<()> {
+fn a_stop_is_notified_after_the_lease_is_released() -> Result<()> {
     let folder = Folder::writable();
     let (sink, scripts) = folder.pipe("sink");
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
@@ -76,11 +79,11 @@ fn a_stop_is_told_after_the_lease_is_given_up() -> Result<()> {
         "#!/bin/sh\necho \"$3 $(ip addr show | grep -c 192.168.1.100)\" > {}\n",
         sink.display()
     );
-    let told = folder.program("told", &text);
+    let program = folder.program("told", &text);
     let vip = "192.168.1.100".parse().expect("an address");
     cluster.apply(
         "toml",
-        &format!("{}notify = \"{}\"\n", instance("VI_1", 88, &[vip]), told.display()),
+        &format!("{}notify = \"{}\"\n", instance("VI_1", 88, &[vip]), program.display()),
     )?;
     for word in ["BACKUP", "MASTER"] {
         assert!(next(&scripts).starts_with(word));
@@ -193,7 +196,7 @@ fn the_example_for_aws_moves_for_a_later_epoch_and_refuses_an_earlier_one() {
 /// The script is delayed between its claim and its move. It detects the newer claim and moves the
 /// address to the newer holder.
 #[test]
-fn the_example_for_aws_mends_what_it_did_too_late() {
+fn the_example_for_aws_corrects_a_late_move() {
     let cloud = Cloud::new();
     fs::write(cloud.0.join("late"), "eni-2\n").expect("a file");
     let late = cloud.run(7, "eni-1");
@@ -230,8 +233,8 @@ fn the_example_for_aws_runs_as_notify_master() -> Result<()> {
         })
     };
     let holder = follows()?;
-    let other = 1 - holder;
-    cluster.cli(holder, &["move", "VI_1", "--to", &cluster.nodes()[other].name])?;
-    assert_eq!(follows()?, other);
+    let next_holder = 1 - holder;
+    cluster.cli(holder, &["move", "VI_1", "--to", &cluster.nodes()[next_holder].name])?;
+    assert_eq!(follows()?, next_holder);
     Ok(())
 }

@@ -10,40 +10,40 @@ use std::process::{Command, Output};
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::{Host, LabError, Result, find_binary};
 
-struct Desk {
+struct Session {
     cluster: Cluster,
     binary: PathBuf,
     root: PathBuf,
-    said: String,
+    transcript: String,
 }
 
-impl Desk {
-    fn new() -> Result<Desk> {
+impl Session {
+    fn new() -> Result<Session> {
         let binary = find_binary()?;
         let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(binary.clone()) })?;
         let root = cluster.nodes()[0].data_dir.parent().expect("a parent").to_owned();
-        Ok(Desk { cluster, binary, root, said: String::new() })
+        Ok(Session { cluster, binary, root, transcript: String::new() })
     }
 
     fn host(&self) -> &Host {
         &self.cluster.nodes()[0].host
     }
 
-    fn output(&self, data_dir: &Path, words: &[&str], user: Option<&str>) -> Result<Output> {
+    fn output(&self, data_dir: &Path, args: &[&str], user: Option<&str>) -> Result<Output> {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", self.host().path().display()));
         if let Some(user) = user {
             command.args(["--setuid", user]);
         }
-        command.arg(&self.binary).arg("--data-dir").arg(data_dir).args(words);
+        command.arg(&self.binary).arg("--data-dir").arg(data_dir).args(args);
         // Colour and log lines would differ from run to run.
         command.env("RUST_LOG", "off");
         command.output().map_err(|error| LabError::Argument(error.to_string()))
     }
 
     /// Runs a command, and records its standard error and exit status.
-    fn ask(&mut self, what: &str, data_dir: &str, words: &[&str]) -> Result<()> {
-        let output = self.output(&self.root.join(data_dir), words, None)?;
+    fn ask(&mut self, what: &str, data_dir: &str, args: &[&str]) -> Result<()> {
+        let output = self.output(&self.root.join(data_dir), args, None)?;
         self.note(what, &output);
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Desk {
         let text = without_revision(&text);
         let code =
             output.status.code().map_or_else(|| "signal".to_owned(), |code| code.to_string());
-        write!(self.said, "# {what} (exit {code})\n{}\n\n", text.trim_end())
+        write!(self.transcript, "# {what} (exit {code})\n{}\n\n", text.trim_end())
             .expect("writing to a string can't fail");
     }
 }
@@ -94,40 +94,60 @@ fn instance(extra: &str) -> String {
 
 const VIP: &str = "virtual_ipaddress = [\"192.168.1.100/24\"]";
 
-fn configurations(desk: &mut Desk) -> Result<()> {
-    desk.apply("TOML that is none", "a.toml", "[instance.VI_1\n")?;
-    desk.apply("an unknown key", "b.toml", &instance(&format!("{VIP}\nvirtual_roter_id = 3")))?;
-    desk.apply("a wrong type", "c.toml", &instance(&format!("{VIP}\npriority = \"high\"")))?;
-    desk.apply(
+fn configurations(session: &mut Session) -> Result<()> {
+    session.apply("TOML that is none", "a.toml", "[instance.VI_1\n")?;
+    session.apply(
+        "an unknown key",
+        "b.toml",
+        &instance(&format!("{VIP}\nvirtual_roter_id = 3")),
+    )?;
+    session.apply("a wrong type", "c.toml", &instance(&format!("{VIP}\npriority = \"high\"")))?;
+    session.apply(
         "a router id out of range",
         "d.toml",
         &format!("[instance.a]\nvirtual_router_id = 256\ninterface = \"eth0\"\n{VIP}\n"),
     )?;
-    desk.apply("a priority out of range", "e.toml", &instance(&format!("{VIP}\npriority = 0")))?;
-    desk.apply("no such address", "g.toml", &instance("virtual_ipaddress = [\"192.168.1.300\"]"))?;
-    desk.apply("a multicast address", "h.toml", &instance("virtual_ipaddress = [\"224.0.0.1\"]"))?;
+    session.apply(
+        "a priority out of range",
+        "e.toml",
+        &instance(&format!("{VIP}\npriority = 0")),
+    )?;
+    session.apply(
+        "no such address",
+        "g.toml",
+        &instance("virtual_ipaddress = [\"192.168.1.300\"]"),
+    )?;
+    session.apply(
+        "a multicast address",
+        "h.toml",
+        &instance("virtual_ipaddress = [\"224.0.0.1\"]"),
+    )?;
     let twice = "virtual_ipaddress = [\"192.168.1.100/24\", \"192.168.1.100/24\"]";
-    desk.apply("an address twice", "i.toml", &instance(twice))?;
+    session.apply("an address twice", "i.toml", &instance(twice))?;
     let mixed = "virtual_ipaddress = [\"192.168.1.100/24\", \"fd00::1/64\"]";
-    desk.apply("families mixed", "j.toml", &instance(mixed))?;
-    desk.apply(
+    session.apply("families mixed", "j.toml", &instance(mixed))?;
+    session.apply(
         "no such prefix",
         "k.toml",
         &instance("virtual_ipaddress = [\"192.168.1.100/33\"]"),
     )?;
-    desk.apply("braces that do not close", "m.conf", "vrrp_instance VI_1 {\n    interface eth0\n")?;
-    desk.apply(
+    session.apply(
+        "braces that do not close",
+        "m.conf",
+        "vrrp_instance VI_1 {\n    interface eth0\n",
+    )?;
+    session.apply(
         "keywords not served, and one that is unknown",
         "n.conf",
         "vrrp_instance VI_1 {\n    interface eth0\n    virtual_router_id 88\n    colour blue\n    \
          track_src_ip\n    virtual_ipaddress {\n        192.168.1.100/24\n    }\n}\n",
     )?;
-    desk.apply("a name that tells no format", "o.txt", VIP)?;
-    desk.ask("a file that is not there", "ds1", &["apply", "/nonexistent.toml"])?;
-    desk.apply("a good one, to compare with", "p.toml", &instance(VIP))?;
-    let good = desk.root.join("p.toml").display().to_string();
-    desk.ask("a revision that has passed", "ds1", &["apply", &good, "--if-revision", "1"])?;
-    desk.ask("import without a node's name", "ds1", &["import", "ds1.conf"])
+    session.apply("a name that tells no format", "o.txt", VIP)?;
+    session.ask("a file that is not there", "ds1", &["apply", "/nonexistent.toml"])?;
+    session.apply("a good one, to compare with", "p.toml", &instance(VIP))?;
+    let good = session.root.join("p.toml").display().to_string();
+    session.ask("a revision that has passed", "ds1", &["apply", &good, "--if-revision", "1"])?;
+    session.ask("import without a node's name", "ds1", &["import", "ds1.conf"])
 }
 
 /// Each case adds one error to an otherwise valid instance.
@@ -156,9 +176,9 @@ const VRRP: [(&str, &str); 22] = [
     ("a webhook by TLS", "[global.alerts]\nwebhook = [\"https://example.org/\"]"),
 ];
 
-fn vrrp(desk: &mut Desk) -> Result<()> {
+fn vrrp(session: &mut Session) -> Result<()> {
     for (what, more) in VRRP {
-        desk.apply(what, "v.toml", &instance(&format!("{VIP}\n{more}")))?;
+        session.apply(what, "v.toml", &instance(&format!("{VIP}\n{more}")))?;
     }
     Ok(())
 }
@@ -192,7 +212,7 @@ const VIRTUAL_SERVERS: [(&str, &str, &str); 20] = [
     ("an unknown check", "", "{ address = \"10.9.0.1:80\", check = [{ type = \"pong\" }] }"),
 ];
 
-fn virtual_servers(desk: &mut Desk) -> Result<()> {
+fn virtual_servers(session: &mut Session) -> Result<()> {
     let server = |more: &str, real: &str| {
         format!(
             "[[virtual_server]]\naddress = \"192.168.1.100:80\"\n{more}\nreal_server = [{real}]\n"
@@ -200,33 +220,37 @@ fn virtual_servers(desk: &mut Desk) -> Result<()> {
     };
     for (what, more, real) in VIRTUAL_SERVERS {
         let text = instance(VIP) + &server(more, real);
-        desk.apply(what, "s.toml", &text)?;
+        session.apply(what, "s.toml", &text)?;
     }
     let twice = instance(VIP) + &server("", "") + &server("", "");
-    desk.apply("a service twice", "s.toml", &twice)?;
+    session.apply("a service twice", "s.toml", &twice)?;
     let every = instance(VIP) + &server("", "").replace(":80", ":0");
-    desk.apply("port 0 without persistence", "s.toml", &every)?;
+    session.apply("port 0 without persistence", "s.toml", &every)?;
     let mark = "[[virtual_server]]\nfwmark = 0\nreal_server = []\n";
-    desk.apply("a mark that is none", "s.toml", &(instance(VIP) + mark))?;
+    session.apply("a mark that is none", "s.toml", &(instance(VIP) + mark))?;
     let group = "[[virtual_server]]\ngroup = \"web\"\nreal_server = []\n";
-    desk.apply("an unknown group", "s.toml", &(instance(VIP) + group))?;
-    let realserver = |words: &[&'static str]| [&["realserver", "up", "--vip"], words].concat();
-    desk.ask("realserver, no address", "ds1", &realserver(&["web", "--mode", "dr"]))?;
-    desk.ask("realserver, a loopback VIP", "ds1", &realserver(&["127.0.0.1", "--mode", "dr"]))?;
-    desk.ask("realserver, no such mode", "ds1", &realserver(&["10.0.0.1", "--mode", "dnat"]))
+    session.apply("an unknown group", "s.toml", &(instance(VIP) + group))?;
+    let realserver = |args: &[&'static str]| [&["realserver", "up", "--vip"], args].concat();
+    session.ask("realserver, no address", "ds1", &realserver(&["web", "--mode", "dr"]))?;
+    session.ask(
+        "realserver, a loopback VIP",
+        "ds1",
+        &realserver(&["127.0.0.1", "--mode", "dr"]),
+    )?;
+    session.ask("realserver, no such mode", "ds1", &realserver(&["10.0.0.1", "--mode", "dnat"]))
 }
 
-fn commands(desk: &mut Desk) -> Result<()> {
-    desk.ask("no such instance", "ds1", &["explain", "VI_9"])?;
-    desk.ask("no such instance to move", "ds1", &["move", "VI_9", "--to", "ds1"])?;
-    desk.ask("no such node to move to", "ds1", &["move", "VI_1", "--to", "ds9"])?;
-    desk.ask("no such node to drain", "ds1", &["drain", "ds9"])?;
-    desk.ask("the last voter", "ds1", &["member", "remove", "ds1"])?;
-    desk.ask("no such command", "ds1", &["frobnicate"])?;
-    desk.ask("no daemon", "empty", &["status"])
+fn commands(session: &mut Session) -> Result<()> {
+    session.ask("no such instance", "ds1", &["explain", "VI_9"])?;
+    session.ask("no such instance to move", "ds1", &["move", "VI_9", "--to", "ds1"])?;
+    session.ask("no such node to move to", "ds1", &["move", "VI_1", "--to", "ds9"])?;
+    session.ask("no such node to drain", "ds1", &["drain", "ds9"])?;
+    session.ask("the last voter", "ds1", &["member", "remove", "ds1"])?;
+    session.ask("no such command", "ds1", &["frobnicate"])?;
+    session.ask("no daemon", "empty", &["status"])
 }
 
-fn real_servers(desk: &mut Desk) -> Result<()> {
+fn real_servers(session: &mut Session) -> Result<()> {
     let server = |address: &str, protocol: &str, real: &str| {
         format!(
             "[[virtual_server]]\naddress = \"{address}\"\nprotocol = \"{protocol}\"\n\
@@ -235,38 +259,38 @@ fn real_servers(desk: &mut Desk) -> Result<()> {
     };
     let drain = |server, real| ["rs", "drain", server, real];
     let vs = "192.168.1.100:80";
-    desk.ask("no virtual servers", "ds1", &drain(vs, "10.0.0.9:80"))?;
+    session.ask("no virtual servers", "ds1", &drain(vs, "10.0.0.9:80"))?;
     let servers = server(vs, "tcp", "{ address = \"10.0.0.9:80\" }")
         + &server("192.168.1.100:53", "udp", "{ address = \"10.0.0.9:53\" }")
         + &server("192.168.1.100:81", "tcp", "");
-    desk.apply("(virtual servers)", "rs.toml", &format!("{}{servers}", instance(VIP)))?;
-    desk.ask("no such virtual server", "ds1", &drain("192.168.1.100:8080", "10.0.0.9:80"))?;
-    desk.ask("another protocol", "ds1", &drain("192.168.1.100:53", "10.0.0.9:53"))?;
-    desk.ask("no such group", "ds1", &drain("web", "10.0.0.9:80"))?;
-    desk.ask("no such real server", "ds1", &drain(vs, "10.0.0.8:80"))?;
-    desk.ask("a real server's wrong port", "ds1", &["rs", "enable", vs, "10.0.0.9:81"])?;
-    desk.ask("no real server at all", "ds1", &["rs", "disable", "192.168.1.100:81", "x"])?;
+    session.apply("(virtual servers)", "rs.toml", &format!("{}{servers}", instance(VIP)))?;
+    session.ask("no such virtual server", "ds1", &drain("192.168.1.100:8080", "10.0.0.9:80"))?;
+    session.ask("another protocol", "ds1", &drain("192.168.1.100:53", "10.0.0.9:53"))?;
+    session.ask("no such group", "ds1", &drain("web", "10.0.0.9:80"))?;
+    session.ask("no such real server", "ds1", &drain(vs, "10.0.0.8:80"))?;
+    session.ask("a real server's wrong port", "ds1", &["rs", "enable", vs, "10.0.0.9:81"])?;
+    session.ask("no real server at all", "ds1", &["rs", "disable", "192.168.1.100:81", "x"])?;
     let weigh = |weight| ["rs", "weight", vs, "10.0.0.9:80", weight];
-    desk.ask("a weight that is too great", "ds1", &weigh("65536"))?;
-    desk.ask("a weight that is none", "ds1", &weigh("heavy"))?;
-    desk.ask("(a weight)", "ds1", &weigh("0"))?;
-    desk.ask("no real server named", "ds1", &["rs", "drain", vs])
+    session.ask("a weight that is too great", "ds1", &weigh("65536"))?;
+    session.ask("a weight that is none", "ds1", &weigh("heavy"))?;
+    session.ask("(a weight)", "ds1", &weigh("0"))?;
+    session.ask("no real server named", "ds1", &["rs", "drain", vs])
 }
 
-fn beginnings(desk: &mut Desk) -> Result<()> {
+fn startup(session: &mut Session) -> Result<()> {
     let init = ["init", "--name", "x", "--listen", "192.168.1.1:7500"];
-    desk.ask("a directory that is a node already", "ds1", &init)?;
-    desk.ask(
+    session.ask("a directory that is a node already", "ds1", &init)?;
+    session.ask(
         "a listen address that is everyone's",
         "n1",
         &["init", "--name", "x", "--listen", "0.0.0.0:7400"],
     )?;
-    desk.ask(
+    session.ask(
         "a listen address without a port",
         "n1",
         &["init", "--name", "x", "--listen", "192.168.1.1"],
     )?;
-    desk.ask(
+    session.ask(
         "a name with a blank",
         "n1",
         &["init", "--name", "x y", "--listen", "192.168.1.1:7500"],
@@ -283,113 +307,121 @@ fn beginnings(desk: &mut Desk) -> Result<()> {
             "192.168.1.1:7400",
         ]
     };
-    desk.ask("a token that is none", "n1", &join("hello"))?;
-    desk.ask("a directory that is no node", "n1", &["run"])?;
-    desk.ask("a second daemon", "ds1", &["run"])?;
+    session.ask("a token that is none", "n1", &join("hello"))?;
+    session.ask("a directory that is no node", "n1", &["run"])?;
+    session.ask("a second daemon", "ds1", &["run"])?;
     // Initialize a separate node on the port that the first node's daemon uses.
-    desk.ask(
+    session.ask(
         "(a node with the same port)",
         "n2",
         &["init", "--name", "x", "--listen", "192.168.1.1:7400"],
     )?;
-    desk.ask("a port in use", "n2", &["run"])?;
-    desk.ask("(another node)", "n3", &["init", "--name", "x", "--listen", "192.168.1.99:7400"])?;
-    let user = desk.output(&desk.root.join("n3"), &["run"], Some("65534"))?;
-    desk.note("not root", &user);
-    let settings = desk.root.join("n3/node.json");
+    session.ask("a port in use", "n2", &["run"])?;
+    session.ask(
+        "(another node)",
+        "n3",
+        &["init", "--name", "x", "--listen", "192.168.1.99:7400"],
+    )?;
+    let user = session.output(&session.root.join("n3"), &["run"], Some("65534"))?;
+    session.note("not root", &user);
+    let settings = session.root.join("n3/node.json");
     fs::write(&settings, "{").expect("the test's own file");
-    desk.ask("damaged settings", "n3", &["run"])?;
-    let node = desk.root.join("n2/store/raft");
+    session.ask("damaged settings", "n3", &["run"])?;
+    let node = session.root.join("n2/store/raft");
     fs::create_dir_all(&node).expect("the test's own directory");
     fs::write(node.join("log.redb"), "this is no database").expect("the test's own file");
-    desk.ask("a damaged store", "n2", &["run"])
+    session.ask("a damaged store", "n2", &["run"])
 }
 
-fn tokens(desk: &mut Desk) -> Result<()> {
+fn tokens(session: &mut Session) -> Result<()> {
     fn join<'a>(name: &'a str, listen: &'a str, token: &'a str) -> [&'a str; 8] {
         ["join", "--name", name, "--listen", listen, "--token", token, "192.168.1.1:7400"]
     }
-    let expiring = desk.cluster.cli(0, &["token", "create", "--expires", "1"])?;
-    let token = desk.cluster.cli(0, &["token", "create"])?;
+    let expiring = session.cluster.cli(0, &["token", "create", "--expires", "1"])?;
+    let token = session.cluster.cli(0, &["token", "create"])?;
     let (expiring, token) = (expiring.trim().to_owned(), token.trim().to_owned());
-    desk.ask("(a token, used)", "j1", &join("j1", "192.168.1.91:7400", &token))?;
-    desk.ask("a token that was used", "j2", &join("j2", "192.168.1.92:7400", &token))?;
-    desk.cluster.wait_for("the token to expire", |_| {
-        let output =
-            desk.output(&desk.root.join("j3"), &join("ds1", "192.168.1.93:7400", &expiring), None);
-        let said = String::from_utf8_lossy(&output.ok()?.stderr).into_owned();
+    session.ask("(a token, used)", "j1", &join("j1", "192.168.1.91:7400", &token))?;
+    session.ask("a token that was used", "j2", &join("j2", "192.168.1.92:7400", &token))?;
+    session.cluster.wait_for("the token to expire", |_| {
+        let output = session.output(
+            &session.root.join("j3"),
+            &join("ds1", "192.168.1.93:7400", &expiring),
+            None,
+        );
+        let stderr = String::from_utf8_lossy(&output.ok()?.stderr).into_owned();
         // Until the token expires, the error is that the name is already in use.
-        said.contains("expired").then_some(())
+        stderr.contains("expired").then_some(())
     })?;
-    desk.ask("a token that has expired", "j3", &join("j3", "192.168.1.93:7400", &expiring))?;
+    session.ask("a token that has expired", "j3", &join("j3", "192.168.1.93:7400", &expiring))?;
     let short = ["token", "create", "--expires", "0"];
-    desk.ask("a token for no time", "ds1", &short)?;
+    session.ask("a token for no time", "ds1", &short)?;
     let subnet = "192.168.2.0/24";
-    let other = Cluster::start(&Plan { directors: 1, subnet, ..Plan::new(desk.binary.clone()) })?;
-    let foreign = other.cli(0, &["token", "create"])?;
+    let other_cluster =
+        Cluster::start(&Plan { directors: 1, subnet, ..Plan::new(session.binary.clone()) })?;
+    let foreign = other_cluster.cli(0, &["token", "create"])?;
     let foreign = join("j4", "192.168.1.94:7400", foreign.trim()).map(str::to_owned);
     let foreign: Vec<&str> = foreign.iter().map(String::as_str).collect();
-    desk.ask("a token of another cluster", "j4", &foreign)
+    session.ask("a token of another cluster", "j4", &foreign)
 }
 
-fn disks(desk: &mut Desk) -> Result<()> {
+fn disks(session: &mut Session) -> Result<()> {
     let init = ["init", "--name", "x", "--listen", "192.168.1.1:7500"];
-    let disk = desk.root.join("disk");
+    let disk = session.root.join("disk");
     fs::create_dir(&disk).expect("the test's own directory");
     let at = disk.display().to_string();
     let mounted = |options: &str| {
-        let words = ["-t", "tmpfs", "-o", options, "none", &at];
-        assert!(Command::new("mount").args(words).status().expect("mount").success());
+        let args = ["-t", "tmpfs", "-o", options, "none", &at];
+        assert!(Command::new("mount").args(args).status().expect("mount").success());
     };
     let unmounted = || {
         assert!(Command::new("umount").arg(&at).status().expect("umount").success());
     };
     mounted("ro");
-    desk.ask("a read-only disk", "disk/n", &init)?;
+    session.ask("a read-only disk", "disk/n", &init)?;
     unmounted();
     mounted("size=8k");
-    desk.ask("a full disk", "disk/n", &init)?;
+    session.ask("a full disk", "disk/n", &init)?;
     unmounted();
-    desk.ask("(a node)", "n5", &["init", "--name", "x", "--listen", "192.168.1.1:7500"])?;
-    let log = desk.root.join("n5/store/raft/log.sled");
+    session.ask("(a node)", "n5", &["init", "--name", "x", "--listen", "192.168.1.1:7500"])?;
+    let log = session.root.join("n5/store/raft/log.sled");
     fs::create_dir_all(&log).expect("the test's own directory");
-    desk.ask("a log that sled wrote", "n5", &["run"])?;
-    desk.ask("recover, of a node that never ran", "n2", &["recover"])?;
-    desk.ask("recover, beside a daemon", "ds1", &["recover"])
+    session.ask("a log that sled wrote", "n5", &["run"])?;
+    session.ask("recover, of a node that never ran", "n2", &["recover"])?;
+    session.ask("recover, beside a daemon", "ds1", &["recover"])
 }
 
-fn interfaces(desk: &mut Desk) -> Result<()> {
+fn interfaces(session: &mut Session) -> Result<()> {
     let missing = instance(VIP).replace("eth0", "eth9");
-    desk.apply("(an interface that is missing)", "q.toml", &missing)?;
-    let explained = desk.cluster.wait_for("the instance to be given up", |this| {
+    session.apply("(an interface that is missing)", "q.toml", &missing)?;
+    let explained = session.cluster.wait_for("the instance to be given up", |this| {
         let text = this.cli(0, &["explain", "VI_1"]).ok()?;
         // `explain` names the interface from the moment the lease is released.
         (text.contains("eth9") && !text.contains("holds it")).then_some(text)
     })?;
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");
-    write!(desk.said, "# what explain says of it\n{}\n\n", why.trim())
+    write!(session.transcript, "# what explain says of it\n{}\n\n", why.trim())
         .expect("writing to a string can't fail");
-    desk.ask("import of nothing", "ds1", &["import", "ds1=/dev/null"])?;
-    desk.apply("an empty file", "r.TOML", "")
+    session.ask("import of nothing", "ds1", &["import", "ds1=/dev/null"])?;
+    session.apply("an empty file", "r.TOML", "")
 }
 
 #[test]
 fn every_refusal_says_what_where_and_what_to_do() -> Result<()> {
-    let mut desk = Desk::new()?;
-    configurations(&mut desk)?;
-    vrrp(&mut desk)?;
-    virtual_servers(&mut desk)?;
-    commands(&mut desk)?;
-    real_servers(&mut desk)?;
-    beginnings(&mut desk)?;
-    disks(&mut desk)?;
-    interfaces(&mut desk)?;
-    tokens(&mut desk)?;
+    let mut session = Session::new()?;
+    configurations(&mut session)?;
+    vrrp(&mut session)?;
+    virtual_servers(&mut session)?;
+    commands(&mut session)?;
+    real_servers(&mut session)?;
+    startup(&mut session)?;
+    disks(&mut session)?;
+    interfaces(&mut session)?;
+    tokens(&mut session)?;
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/refusals.txt");
     if std::env::var_os("LEASEHOLD_REWRITE").is_some() {
-        fs::write(&file, &desk.said).expect("the file is writable");
+        fs::write(&file, &session.transcript).expect("the file is writable");
     }
     let expected = fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(desk.said, expected, "if the new words are better: LEASEHOLD_REWRITE=1");
+    assert_eq!(session.transcript, expected, "if the new words are better: LEASEHOLD_REWRITE=1");
     Ok(())
 }

@@ -13,7 +13,7 @@ const INSTANCE: &str = "VI_1";
 const PROFILE: &str = "lifetime";
 
 #[test]
-fn an_address_that_ends_by_itself_has_one_answerer() -> Result<()> {
+fn an_expiring_address_has_one_answerer() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let run = vec!["--fence", "address-lifetime"];
     let mut cluster = Cluster::start(&Plan { profile: PROFILE, run, ..Plan::new(find_binary()?) })?;
@@ -22,15 +22,15 @@ fn an_address_that_ends_by_itself_has_one_answerer() -> Result<()> {
     assert_eq!((&loss.before, loss.duplicates), (&loss.after, 0), "{loss:?}");
     assert!(loss.outage_ms() < 1000.0, "a leader's loss costs no holder its address: {loss:?}");
     for fault in [Fault::Move, Fault::KillDaemon, Fault::KillAll, Fault::Partition] {
-        let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;
-        assert_eq!(trial.duplicates, 0, "{trial:?}");
-        assert_ne!(trial.before, trial.after, "{trial:?}");
+        let outcome = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+        assert_eq!(outcome.duplicates, 0, "{outcome:?}");
+        assert_ne!(outcome.before, outcome.after, "{outcome:?}");
     }
     let programs = std::fs::read_dir("/sys/fs/bpf/leasehold").into_iter().flatten().flatten();
     let settings =
         std::fs::read_to_string(cluster.nodes()[0].data_dir.join("node.json")).expect("node.json");
-    let ours = programs.filter(|one| {
-        let name = one.file_name();
+    let ours = programs.filter(|entry| {
+        let name = entry.file_name();
         let cluster = name.to_string_lossy().split('-').next().map(str::to_owned);
         cluster.is_some_and(|cluster| settings.contains(&cluster))
     });
@@ -39,7 +39,7 @@ fn an_address_that_ends_by_itself_has_one_answerer() -> Result<()> {
 }
 
 #[test]
-fn the_program_of_an_earlier_start_does_not_outlive_it() -> Result<()> {
+fn the_bpf_fence_of_an_earlier_run_is_removed() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let plan = Plan { directors: 1, profile: PROFILE, ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
@@ -59,7 +59,7 @@ fn the_program_of_an_earlier_start_does_not_outlive_it() -> Result<()> {
 }
 
 #[test]
-fn what_is_left_is_unbound_by_close_whatever_became_of_the_pins() -> Result<()> {
+fn close_unbinds_leftover_vips_even_if_pins_are_missing() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
@@ -69,9 +69,9 @@ fn what_is_left_is_unbound_by_close_whatever_became_of_the_pins() -> Result<()> 
     // Simulate a process that was killed before it had pinned its maps.
     let pins = cluster.pin_dir(0)?;
     let layouts = std::fs::read_dir(&pins).expect("pins");
-    let layout = layouts.flatten().find(|one| one.path().is_dir()).expect("a layout").path();
+    let layout = layouts.flatten().find(|entry| entry.path().is_dir()).expect("a layout").path();
     let maps = std::fs::read_dir(&layout).expect("maps").flatten();
-    for map in maps.filter(|one| one.path().is_file()) {
+    for map in maps.filter(|entry| entry.path().is_file()) {
         std::fs::remove_file(map.path()).expect("an unpinned map");
     }
     let host = &cluster.nodes()[0].host;
@@ -86,7 +86,7 @@ fn what_is_left_is_unbound_by_close_whatever_became_of_the_pins() -> Result<()> 
 }
 
 #[test]
-fn a_cluster_that_is_too_quick_for_it_is_refused() -> Result<()> {
+fn a_ttl_that_is_too_short_is_refused() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);

@@ -21,7 +21,7 @@ fn busy_processors_cost_no_lease() -> Result<()> {
     cluster.wait_for_holder("VI_1")?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
-    let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|one| one["epoch"].clone());
+    let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|status| status["epoch"].clone());
     let before = epoch(&cluster);
 
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
@@ -40,7 +40,7 @@ fn busy_processors_cost_no_lease() -> Result<()> {
 }
 
 #[test]
-fn scripts_run_below_the_daemon() -> Result<()> {
+fn scripts_run_at_a_lower_priority_than_the_daemon() -> Result<()> {
     let (cluster, folder) = (Cluster::start(&Plan::new(find_binary()?))?, Folder::writable());
     let file = folder.join("nice");
     let script = format!(
@@ -49,8 +49,10 @@ fn scripts_run_below_the_daemon() -> Result<()> {
         file.display()
     );
     cluster.apply("toml", &(instance("VI_1", 88, &[[192, 168, 1, 100].into()]) + &script))?;
-    let told = || std::fs::read_to_string(&file).unwrap_or_default();
-    cluster.wait_for("a script at nice -5", |_| told().lines().any(|one| one == "-5").then_some(()))
+    let logged = || std::fs::read_to_string(&file).unwrap_or_default();
+    cluster.wait_for("a script at nice -5", |_| {
+        logged().lines().any(|line| line == "-5").then_some(())
+    })
 }
 
 /// The name and real-time priority of each real-time thread of the process.

@@ -6,7 +6,7 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, find_binary};
 
 #[test]
-fn what_daemon_and_guard_left_is_closed_and_unbound_at_once() -> Result<()> {
+fn close_unbinds_the_vips_of_a_killed_daemon_and_guard() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;

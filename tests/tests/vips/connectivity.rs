@@ -38,7 +38,7 @@ impl Site {
 
     fn wait_for(&self, wanted: impl Fn(usize) -> bool) -> Result<usize> {
         self.cluster.wait_for("another holder that clients reach", |this| {
-            let holder = this.holder("web").filter(|one| wanted(*one))?;
+            let holder = this.holder("web").filter(|holder| wanted(*holder))?;
             let asked = self.router.run("ping", &["-c", "1", "-W", "1", VIP]);
             asked.ok().map(|_| holder)
         })
@@ -46,32 +46,32 @@ impl Site {
 }
 
 #[test]
-fn a_link_that_is_up_and_carries_nothing_is_left_and_returned_to() -> Result<()> {
+fn a_vip_leaves_a_link_that_drops_all_traffic_and_returns_later() -> Result<()> {
     let site = Site::new("")?;
     site.lan.isolate(&site.cluster.nodes()[0].host)?;
     site.wait_for(|holder| holder != 0)?;
-    let said = site.cluster.cli(1, &["explain", "web"])?;
-    assert!(said.contains("ds2 and ds3 hear each other on eth1"), "{said}");
+    let explained = site.cluster.cli(1, &["explain", "web"])?;
+    assert!(explained.contains("ds2 and ds3 hear each other on eth1"), "{explained}");
     site.lan.heal_all()?;
     site.wait_for(|holder| holder == 0).map(drop)
 }
 
 #[test]
-fn a_gateway_counts_where_it_answers_another_director() -> Result<()> {
+fn an_unreachable_gateway_counts_only_if_another_director_reaches_it() -> Result<()> {
     let site = Site::new("track_gateway = [\"ROUTER\"]\n")?;
-    let directors: Vec<&Host> = site.cluster.nodes().iter().map(|one| &one.host).collect();
-    let silence = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
+    let directors: Vec<&Host> = site.cluster.nodes().iter().map(|node| &node.host).collect();
+    let cut_router_from = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
     // The router replies to no director, so no other director could serve better.
-    silence(&directors)?;
+    cut_router_from(&directors)?;
     // Sleeps for longer than a director takes to give up a VIP for an unreachable gateway.
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(site.cluster.wait_for_holder("web")?, 0);
     site.lan.heal_all()?;
     site.wait_for(|holder| holder == 0)?;
-    silence(&directors[..1])?;
+    cut_router_from(&directors[..1])?;
     site.wait_for(|holder| holder != 0)?;
-    let said = site.cluster.cli(1, &["explain", "web"])?;
-    assert!(said.contains("does not answer on eth1"), "{said}");
+    let explained = site.cluster.cli(1, &["explain", "web"])?;
+    assert!(explained.contains("does not answer on eth1"), "{explained}");
     site.lan.heal_all()?;
     site.wait_for(|holder| holder == 0).map(drop)
 }
@@ -85,7 +85,9 @@ fn a_new_director_whose_link_never_carried_anything_takes_nothing() -> Result<()
     let before = site.cluster.instance("web").expect("a status")["epoch"].clone();
     site.cluster.run(new)?;
     site.cluster.wait_for("the cause", |this| {
-        this.cli(1, &["explain", "web"]).ok().filter(|said| said.contains("it has never heard"))
+        this.cli(1, &["explain", "web"])
+            .ok()
+            .filter(|explained| explained.contains("it has never heard"))
     })?;
     assert_eq!(site.cluster.instance("web").expect("a status")["epoch"], before);
     site.lan.heal_all()?;

@@ -14,39 +14,39 @@ use leasehold_lab::{Result, Returns, find_binary};
 use leasehold_tests::{INSTANCE, serving};
 
 /// The longest outage allowed. It is well above a ttl plus an election, even on a loaded machine.
-const LOOSELY_MS: f64 = 5000.0;
+const MAX_OUTAGE_MS: f64 = 5000.0;
 
 /// Injects each fault while connections are open, and checks every frame against the grants.
-fn all_hold(faults: &[Fault]) -> Result<()> {
+fn assert_survives(faults: &[Fault]) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     for fault in faults {
-        let trial = try_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
-        assert!(trial.ungranted.is_empty(), "{trial:#?}");
-        assert_eq!(trial.duplicates, 0, "{trial:?}");
-        assert!(trial.outage_ms() < LOOSELY_MS, "{trial:?}");
-        assert_eq!(trial.before != trial.after, fault.moves(), "{trial:?}");
+        let outcome = try_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
+        assert!(outcome.ungranted.is_empty(), "{outcome:#?}");
+        assert_eq!(outcome.duplicates, 0, "{outcome:?}");
+        assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
+        assert_eq!(outcome.before != outcome.after, fault.moves(), "{outcome:?}");
     }
     Ok(())
 }
 
 #[test]
 fn one_answerer_when_processes_die_or_freeze() -> Result<()> {
-    all_hold(&[Fault::KillDaemon, Fault::KillAll, Fault::Freeze(Duration::from_secs(4))])
+    assert_survives(&[Fault::KillDaemon, Fault::KillAll, Fault::Freeze(Duration::from_secs(4))])
 }
 
 #[test]
 fn one_answerer_when_the_network_breaks() -> Result<()> {
-    all_hold(&[Fault::CutLink, Fault::Partition, Fault::PartitionOut, Fault::PartitionIn])
+    assert_survives(&[Fault::CutLink, Fault::Partition, Fault::PartitionOut, Fault::PartitionIn])
 }
 
 #[test]
 fn one_answerer_in_every_planned_handover() -> Result<()> {
-    all_hold(&[Fault::Move, Fault::Terminate, Fault::Drain])
+    assert_survives(&[Fault::Move, Fault::Terminate, Fault::Drain])
 }
 
 #[test]
 fn the_vip_does_not_move_when_the_leader_dies_and_another_holds() -> Result<()> {
-    all_hold(&[Fault::KillLeader, Fault::KillLeader])
+    assert_survives(&[Fault::KillLeader, Fault::KillLeader])
 }
 
 #[test]
@@ -126,23 +126,23 @@ fn two_directors_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
 #[test]
 fn an_address_that_changes_groups_has_one_answerer() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
-    let other: IpAddr = "192.168.1.101".parse().expect("an address");
+    let other_vip: IpAddr = "192.168.1.101".parse().expect("an address");
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let pair =
         |first: &[IpAddr], second: &[IpAddr]| instance("a", 1, first) + &instance("b", 2, second);
     let (third, fourth) =
         ("192.168.1.102".parse().expect("an address"), "192.168.1.103".parse().unwrap());
-    cluster.apply("toml", &pair(&[vip, third], &[other, fourth]))?;
+    cluster.apply("toml", &pair(&[vip, third], &[other_vip, fourth]))?;
     let (a, b) = (cluster.wait_for_holder("a")?, cluster.wait_for_holder("b")?);
     assert_ne!(a, b, "equal priorities are spread");
-    let observer = cluster.lan.observe(&cluster.client, &[vip, other])?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip, other_vip])?;
     observer.wait_for(vip, Some(cluster.nodes()[a].port.mac), SOON)?;
     // The two addresses swap instances, so each moves to the other instance's holder.
-    cluster.apply("toml", &pair(&[other, third], &[vip, fourth]))?;
+    cluster.apply("toml", &pair(&[other_vip, third], &[vip, fourth]))?;
     observer.wait_for(vip, Some(cluster.nodes()[b].port.mac), SOON)?;
-    observer.wait_for(other, Some(cluster.nodes()[a].port.mac), SOON)?;
+    observer.wait_for(other_vip, Some(cluster.nodes()[a].port.mac), SOON)?;
     let seen = observer.stop()?;
-    for address in [vip, other] {
+    for address in [vip, other_vip] {
         assert_eq!(seen.duplicates(address, Returns::AtMost(0)), []);
     }
     Ok(())
@@ -156,9 +156,9 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     cluster.apply("toml", &instance(INSTANCE, 6, &[vip]).replace("/24", "/64"))?;
     cluster.wait_for_holder(INSTANCE)?;
     for fault in [Fault::KillDaemon, Fault::KillAll, Fault::Move] {
-        let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;
-        assert_eq!(trial.duplicates, 0, "{trial:?}");
-        assert!(trial.outage_ms() < LOOSELY_MS, "{trial:?}");
+        let outcome = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+        assert_eq!(outcome.duplicates, 0, "{outcome:?}");
+        assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
     }
     Ok(())
 }
@@ -169,8 +169,8 @@ fn the_default_profile_survives_a_link_cut() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &(instance("web", 88, &[vip]) + "preempt = false\n"))?;
-    let trial = try_fault(&mut cluster, Fault::CutLink, "web", vip)?;
-    assert!(trial.outage_ms() < LOOSELY_MS && trial.duplicates == 0, "{trial:?}");
+    let outcome = try_fault(&mut cluster, Fault::CutLink, "web", vip)?;
+    assert!(outcome.outage_ms() < MAX_OUTAGE_MS && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }
 
@@ -179,7 +179,7 @@ fn a_killed_holder_answers_until_a_long_lease_ends() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &instance("web", 88, &[vip]))?;
-    let trial = try_fault(&mut cluster, Fault::KillAll, "web", vip)?;
-    assert!(trial.outage_ms() < 1500.0 && trial.duplicates == 0, "{trial:?}");
+    let outcome = try_fault(&mut cluster, Fault::KillAll, "web", vip)?;
+    assert!(outcome.outage_ms() < 1500.0 && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }

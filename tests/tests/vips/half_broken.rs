@@ -44,8 +44,9 @@ impl Site {
         std::thread::sleep(THREE_TTLS * 3);
         observer.wait_for(VIP, Some(self.cluster.nodes()[server].port.mac), THREE_TTLS)?;
         let seen = observer.stop()?;
-        let silent = Duration::from_nanos(seen.worst_outage(begun).map_or(0, |one| one.length_ns));
-        assert!(silent < THREE_TTLS, "silent for {silent:?}");
+        let outage =
+            Duration::from_nanos(seen.worst_outage(begun).map_or(0, |outage| outage.length_ns));
+        assert!(outage < THREE_TTLS, "silent for {outage:?}");
         assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
         Ok(())
     }
@@ -57,11 +58,12 @@ impl Site {
     /// Asserts that the follower is not eligible for one of `causes`, and that it gets the VIP
     /// after `heal` lets it catch up.
     fn follower_returns(&self, causes: &[&str], heal: impl FnOnce() -> Result<()>) -> Result<()> {
-        let told = self.cluster.cli(0, &["explain", INSTANCE])?;
-        let is_named = |cause| told.contains(&format!("priority 120, not eligible: {cause}"));
-        assert!(causes.iter().any(is_named), "{told}");
+        let explained = self.cluster.cli(0, &["explain", INSTANCE])?;
+        let is_named = |cause| explained.contains(&format!("priority 120, not eligible: {cause}"));
+        assert!(causes.iter().any(is_named), "{explained}");
         heal()?;
-        let holds = |this: &Cluster| this.holder(INSTANCE).filter(|one| *one == self.follower);
+        let holds =
+            |this: &Cluster| this.holder(INSTANCE).filter(|holder| *holder == self.follower);
         self.cluster.wait_for("the follower to hold", holds).map(drop)
     }
 }
@@ -99,7 +101,7 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
 }
 
 #[test]
-fn the_only_fit_director_serves_though_it_is_cut_off_from_the_leader() -> Result<()> {
+fn the_only_eligible_director_serves_though_it_is_cut_off_from_the_leader() -> Result<()> {
     let site = Site::new(None)?;
     site.drain(site.leader)?;
     site.drain(site.follower)?;

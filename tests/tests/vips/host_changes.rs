@@ -34,20 +34,20 @@ fn epoch(cluster: &Cluster) -> Option<u64> {
 /// The preferred director's link is up, but its MTU is below the IPv6 minimum, so its kernel
 /// rejects the IPv6 VIP.
 #[test]
-fn a_director_that_cannot_serve_tries_by_itself_and_not_on_the_clients() -> Result<()> {
+fn a_director_that_cannot_serve_retries_without_taking_the_vip() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
     let host = &cluster.nodes()[0].host;
     host.ip("link set eth0 mtu 1200")?;
     cluster.apply("toml", &preferred("virtual_ipaddress_excluded = [\"fd77::100/64\"]\n"))?;
     cluster.wait_for("the other director to hold", |this| {
-        let told = this.cli(1, &["explain", INSTANCE]).ok()?;
-        (this.holder(INSTANCE) == Some(1) && told.contains("could not serve it")).then_some(())
+        let explained = this.cli(1, &["explain", INSTANCE]).ok()?;
+        (this.holder(INSTANCE) == Some(1) && explained.contains("could not serve it")).then_some(())
     })?;
     let before = epoch(&cluster);
     // Wait long enough for ds1 to retry at least twice.
-    let quiet = cluster
+    let moved = cluster
         .wait_longer_for("another grant", AT_ONCE, || (epoch(&cluster) != before).then_some(()));
-    assert!(quiet.is_err(), "the VIP left a healthy holder");
+    assert!(moved.is_err(), "the VIP left a healthy holder");
 
     host.ip("link set eth0 mtu 1500")?;
     let healed = || (cluster.holder(INSTANCE) == Some(0)).then_some(());
@@ -57,7 +57,7 @@ fn a_director_that_cannot_serve_tries_by_itself_and_not_on_the_clients() -> Resu
 /// `systemctl restart systemd-networkd` removes the host's own address and adds it again. That
 /// makes it a secondary address behind the VIP.
 #[test]
-fn the_hosts_address_stays_first_and_a_new_mac_address_is_told() -> Result<()> {
+fn the_hosts_address_stays_primary_and_a_new_mac_address_is_announced() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
     cluster.apply("toml", &preferred("virtual_ipaddress_excluded = [\"fd77::100/64\"]\n"))?;
     cluster.wait_for("the preferred one to hold", |this| {
@@ -65,22 +65,22 @@ fn the_hosts_address_stays_first_and_a_new_mac_address_is_told() -> Result<()> {
     })?;
     let host = &cluster.nodes()[0].host;
     let client = cluster.lan.port(&cluster.client)?.v4.expect("an IPv4 address");
-    let speaks_from = || {
+    let source_address = || {
         let route = host.ip(&format!("route get {client}")).ok()?;
         Some(route.split_once("src ")?.1.split_whitespace().next()?.to_owned())
     };
     let own = cluster.lan.port(host)?.v4.expect("an IPv4 address").to_string();
-    assert_eq!(speaks_from().as_ref(), Some(&own));
+    assert_eq!(source_address().as_ref(), Some(&own));
     host.ip_batch(&[format!("addr del {own}/24 dev eth0"), format!("addr add {own}/24 dev eth0")])?;
     cluster.wait_longer_for("the VIP, and its own address before it", AT_ONCE, || {
         let is_bound = host.ip("-4 -o addr show dev eth0").ok()?.contains("192.168.1.100/24");
-        (is_bound && speaks_from().as_ref() == Some(&own)).then_some(())
+        (is_bound && source_address().as_ref() == Some(&own)).then_some(())
     })?;
 
     const MAC: &str = "02:00:00:00:aa:01";
-    let knows = |vip: &str| {
-        let told = cluster.client.ip(&format!("neigh show {vip}")).unwrap_or_default();
-        told.contains(MAC).then_some(())
+    let has_new_mac = |vip: &str| {
+        let neighbours = cluster.client.ip(&format!("neigh show {vip}")).unwrap_or_default();
+        neighbours.contains(MAC).then_some(())
     };
     let vips = ["192.168.1.100", "fd77::100"];
     for vip in vips {
@@ -88,7 +88,7 @@ fn the_hosts_address_stays_first_and_a_new_mac_address_is_told() -> Result<()> {
     }
     host.ip(&format!("link set eth0 address {MAC}"))?;
     for vip in vips {
-        cluster.wait_longer_for(&format!("news of {vip}"), AT_ONCE, || knows(vip))?;
+        cluster.wait_longer_for(&format!("news of {vip}"), AT_ONCE, || has_new_mac(vip))?;
     }
     Ok(())
 }
@@ -102,14 +102,14 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     assert!(refused.contains("the address by which its peers reach ds2"), "{refused}");
 
     // Next, an address of the machine that its peers do not use.
-    let other: IpAddr = "192.168.1.77".parse().expect("an address");
+    let unused: IpAddr = "192.168.1.77".parse().expect("an address");
     let host = &cluster.nodes()[1].host;
-    host.add_address("eth0", &format!("{other}/24"))?;
-    let has = || host.ip("-4 -o addr show dev eth0").expect("ip").contains(&format!("{other}/24"));
-    let config = instance(INSTANCE, 88, &[other]);
+    host.add_address("eth0", &format!("{unused}/24"))?;
+    let has = || host.ip("-4 -o addr show dev eth0").expect("ip").contains(&format!("{unused}/24"));
+    let config = instance(INSTANCE, 88, &[unused]);
     cluster.wait_for("a warning", |this| {
-        let looked = this.apply_with("toml", &config, &["--dry-run", "--json"]).ok()?;
-        looked.contains("ds2's own address already").then_some(())
+        let plan_json = this.apply_with("toml", &config, &["--dry-run", "--json"]).ok()?;
+        plan_json.contains("ds2's own address already").then_some(())
     })?;
     cluster.apply("toml", &config)?;
     cluster.wait_for_holder(INSTANCE)?;
@@ -123,7 +123,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
     let answers = |_: &Cluster| {
-        let ping = cluster.client.run("ping", &["-c", "1", "-W", "1", &other.to_string()]);
+        let ping = cluster.client.run("ping", &["-c", "1", "-W", "1", &unused.to_string()]);
         ping.ok()
     };
     cluster.wait_for("the machine to answer again", answers)?;
@@ -151,11 +151,11 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
          check = [{{ type = \"tcp\", delay_loop_ms = 200 }}]\n"
     );
     cluster.apply("toml", &(config + &service))?;
-    let mut askers = BTreeSet::new();
+    let mut sources = BTreeSet::new();
     for _ in 0..10 {
-        askers.insert(cluster.wait_for("a check", |_| server.accept().ok())?.1.ip().to_string());
+        sources.insert(cluster.wait_for("a check", |_| server.accept().ok())?.1.ip().to_string());
     }
-    assert_eq!(Vec::from_iter(askers), ["192.168.1.1", "192.168.1.2"]);
+    assert_eq!(Vec::from_iter(sources), ["192.168.1.1", "192.168.1.2"]);
 
     // Restart the peers, so that the holder has to reconnect to each of them.
     for peer in [1, 2] {
@@ -169,8 +169,8 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     // Commands must not connect from the VIP either.
     let rule = "table ip t { chain c { type filter hook input priority 0; ip saddr 192.168.1.100 drop; }; }";
     cluster.nodes()[1].host.feed("nft", &["-f", "-"], rule)?;
-    let said = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
-    assert!(said.contains("ds2 shakes hands"), "{said}");
+    let output = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
+    assert!(output.contains("ds2 shakes hands"), "{output}");
     // The guard must not connect from the VIP either.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
     cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)
@@ -179,15 +179,15 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
 #[test]
 fn an_interface_that_no_director_has_is_warned_of() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
-    let told = |config: &str| cluster.apply_with("toml", config, &["--dry-run", "--json"]);
-    assert!(!told(&preferred(""))?.contains("down or missing"));
-    let mistyped = told(&preferred("").replace("eth0", "eht0"))?;
+    let dry_run = |config: &str| cluster.apply_with("toml", config, &["--dry-run", "--json"]);
+    assert!(!dry_run(&preferred(""))?.contains("down or missing"));
+    let mistyped = dry_run(&preferred("").replace("eth0", "eht0"))?;
     assert!(mistyped.contains("the interface eht0 is down or missing"), "{mistyped}");
     Ok(())
 }
 
 #[test]
-fn a_director_that_could_not_program_the_services_is_never_tried_on_clients() -> Result<()> {
+fn a_director_that_cannot_program_services_never_gets_the_vip() -> Result<()> {
     let script = "case \"$*\" in */ds1\\ run) PATH=/nowhere ;; esac";
     let binary = wrap_binary(&Path::new(env!("CARGO_TARGET_TMPDIR")).join("without-nft"), script)?;
     let mut cluster = Cluster::start(&Plan { binary, ..plan()? })?;
@@ -199,7 +199,9 @@ fn a_director_that_could_not_program_the_services_is_never_tried_on_clients() ->
     let before = epoch(&cluster);
     cluster.run(0)?;
     cluster.wait_for("the cause", |this| {
-        this.cli(1, &["explain", INSTANCE]).ok().filter(|told| told.contains("nft is missing"))
+        this.cli(1, &["explain", INSTANCE])
+            .ok()
+            .filter(|explained| explained.contains("nft is missing"))
     })?;
     assert_eq!(epoch(&cluster), before);
     Ok(())

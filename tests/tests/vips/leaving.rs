@@ -83,8 +83,8 @@ fn a_director_that_leaves_hands_over_and_keeps_only_its_closed_fence() -> Result
     let (name, pins) = (cluster.nodes()[leaving].name.clone(), cluster.pin_dir(leaving)?);
     let observer = cluster.lan.observe(&cluster.client, &[vip()])?;
     observer.wait_for(vip(), None, SOON)?;
-    let said = cluster.cli(leaving, &["leave"])?;
-    assert!(said.starts_with(&format!("{name} has left cluster ")), "{said}");
+    let output = cluster.cli(leaving, &["leave"])?;
+    assert!(output.starts_with(&format!("{name} has left cluster ")), "{output}");
     observer.wait_for_other(vip(), cluster.nodes()[leaving].port.mac, SOON)?;
     assert!(cluster.daemon(leaving)?.wait(SOON)?.success());
     cluster.mark_down(leaving);
@@ -102,12 +102,12 @@ fn a_director_that_leaves_hands_over_and_keeps_only_its_closed_fence() -> Result
 fn the_last_one_to_leave_ends_the_cluster_and_keeps_its_data() -> Result<()> {
     let mut cluster = serving(1)?;
     let (pins, data_dir) = (cluster.pin_dir(0)?, cluster.nodes()[0].data_dir.clone());
-    let said = cluster.cli(0, &["leave"])?;
-    assert!(said.starts_with("ds1 was the last member of cluster "), "{said}");
+    let output = cluster.cli(0, &["leave"])?;
+    assert!(output.starts_with("ds1 was the last member of cluster "), "{output}");
     assert!(cluster.daemon(0)?.wait(SOON)?.success());
     cluster.mark_down(0);
     assert!(!pins.exists() && !data_dir.exists());
-    let kept = said.trim().rsplit(' ').next().expect("a path");
-    assert!(Path::new(kept).join("node.json").exists(), "{said}");
+    let kept = output.trim().rsplit(' ').next().expect("a path");
+    assert!(Path::new(kept).join("node.json").exists(), "{output}");
     Ok(())
 }

@@ -30,19 +30,19 @@ fn each_link_has_its_own_holder_of_one_address() -> Result<()> {
     at("there", 1)?;
     // The director that holds the address on one link is a client of that address on the other
     // link.
-    let asks = |index: usize| {
+    let ping = |index: usize| {
         let host = &cluster.nodes()[index].host;
         host.run("ping", &["-6", "-c", "1", "-W", "1", &format!("{ROUTER}%eth0")])
     };
-    cluster.wait_for("an answer on eth0", |_| asks(1).ok())?;
+    cluster.wait_for("an answer on eth0", |_| ping(1).ok())?;
     cluster.apply("toml", &here)?;
-    asks(2)?;
+    ping(2)?;
     cluster.wait_for("it to leave lan9 alone", |this| {
         let bound = |index: usize, link: &str| {
-            let said = this.nodes()[index].host.ip(&format!("-6 addr show dev {link}"));
-            said.is_ok_and(|text| text.contains(&format!("{ROUTER}/64")))
+            let addresses = this.nodes()[index].host.ip(&format!("-6 addr show dev {link}"));
+            addresses.is_ok_and(|text| text.contains(&format!("{ROUTER}/64")))
         };
         (bound(0, "eth0") && !bound(1, "lan9")).then_some(())
     })?;
-    asks(1).map(drop)
+    ping(1).map(drop)
 }

@@ -11,7 +11,7 @@ const VIP: &str = "192.168.1.100";
 
 /// The longest outage allowed: three ttls. keepalived's election takes 1.7 s without a priority 0
 /// advert, and in this test every master sends one.
-const SILENT_NS: u64 = 3_000_000_000;
+const MAX_OUTAGE_NS: u64 = 3_000_000_000;
 
 fn vip() -> IpAddr {
     VIP.parse().expect("an address")
@@ -37,13 +37,16 @@ fn stop(program: Keepalived) -> Result<()> {
 /// Asserts that the client's pings saw no long outage since `since_ns`.
 fn assert_served(client: &Observer, since_ns: u64, when: &str) {
     let outage = client.snapshot().outage(vip(), since_ns);
-    assert!(outage.as_ref().is_none_or(|one| one.length_ns < SILENT_NS), "{when}: {outage:?}");
+    assert!(
+        outage.as_ref().is_none_or(|outage| outage.length_ns < MAX_OUTAGE_NS),
+        "{when}: {outage:?}"
+    );
 }
 
 #[test]
 fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
-    let macs: Vec<_> = cluster.nodes().iter().map(|one| one.port.mac).collect();
+    let macs: Vec<_> = cluster.nodes().iter().map(|node| node.port.mac).collect();
     let mac = |index: usize| macs[index];
     let first = keepalived(&cluster, 0, 200, "MASTER")?;
     let second = keepalived(&cluster, 1, 150, "BACKUP")?;
@@ -77,17 +80,17 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     // Migrate back: start keepalived on a machine that does not hold the VIP, then let all members
     // leave.
     let begun = now_ns();
-    let other = (holder + 1) % 3;
-    let _successor = keepalived(&cluster, other, 200, "MASTER")?;
-    asked.wait_for(vip(), Some(mac(other)), SOON)?;
+    let standby = (holder + 1) % 3;
+    let _successor = keepalived(&cluster, standby, 200, "MASTER")?;
+    asked.wait_for(vip(), Some(mac(standby)), SOON)?;
     cluster.wait_for("the director to let go", |this| {
         this.instance("VI_1")?["holder"].is_null().then_some(())
     })?;
-    for index in [holder, other, (holder + 2) % 3] {
+    for index in [holder, standby, (holder + 2) % 3] {
         cluster.cli(index, &["leave"])?;
         cluster.mark_down(index);
     }
-    asked.wait_for(vip(), Some(mac(other)), SOON)?;
+    asked.wait_for(vip(), Some(mac(standby)), SOON)?;
     assert_served(&client, begun, "back to keepalived");
     Ok(())
 }

@@ -12,11 +12,13 @@ use leasehold_lab::{AcceptingProgram, Carried, Result, find_binary};
 const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Long enough for TCP to retransmit what was lost around the takeover.
-const AFTERMATH: Duration = Duration::from_secs(2);
+const WATCH_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
 
 /// `depose` makes the holder lose the VIPs. Its return value is kept alive until the end of the
 /// test.
-fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result<T>) -> Result<()> {
+fn former_holder_sends_nothing<T>(
+    depose: impl FnOnce(&mut Cluster, usize) -> Result<T>,
+) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     let observer = cluster.observe_frames(&FLOWS_VIPS)?;
     let holder = cluster.wait_for_holder(FLOWS_INSTANCE)?;
@@ -30,7 +32,7 @@ fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result
     observer.wait_for_other(FLOWS_VIPS[0], mac, SOON)?;
     cluster.wait_for_flows(next)?;
     // Sleeps to give the former holder time to send a stray packet.
-    std::thread::sleep(AFTERMATH);
+    std::thread::sleep(WATCH_AFTER_TAKEOVER);
 
     let seen = observer.stop()?;
     let duplicates = cluster.summarize(&cluster.duplicates(FLOWS_INSTANCE, &seen)?);
@@ -38,16 +40,19 @@ fn former_holder_is_silent<T>(depose: impl FnOnce(&mut Cluster, usize) -> Result
     let flows = [LOCAL_PORT, NAT_PORT].map(|port| [Carried::Tcp(port), Carried::Udp(port)]);
     for (vip, record) in &seen.records {
         let own = record.frames.iter().filter(|frame| frame.mac == mac);
-        let heard: BTreeSet<Carried> = own.map(|frame| frame.carried).collect();
-        let all_heard = flows.as_flattened().iter().all(|flow| heard.contains(flow));
-        assert!(all_heard, "the tap must hear every flow of {vip} while it is held: {heard:?}");
+        let captured: BTreeSet<Carried> = own.map(|frame| frame.carried).collect();
+        let all_captured = flows.as_flattened().iter().all(|flow| captured.contains(flow));
+        assert!(
+            all_captured,
+            "the tap must hear every flow of {vip} while it is held: {captured:?}"
+        );
     }
     Ok(())
 }
 
 #[test]
 fn after_a_move() -> Result<()> {
-    former_holder_is_silent(|cluster, holder| {
+    former_holder_sends_nothing(|cluster, holder| {
         let next = &cluster.nodes()[(holder + 1) % cluster.nodes().len()].name;
         cluster.cli(holder, &["move", FLOWS_INSTANCE, "--to", next])
     })
@@ -55,12 +60,12 @@ fn after_a_move() -> Result<()> {
 
 #[test]
 fn after_a_clean_stop() -> Result<()> {
-    former_holder_is_silent(Cluster::stop)
+    former_holder_sends_nothing(Cluster::stop)
 }
 
 #[test]
 fn after_a_program_ahead_of_the_fence_and_a_kill_of_daemon_and_guard() -> Result<()> {
-    former_holder_is_silent(|cluster, holder| {
+    former_holder_sends_nothing(|cluster, holder| {
         // Without tcx, only the kill is tested.
         let attach = || AcceptingProgram::attach_first(&cluster.nodes()[holder].host, "eth0");
         let program = AcceptingProgram::is_supported().then(attach).transpose()?;

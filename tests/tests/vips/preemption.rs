@@ -11,25 +11,25 @@ const INSTANCE: &str = "VI_1";
 const PREFERRED: usize = 0;
 const OTHER: usize = 1;
 /// Ten times as long as a move takes.
-const PATIENT: Duration = Duration::from_secs(3);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
 const DELAY: Duration = Duration::from_secs(8);
 
 /// The keepalived.conf of one router of a pair, with a tracked script that always succeeds.
-fn keepalived(priority: u8, word: &str) -> String {
+fn keepalived(priority: u8, setting: &str) -> String {
     format!(
         "vrrp_script chk_haproxy {{\n    script \"/usr/bin/true\"\n    interval 2\n    weight 2\n}}\n\
          vrrp_instance {INSTANCE} {{\n    state BACKUP\n    interface eth0\n    virtual_router_id 51\n    \
          priority {priority}\n    advert_int 1\n    authentication {{\n        auth_type PASS\n        \
          auth_pass myPassw0\n    }}\n    virtual_ipaddress {{\n        192.168.1.200/24\n    }}\n    \
-         track_script {{\n        chk_haproxy\n    }}\n    {word}\n}}\n"
+         track_script {{\n        chk_haproxy\n    }}\n    {setting}\n}}\n"
     )
 }
 
-fn apply(cluster: &Cluster, word: &str) -> Result<()> {
+fn apply(cluster: &Cluster, setting: &str) -> Result<()> {
     let directory = cluster.nodes()[0].data_dir.parent().expect("one for all").to_owned();
     let files = [("ds1", 100), ("ds2", 90)].map(|(name, priority)| {
         let file = directory.join(format!("{name}.conf"));
-        std::fs::write(&file, keepalived(priority, word)).expect("a test directory");
+        std::fs::write(&file, keepalived(priority, setting)).expect("a test directory");
         format!("{name}={}", file.display())
     });
     let any = cluster.any_up()?;
@@ -37,14 +37,14 @@ fn apply(cluster: &Cluster, word: &str) -> Result<()> {
     cluster.apply("toml", &toml).map(drop)
 }
 
-struct World {
+struct Site {
     cluster: Cluster,
     vip: IpAddr,
     observer: Observer,
 }
 
-impl World {
-    fn start(word: &str) -> Result<Self> {
+impl Site {
+    fn start(setting: &str) -> Result<Self> {
         let plan =
             Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
         let cluster = Cluster::start(&plan)?;
@@ -55,11 +55,11 @@ impl World {
         apply(&cluster, "")?;
         early.wait_for(vip, Some(cluster.nodes()[PREFERRED].port.mac), SOON)?;
         early.stop()?;
-        apply(&cluster, word)?;
+        apply(&cluster, setting)?;
         let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-        let world = Self { cluster, vip, observer };
-        world.wait_for(PREFERRED)?;
-        Ok(world)
+        let site = Self { cluster, vip, observer };
+        site.wait_for(PREFERRED)?;
+        Ok(site)
     }
 
     fn wait_for(&self, director: usize) -> Result<u64> {
@@ -86,54 +86,54 @@ impl World {
 
     /// Whether the VIP moved by preemption, and not because its holder was too slow.
     fn is_preempted(&self) -> bool {
-        self.cluster.instance(INSTANCE).is_some_and(|one| one["cause"] == "preempted")
+        self.cluster.instance(INSTANCE).is_some_and(|status| status["cause"] == "preempted")
     }
 
     /// The time of the first reply from `director` at or after `from_ns`.
     fn first_answer(&self, seen: &Observation, director: usize, from_ns: u64) -> Option<u64> {
         let mac = self.cluster.nodes()[director].port.mac;
         let answers = &seen.records[&self.vip].answers;
-        let mut after = answers.iter().filter(|one| one.received_ns >= from_ns);
-        after.find(|one| one.mac == mac).map(|one| one.received_ns)
+        let mut after = answers.iter().filter(|answer| answer.received_ns >= from_ns);
+        after.find(|answer| answer.mac == mac).map(|answer| answer.received_ns)
     }
 }
 
 #[test]
-fn with_nopreempt_it_stays_where_it_is() -> Result<()> {
-    let mut world = World::start("nopreempt")?;
-    let started = world.lose_and_regain()?;
-    let mac = world.cluster.nodes()[PREFERRED].port.mac;
-    let early = world.observer.wait_for(world.vip, Some(mac), PATIENT).is_ok();
-    assert!(!(early && world.is_preempted()), "it took it from the other");
+fn with_nopreempt_the_vip_stays() -> Result<()> {
+    let mut site = Site::start("nopreempt")?;
+    let started = site.lose_and_regain()?;
+    let mac = site.cluster.nodes()[PREFERRED].port.mac;
+    let early = site.observer.wait_for(site.vip, Some(mac), MOVE_TIMEOUT).is_ok();
+    assert!(!(early && site.is_preempted()), "it took it from the other");
     // Without `nopreempt` the VIP moves, so only that setting kept it in place.
     let preempts = now_ns();
-    apply(&world.cluster, "")?;
-    world.wait_for(PREFERRED)?;
-    let seen = world.observer.snapshot();
-    let first = world.first_answer(&seen, PREFERRED, started).expect("it answers now");
+    apply(&site.cluster, "")?;
+    site.wait_for(PREFERRED)?;
+    let seen = site.observer.snapshot();
+    let first = site.first_answer(&seen, PREFERRED, started).expect("it answers now");
     assert!(early || first > preempts, "it answered {} ns too early", preempts - first);
-    assert_eq!(seen.duplicates(world.vip, Returns::Granted(&world.cluster.grants(INSTANCE)?)), []);
+    assert_eq!(seen.duplicates(site.vip, Returns::Granted(&site.cluster.grants(INSTANCE)?)), []);
     // `nopreempt` does not prevent a takeover when the holder dies.
-    apply(&world.cluster, "nopreempt")?;
-    world.cluster.daemon(PREFERRED)?.kill_tree()?;
-    world.cluster.mark_down(PREFERRED);
-    world.wait_for(OTHER).map(drop)
+    apply(&site.cluster, "nopreempt")?;
+    site.cluster.daemon(PREFERRED)?.kill_tree()?;
+    site.cluster.mark_down(PREFERRED);
+    site.wait_for(OTHER).map(drop)
 }
 
 #[test]
-fn with_preempt_delay_it_comes_back_when_that_is_over() -> Result<()> {
-    let mut world = World::start(&format!("preempt_delay {}", DELAY.as_secs()))?;
-    let started = world.lose_and_regain()?;
-    world.cluster.wait_for("the other to say when it goes back", |cluster| {
+fn with_preempt_delay_the_vip_returns_after_the_delay() -> Result<()> {
+    let mut site = Site::start(&format!("preempt_delay {}", DELAY.as_secs()))?;
+    let started = site.lose_and_regain()?;
+    site.cluster.wait_for("the other to say when it goes back", |cluster| {
         let why = cluster.cli(OTHER, &["explain", INSTANCE]).ok()?;
         why.contains("takes it in").then_some(())
     })?;
-    world.wait_for(PREFERRED)?;
-    let seen = world.observer.snapshot();
-    let back = world.first_answer(&seen, PREFERRED, started).expect("it answers now");
+    site.wait_for(PREFERRED)?;
+    let seen = site.observer.snapshot();
+    let back = site.first_answer(&seen, PREFERRED, started).expect("it answers now");
     let waited = Duration::from_nanos(back - started);
-    assert!(waited >= DELAY || !world.is_preempted(), "only {waited:?}");
-    assert_eq!(seen.duplicates(world.vip, Returns::Granted(&world.cluster.grants(INSTANCE)?)), []);
+    assert!(waited >= DELAY || !site.is_preempted(), "only {waited:?}");
+    assert_eq!(seen.duplicates(site.vip, Returns::Granted(&site.cluster.grants(INSTANCE)?)), []);
     Ok(())
 }
 
@@ -143,8 +143,10 @@ fn a_move_outranks_priorities_until_it_is_undone() -> Result<()> {
     let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()]);
     cluster.apply("toml", &(config + "director.ds1.priority = 150\n"))?;
     cluster.cli(0, &["move", "web", "--to", "ds2"])?;
-    let told = cluster.cli(0, &["explain", "web"])?;
-    assert!(told.contains("an operator moved it to ds2"), "{told}");
+    let explained = cluster.cli(0, &["explain", "web"])?;
+    assert!(explained.contains("an operator moved it to ds2"), "{explained}");
     cluster.cli(0, &["move", "web", "--unpin"])?;
-    cluster.wait_for("ds1 to hold", |this| this.holder("web").filter(|one| *one == 0)).map(drop)
+    cluster
+        .wait_for("ds1 to hold", |this| this.holder("web").filter(|holder| *holder == 0))
+        .map(drop)
 }

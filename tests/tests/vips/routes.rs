@@ -17,9 +17,9 @@ const THEIRS: [&str; 2] =
 
 /// Counts Leasehold's routes and rules in the director's kernel. Also asserts that the route and
 /// rule of another program are still there.
-fn there(cluster: &Cluster, index: usize) -> usize {
+fn count_installed(cluster: &Cluster, index: usize) -> usize {
     let host = &cluster.nodes()[index].host;
-    let all = |words: &str| host.ip(words).expect("ip");
+    let all = |args: &str| host.ip(args).expect("ip");
     let shown =
         all("-4 route show table all") + &all("rule show") + &all("-6 route show table all");
     assert!(shown.contains("10.60.0.0/16") && shown.contains("from 10.9.9.9"), "{shown}");
@@ -31,19 +31,20 @@ fn there(cluster: &Cluster, index: usize) -> usize {
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("routes at the holder, and nowhere else", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;
-        let others = (0..cluster.nodes().len()).filter(|one| *one != holder && Some(*one) != dead);
-        let alone = others.map(|one| there(cluster, one)).sum::<usize>() == 0;
-        (there(cluster, holder) == 3 && alone).then_some(holder)
+        let others =
+            (0..cluster.nodes().len()).filter(|index| *index != holder && Some(*index) != dead);
+        let alone = others.map(|index| count_installed(cluster, index)).sum::<usize>() == 0;
+        (count_installed(cluster, holder) == 3 && alone).then_some(holder)
     })
 }
 
 #[test]
-fn they_go_where_the_lease_goes() -> Result<()> {
+fn routes_and_rules_follow_the_lease() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     for node in cluster.nodes() {
-        for words in THEIRS {
-            node.host.ip(words)?;
+        for args in THEIRS {
+            node.host.ip(args)?;
         }
     }
     let text = instance(INSTANCE, 88, &[vip])
@@ -60,7 +61,7 @@ fn they_go_where_the_lease_goes() -> Result<()> {
     host.ip("route del 10.50.0.0/16 table 1000")?;
     host.ip("rule del from 192.168.1.100")?;
     until("what was deleted is put back", PUT_BACK_WITHIN, || {
-        (there(&cluster, first) == 3).then_some(())
+        (count_installed(&cluster, first) == 3).then_some(())
     })?;
     // A route that cannot be added is logged once, and has no other effect.
     let output = cluster.daemon(first)?.output();
@@ -78,7 +79,7 @@ fn they_go_where_the_lease_goes() -> Result<()> {
 
     cluster.daemon(third)?.kill_tree()?;
     cluster.mark_down(third);
-    assert_eq!(there(&cluster, third), 3, "nobody was left to remove them");
+    assert_eq!(count_installed(&cluster, third), 3, "nobody was left to remove them");
     wait_until_only(&cluster, Some(third), Some(third))?;
     cluster.run(third)?;
     // The restarted daemon removes the leftover routes.

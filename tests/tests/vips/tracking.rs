@@ -14,13 +14,13 @@ use leasehold_tests::Folder;
 const INSTANCE: &str = "VI_1";
 
 /// Three directors, and a directory that scripts of any user may write to.
-struct World {
+struct Site {
     cluster: Cluster,
     vip: IpAddr,
     folder: Folder,
 }
 
-impl World {
+impl Site {
     fn start() -> Result<Self> {
         let folder = Folder::writable();
         let cluster = Cluster::start(&Plan::new(find_binary()?))?;
@@ -49,11 +49,11 @@ impl World {
         self.folder.join(format!("net:[{number}]"))
     }
 
-    fn raise(&self, director: usize) {
+    fn raise_flag(&self, director: usize) {
         fs::write(self.flag(director), "").expect("a flag can be written");
     }
 
-    fn lower(&self, director: usize) {
+    fn lower_flag(&self, director: usize) {
         fs::remove_file(self.flag(director)).expect("the flag was raised");
     }
 
@@ -63,83 +63,83 @@ impl World {
 
     fn wait_for_other(&self, than: usize) -> Result<usize> {
         let what = format!("a holder other than {}", self.cluster.nodes()[than].name);
-        self.cluster.wait_for(&what, |this| this.holder(INSTANCE).filter(|one| *one != than))
+        self.cluster.wait_for(&what, |this| this.holder(INSTANCE).filter(|holder| *holder != than))
     }
 
-    fn wait_for_it(&self, holder: usize) -> Result<()> {
+    fn wait_for_holder(&self, holder: usize) -> Result<()> {
         let what = format!("{} to hold it", self.cluster.nodes()[holder].name);
         self.cluster
-            .wait_for(&what, |this| this.holder(INSTANCE).filter(|one| *one == holder))
+            .wait_for(&what, |this| this.holder(INSTANCE).filter(|current| *current == holder))
             .map(|_| ())
     }
 }
 
 #[test]
 fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<()> {
-    let world = World::start()?;
-    world.apply(&format!("track_script = {{ chk = {{}} }}\n{}", world.flag_script()))?;
-    let cluster = &world.cluster;
+    let site = Site::start()?;
+    site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
+    let cluster = &site.cluster;
     let first = cluster.wait_for_holder(INSTANCE)?;
-    let observer = cluster.lan.observe(&cluster.client, &[world.vip])?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
-    world.raise(first);
-    let second = world.wait_for_other(first)?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[second].port.mac), SOON)?;
+    let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
+    site.raise_flag(first);
+    let second = site.wait_for_other(first)?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[second].port.mac), SOON)?;
     let why = cluster.cli(second, &["explain", INSTANCE])?;
     assert!(why.contains("script chk exited with 1"), "{why}");
-    (0..3).filter(|one| *one != first).for_each(|one| world.raise(one));
-    observer.wait_for_silence(world.vip, Duration::from_secs(1), SOON)?;
-    world.lower(first);
-    world.wait_for_it(first)?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
+    (0..3).filter(|index| *index != first).for_each(|index| site.raise_flag(index));
+    observer.wait_for_silence(site.vip, Duration::from_secs(1), SOON)?;
+    site.lower_flag(first);
+    site.wait_for_holder(first)?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
     let seen = observer.stop()?;
-    assert_eq!(seen.duplicates(world.vip, Returns::AtMost(1)), []);
+    assert_eq!(seen.duplicates(site.vip, Returns::AtMost(1)), []);
     Ok(())
 }
 
 #[test]
 fn a_weight_takes_the_vip_away_and_gives_it_back() -> Result<()> {
-    let world = World::start()?;
-    let cluster = &world.cluster;
+    let site = Site::start()?;
+    let cluster = &site.cluster;
     let name = cluster.nodes()[1].name.clone();
-    world.apply(&format!(
+    site.apply(&format!(
         "track_script = {{ chk = -20 }}\n[instance.{INSTANCE}.director.{name}]\npriority = 110\n{}",
-        world.flag_script()
+        site.flag_script()
     ))?;
-    world.wait_for_it(1)?;
-    let observer = cluster.lan.observe(&cluster.client, &[world.vip])?;
-    world.raise(1);
-    let other = world.wait_for_other(1)?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[other].port.mac), SOON)?;
-    world.lower(1);
-    world.wait_for_it(1)?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[1].port.mac), SOON)?;
+    site.wait_for_holder(1)?;
+    let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
+    site.raise_flag(1);
+    let next = site.wait_for_other(1)?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[next].port.mac), SOON)?;
+    site.lower_flag(1);
+    site.wait_for_holder(1)?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[1].port.mac), SOON)?;
     let seen = observer.stop()?;
-    assert_eq!(seen.duplicates(world.vip, Returns::AtMost(1)), []);
+    assert_eq!(seen.duplicates(site.vip, Returns::AtMost(1)), []);
     Ok(())
 }
 
 #[test]
-fn without_preemption_the_first_holder_is_the_fittest_not_whose_script_ends_first() -> Result<()> {
+fn without_preemption_the_first_grant_waits_for_the_best_directors_script() -> Result<()> {
     const FITTEST: usize = 2;
-    let world = World::start()?;
-    let name = &world.cluster.nodes()[FITTEST].name;
-    world.raise(FITTEST);
-    let folder = world.folder.display();
-    world.apply(&format!(
+    let site = Site::start()?;
+    let name = &site.cluster.nodes()[FITTEST].name;
+    site.raise_flag(FITTEST);
+    let folder = site.folder.display();
+    site.apply(&format!(
         "preempt = false\ntrack_script = {{ chk = {{}} }}\n\
          [instance.{INSTANCE}.director.{name}]\npriority = 110\n\
          [script.chk]\n\
          script = '/bin/sh -c \"test ! -e {folder}/$(readlink /proc/self/ns/net) || sleep 0.7\"'\n"
     ))?;
-    assert_eq!(world.cluster.wait_for_holder(INSTANCE)?, FITTEST);
+    assert_eq!(site.cluster.wait_for_holder(INSTANCE)?, FITTEST);
     Ok(())
 }
 
 #[test]
-fn scripts_that_hang_fork_or_babble_move_nothing() -> Result<()> {
-    let world = World::start()?;
-    let log = world.folder.join("log");
+fn scripts_that_hang_fork_or_flood_their_output_move_nothing() -> Result<()> {
+    let site = Site::start()?;
+    let log = site.folder.join("log");
     let scripts = [
         ("hangs", "trap : TERM; while :; do sleep 1; done".to_owned()),
         ("forks", "(sleep 1; exit 0) & exit 1".to_owned()),
@@ -159,59 +159,59 @@ fn scripts_that_hang_fork_or_babble_move_nothing() -> Result<()> {
     let tracked: Vec<_> = scripts.iter().map(|(name, _)| format!("{name} = 1")).collect();
     // On a busy machine any script may time out, which lowers the priority by one. The priorities
     // are twenty apart, so that does not move the VIP.
-    let priorities = [100, 80, 60].iter().zip(world.cluster.nodes());
+    let priorities = [100, 80, 60].iter().zip(site.cluster.nodes());
     let priorities: String = priorities
         .map(|(own, node)| {
             format!("[instance.{INSTANCE}.director.{}]\npriority = {own}\n", node.name)
         })
         .collect();
     let tracked = tracked.join(", ");
-    world.apply(&format!("track_script = {{ {tracked} }}\n{priorities}{tables}"))?;
+    site.apply(&format!("track_script = {{ {tracked} }}\n{priorities}{tables}"))?;
     let holder = 0;
-    world.cluster.wait_for("the first director to hold", |cluster| {
+    site.cluster.wait_for("the first director to hold", |cluster| {
         (cluster.holder(INSTANCE) == Some(holder)).then_some(())
     })?;
-    let epoch = world.epoch();
-    let cluster = &world.cluster;
-    let observer = cluster.lan.observe(&cluster.client, &[world.vip])?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[holder].port.mac), SOON)?;
+    let epoch = site.epoch();
+    let cluster = &site.cluster;
+    let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[holder].port.mac), SOON)?;
     let runs = |path: &Path| fs::read_to_string(path).unwrap_or_default().lines().count();
     let before = runs(&log);
     cluster.wait_for("a hundred runs", |_| (runs(&log) >= before + 100).then_some(()))?;
-    let now = (cluster.holder(INSTANCE), world.epoch());
+    let now = (cluster.holder(INSTANCE), site.epoch());
     assert_eq!(now, (Some(holder), epoch), "{:?}", cluster.instance(INSTANCE));
     let seen = observer.stop()?;
-    assert_eq!(seen.duplicates(world.vip, Returns::AtMost(0)), []);
+    assert_eq!(seen.duplicates(site.vip, Returns::AtMost(0)), []);
     Ok(())
 }
 
 #[test]
-fn a_tracked_interface_that_goes_down_moves_the_vip_and_a_file_keeps_all_from_it() -> Result<()> {
-    let world = World::start()?;
-    let cluster = &world.cluster;
+fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Result<()> {
+    let site = Site::start()?;
+    let cluster = &site.cluster;
     for node in cluster.nodes() {
         node.host.ip("link add inside0 type veth peer name beyond0")?;
         node.host.ip("link set inside0 up")?;
         node.host.ip("link set beyond0 up")?;
     }
-    let file = world.folder.join("maintenance");
-    world.apply(&format!(
+    let file = site.folder.join("maintenance");
+    site.apply(&format!(
         "track_interface = {{ inside0 = {{}} }}\ntrack_file = {{ maintenance = 0 }}\n\
          [file.maintenance]\nfile = '{}'\n",
         file.display()
     ))?;
     let first = cluster.wait_for_holder(INSTANCE)?;
-    let observer = cluster.lan.observe(&cluster.client, &[world.vip])?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
+    let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
     cluster.nodes()[first].host.ip("link set beyond0 down")?;
-    let second = world.wait_for_other(first)?;
-    observer.wait_for(world.vip, Some(cluster.nodes()[second].port.mac), SOON)?;
+    let second = site.wait_for_other(first)?;
+    observer.wait_for(site.vip, Some(cluster.nodes()[second].port.mac), SOON)?;
     fs::write(&file, "1\n").expect("the file can be written");
-    observer.wait_for_silence(world.vip, Duration::from_secs(1), SOON)?;
+    observer.wait_for_silence(site.vip, Duration::from_secs(1), SOON)?;
     fs::remove_file(&file).expect("it was written");
-    observer.wait_for(world.vip, None, SOON)?;
+    observer.wait_for(site.vip, None, SOON)?;
     assert_ne!(cluster.wait_for_holder(INSTANCE)?, first, "its link is down still");
     let seen = observer.stop()?;
-    assert_eq!(seen.duplicates(world.vip, Returns::AtMost(1)), []);
+    assert_eq!(seen.duplicates(site.vip, Returns::AtMost(1)), []);
     Ok(())
 }

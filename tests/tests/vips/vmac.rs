@@ -15,7 +15,7 @@ const VIRTUAL: Mac = Mac([0, 0, 0x5e, 0, 1, VRID]);
 /// broadcast to a macvlan can wait tens of milliseconds for a kernel worker.
 const ASKERS: usize = 200;
 
-fn has(cluster: &Cluster, index: usize) -> bool {
+fn has_macvlan(cluster: &Cluster, index: usize) -> bool {
     let links = cluster.nodes()[index].host.ip("-o link show type macvlan").expect("ip");
     links.contains("vrrp.88@")
 }
@@ -24,14 +24,15 @@ fn has(cluster: &Cluster, index: usize) -> bool {
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("a virtual MAC address at the holder alone", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;
-        let others = (0..cluster.nodes().len()).filter(|one| *one != holder && Some(*one) != dead);
-        let alone = !others.into_iter().any(|one| has(cluster, one));
-        (alone && has(cluster, holder)).then_some(holder)
+        let others =
+            (0..cluster.nodes().len()).filter(|index| *index != holder && Some(*index) != dead);
+        let alone = !others.into_iter().any(|index| has_macvlan(cluster, index));
+        (alone && has_macvlan(cluster, holder)).then_some(holder)
     })
 }
 
 #[test]
-fn it_goes_where_the_lease_goes_and_nothing_is_left() -> Result<()> {
+fn the_macvlan_follows_the_lease_and_is_never_left_behind() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
@@ -47,8 +48,8 @@ fn it_goes_where_the_lease_goes_and_nothing_is_left() -> Result<()> {
     observer.wait_for(vip, Some(VIRTUAL), SOON)?;
     sniffer.wait_for_line("VRRPv2, Advertisement, vrid 88, prio 100", SOON)?;
 
-    let other = cluster.nodes()[1 - first].name.clone();
-    cluster.cli(first, &["move", INSTANCE, "--to", &other])?;
+    let next = cluster.nodes()[1 - first].name.clone();
+    cluster.cli(first, &["move", INSTANCE, "--to", &next])?;
     let second = wait_until_only(&cluster, Some(first), None)?;
     let mark = sniffer.mark();
     sniffer.wait_for_line_after(mark, "vrid 88, prio 100", SOON)?;
@@ -62,7 +63,7 @@ fn it_goes_where_the_lease_goes_and_nothing_is_left() -> Result<()> {
 
     cluster.daemon(third)?.kill_tree()?;
     cluster.mark_down(third);
-    assert!(has(&cluster, third), "nobody was left to delete it");
+    assert!(has_macvlan(&cluster, third), "nobody was left to delete it");
     wait_until_only(&cluster, Some(third), Some(third))?;
     cluster.run(third)?;
     wait_until_only(&cluster, None, None)?;
@@ -73,7 +74,8 @@ fn it_goes_where_the_lease_goes_and_nothing_is_left() -> Result<()> {
     assert!(reigns.iter().all(|reign| reign.mac == VIRTUAL), "{reigns:?}");
     let output = sniffer.output();
     let adverts = output.iter().filter(|line| line.contains("vrid 88") && !line.contains("prio 0"));
-    let strange: Vec<_> = adverts.filter(|line| !line.contains(&format!("{VIRTUAL} > "))).collect();
-    assert!(strange.is_empty(), "{strange:?}");
+    let wrong_source: Vec<_> =
+        adverts.filter(|line| !line.contains(&format!("{VIRTUAL} > "))).collect();
+    assert!(wrong_source.is_empty(), "{wrong_source:?}");
     Ok(())
 }

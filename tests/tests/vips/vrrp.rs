@@ -10,7 +10,7 @@ use leasehold_lab::{Host, Port, Result, Returns, Signal, find_binary, until};
 
 const INSTANCE: &str = "VI_1";
 /// keepalived's master-down interval at priority 100, plus a margin for a busy machine.
-const PATIENT: Duration = Duration::from_secs(4);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One variant of VRRP: version, authentication, address family and transport.
 struct Kind {
@@ -64,13 +64,13 @@ const KINDS: [Kind; 5] = [
 ];
 
 /// A cluster, and a host for keepalived on the same link.
-struct Wire {
+struct Site {
     cluster: Cluster,
     host: Host,
     port: Port,
 }
 
-impl Wire {
+impl Site {
     fn start() -> Result<Self> {
         let plan =
             Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..Plan::new(find_binary()?) };
@@ -85,7 +85,8 @@ impl Wire {
         let prefix = if kind.vip.contains(':') { 64 } else { 24 };
         let peers = if kind.unicast {
             let ours = self.cluster.nodes().iter().filter_map(|node| node.port.v4);
-            let all: Vec<_> = ours.chain(self.port.v4).map(|one| format!("\"{one}\"")).collect();
+            let all: Vec<_> =
+                ours.chain(self.port.v4).map(|address| format!("\"{address}\"")).collect();
             format!("unicast_peer = [{}]\n", all.join(", "))
         } else {
             String::new()
@@ -102,7 +103,7 @@ impl Wire {
         let peers = match (kind.unicast, self.port.v4) {
             (true, Some(own)) => {
                 let ours = self.cluster.nodes().iter().filter_map(|node| node.port.v4);
-                let ours: String = ours.map(|one| format!("        {one}\n")).collect();
+                let ours: String = ours.map(|address| format!("        {address}\n")).collect();
                 format!("    unicast_src_ip {own}\n    unicast_peer {{\n{ours}    }}\n")
             }
             (true | false, _) => String::new(),
@@ -124,7 +125,7 @@ impl Wire {
         self.cluster.apply("toml", other).map(drop)
     }
 
-    fn is_ours(&self) -> Result<usize> {
+    fn wait_for_holder(&self) -> Result<usize> {
         self.cluster.wait_for_holder(INSTANCE)
     }
 }
@@ -132,34 +133,34 @@ impl Wire {
 /// keepalived stays backup while a director holds the VIP, takes over when the cluster releases it,
 /// and yields when the cluster returns. With a higher priority, keepalived keeps the VIP until it
 /// stops. Two directors never reply at once.
-fn beside_keepalived(wire: &Wire, kind: &Kind) -> Result<()> {
+fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
     let vip: IpAddr = kind.vip.parse().expect("an address");
-    wire.apply(kind, "foreign_master = \"yield\"\n")?;
-    let observer = wire.cluster.lan.observe(&wire.cluster.client, &[vip])?;
-    let holder = wire.is_ours()?;
-    observer.wait_for(vip, Some(wire.cluster.nodes()[holder].port.mac), SOON)?;
+    site.apply(kind, "foreign_master = \"yield\"\n")?;
+    let observer = site.cluster.lan.observe(&site.cluster.client, &[vip])?;
+    let holder = site.wait_for_holder()?;
+    observer.wait_for(vip, Some(site.cluster.nodes()[holder].port.mac), SOON)?;
 
-    let theirs = wire.neighbour(kind, 100)?;
+    let theirs = site.neighbour(kind, 100)?;
     theirs.process().wait_for_line("Entering BACKUP STATE", SOON)?;
-    let early = theirs.process().wait_for_line("Entering MASTER STATE", PATIENT);
+    let early = theirs.process().wait_for_line("Entering MASTER STATE", TAKEOVER_TIMEOUT);
     assert!(early.is_err(), "{}: it took what we hold: {early:?}", kind.name);
 
     let mark = theirs.process().mark();
-    wire.release()?;
+    site.release()?;
     theirs.process().wait_for_line_after(mark, "Entering MASTER STATE", SOON)?;
-    observer.wait_for(vip, Some(wire.port.mac), SOON)?;
+    observer.wait_for(vip, Some(site.port.mac), SOON)?;
 
     let mark = theirs.process().mark();
-    wire.apply(kind, "foreign_master = \"yield\"\n")?;
+    site.apply(kind, "foreign_master = \"yield\"\n")?;
     theirs.process().wait_for_line_after(mark, "Entering BACKUP STATE", SOON)?;
-    let holder = wire.is_ours()?;
-    observer.wait_for(vip, Some(wire.cluster.nodes()[holder].port.mac), SOON)?;
+    let holder = site.wait_for_holder()?;
+    observer.wait_for(vip, Some(site.cluster.nodes()[holder].port.mac), SOON)?;
     drop(theirs);
 
-    let theirs = wire.neighbour(kind, 200)?;
+    let theirs = site.neighbour(kind, 200)?;
     theirs.process().wait_for_line("Entering MASTER STATE", SOON)?;
-    observer.wait_for(vip, Some(wire.port.mac), SOON)?;
-    let explained = wire.cluster.wait_for("nobody of ours to hold it", |this| {
+    observer.wait_for(vip, Some(site.port.mac), SOON)?;
+    let explained = site.cluster.wait_for("nobody of ours to hold it", |this| {
         let text = this.cli(0, &["explain", INSTANCE]).ok()?;
         (text.contains("held by nobody") && text.contains("it yields to a router from outside"))
             .then_some(text)
@@ -167,33 +168,35 @@ fn beside_keepalived(wire: &Wire, kind: &Kind) -> Result<()> {
     assert!(explained.contains("with priority 200"), "{explained}");
 
     theirs.process().kill(Signal::SIGTERM)?;
-    let holder = wire.is_ours()?;
-    observer.wait_for(vip, Some(wire.cluster.nodes()[holder].port.mac), SOON)?;
+    let holder = site.wait_for_holder()?;
+    observer.wait_for(vip, Some(site.cluster.nodes()[holder].port.mac), SOON)?;
     theirs.process().wait(SOON)?;
 
     let seen = observer.stop()?;
-    let among_ours = seen.duplicates(vip, Returns::Granted(&wire.cluster.grants(INSTANCE)?));
-    let theirs = wire.port.mac;
-    let among_ours: Vec<_> =
-        among_ours.iter().filter(|one| one.mac != theirs && one.holder != theirs).collect();
+    let among_ours = seen.duplicates(vip, Returns::Granted(&site.cluster.grants(INSTANCE)?));
+    let theirs = site.port.mac;
+    let among_ours: Vec<_> = among_ours
+        .iter()
+        .filter(|duplicate| duplicate.mac != theirs && duplicate.holder != theirs)
+        .collect();
     assert!(among_ours.is_empty(), "{}: {among_ours:#?}\n{:#?}", kind.name, seen.reigns(vip));
     Ok(())
 }
 
 #[test]
 fn keepalived_and_we_take_turns() -> Result<()> {
-    let wire = Wire::start()?;
+    let site = Site::start()?;
     for kind in &KINDS {
-        beside_keepalived(&wire, kind)?;
+        beside_keepalived(&site, kind)?;
     }
     Ok(())
 }
 
 /// Checks what `tcpdump` prints for adverts with a custom multicast group and VRID.
 #[test]
-fn a_network_s_own_group_and_number_are_on_the_wire() -> Result<()> {
-    let wire = Wire::start()?;
-    wire.cluster.apply(
+fn adverts_use_the_configured_multicast_group_and_vrid() -> Result<()> {
+    let site = Site::start()?;
+    site.cluster.apply(
         "toml",
         "[global]\nvrrp_mcast_group4 = \"224.100.100.100\"\n\
          [instance.VI_1]\nvirtual_router_id = 88\ninterface = \"eth0\"\n\
@@ -202,53 +205,53 @@ fn a_network_s_own_group_and_number_are_on_the_wire() -> Result<()> {
          [instance.VI_1.director.ds1]\npriority = 100\n\
          [instance.VI_1.director.ds2]\npriority = 90\n",
     )?;
-    wire.cluster.wait_for("the first by priority", |this| {
+    site.cluster.wait_for("the first by priority", |this| {
         (this.holder(INSTANCE) == Some(0)).then_some(())
     })?;
     let listen = || {
-        let words = ["-nn", "-t", "-i", "eth0", "-c", "2", "ip", "proto", "112"];
-        wire.cluster.client.run("tcpdump", &words)
+        let args = ["-nn", "-t", "-i", "eth0", "-c", "2", "ip", "proto", "112"];
+        site.cluster.client.run("tcpdump", &args)
     };
     let line = |director: usize, priority: u8| {
-        let source = wire.cluster.nodes()[director].port.v4.expect("an address");
+        let source = site.cluster.nodes()[director].port.v4.expect("an address");
         format!(
             "IP {source} > 224.100.100.100: VRRPv2, Advertisement, vrid 88, prio {priority}, \
              authtype simple, intvl 1s, length 20"
         )
     };
-    let heard = listen()?;
-    assert_eq!(heard.trim().lines().collect::<Vec<_>>(), [line(0, 100), line(0, 100)]);
-    wire.cluster.daemon(0)?.kill_tree()?;
-    let heard = until("the second by priority", SOON, || {
-        let heard = listen().ok()?;
-        heard.lines().all(|one| one == line(1, 90)).then_some(heard)
+    let captured = listen()?;
+    assert_eq!(captured.trim().lines().collect::<Vec<_>>(), [line(0, 100), line(0, 100)]);
+    site.cluster.daemon(0)?.kill_tree()?;
+    let captured = until("the second by priority", SOON, || {
+        let captured = listen().ok()?;
+        captured.lines().all(|advert| advert == line(1, 90)).then_some(captured)
     })?;
-    assert_eq!(heard.lines().count(), 2, "nobody else speaks: {heard}");
+    assert_eq!(captured.lines().count(), 2, "nobody else speaks: {captured}");
     Ok(())
 }
 
 /// The guard sends the priority 0 advert when the daemon cannot.
 #[test]
 fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
-    let wire = Wire::start()?;
-    wire.apply(&KINDS[0], "")?;
-    let holder = wire.is_ours()?;
-    let source = wire.cluster.nodes()[holder].port.v4.expect("an address").to_string();
-    let client = wire.cluster.client.clone();
+    let site = Site::start()?;
+    site.apply(&KINDS[0], "")?;
+    let holder = site.wait_for_holder()?;
+    let source = site.cluster.nodes()[holder].port.v4.expect("an address").to_string();
+    let client = site.cluster.client.clone();
     std::thread::scope(|scope| {
-        let words = ["-nn", "-t", "-l", "-i", "eth0", "-c", "1", "ip", "src", &source];
+        let args = ["-nn", "-t", "-l", "-i", "eth0", "-c", "1", "ip", "src", &source];
         let filter = ["and", "proto", "112", "and", "ip[22]", "==", "0"];
-        let all: Vec<String> = words.iter().chain(&filter).map(|word| (*word).to_owned()).collect();
-        let heard = scope.spawn(move || {
+        let all: Vec<String> = args.iter().chain(&filter).map(|word| (*word).to_owned()).collect();
+        let captured = scope.spawn(move || {
             let all: Vec<&str> = all.iter().map(String::as_str).collect();
             client.run("timeout", &[&["20", "tcpdump"], &all[..]].concat())
         });
         // Waiting for two ordinary adverts gives the first tcpdump time to start.
-        let words = ["-nn", "-t", "-i", "eth0", "-c", "2", "ip", "proto", "112"];
-        wire.cluster.client.run("tcpdump", &words)?;
-        wire.cluster.daemon(holder)?.kill(Signal::SIGKILL)?;
-        let heard = heard.join().expect("a thread")?;
-        assert!(heard.contains("vrid 51, prio 0, authtype simple"), "{heard}");
+        let args = ["-nn", "-t", "-i", "eth0", "-c", "2", "ip", "proto", "112"];
+        site.cluster.client.run("tcpdump", &args)?;
+        site.cluster.daemon(holder)?.kill(Signal::SIGKILL)?;
+        let captured = captured.join().expect("a thread")?;
+        assert!(captured.contains("vrid 51, prio 0, authtype simple"), "{captured}");
         Ok(())
     })
 }
@@ -256,22 +259,22 @@ fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
 /// With `foreign_master = "warn"`, the default, a foreign master is reported and the holder keeps
 /// the VIP.
 #[test]
-fn a_stranger_is_told_of() -> Result<()> {
-    let wire = Wire::start()?;
+fn a_foreign_master_is_reported() -> Result<()> {
+    let site = Site::start()?;
     let kind = &KINDS[2];
-    wire.apply(kind, "")?;
-    let holder = wire.is_ours()?;
-    let theirs = wire.neighbour(kind, 200)?;
+    site.apply(kind, "")?;
+    let holder = site.wait_for_holder()?;
+    let theirs = site.neighbour(kind, 200)?;
     theirs.process().wait_for_line("Entering MASTER STATE", SOON)?;
-    let heard = wire.cluster.wait_for("the stranger in the status", |this| {
+    let captured = site.cluster.wait_for("the stranger in the status", |this| {
         let status = this.status(holder)?;
         let master = status["instances"][0]["vrrp"]["foreign_master"].clone();
         (!master.is_null()).then_some(master)
     })?;
-    assert_eq!(heard["priority"], 200);
-    assert_eq!(heard["address"], wire.port.v4.expect("an address").to_string());
-    let text = wire.cluster.cli(holder, &["status"])?;
+    assert_eq!(captured["priority"], 200);
+    assert_eq!(captured["address"], site.port.v4.expect("an address").to_string());
+    let text = site.cluster.cli(holder, &["status"])?;
     assert!(text.contains("which is no director, speaks for it with priority 200"), "{text}");
-    assert_eq!(wire.cluster.holder(INSTANCE), Some(holder));
+    assert_eq!(site.cluster.holder(INSTANCE), Some(holder));
     Ok(())
 }

@@ -14,7 +14,7 @@ pub(crate) const ADDRESS: &str = "192.168.1.3";
 pub(crate) const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 3]);
 
 /// The timeout for the guest. Emulation is slow, especially on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Prefix of the line that follows a command's output and holds its exit status. After a boot, the
 /// line holds `up` instead.
@@ -75,18 +75,18 @@ impl Guest {
         fs::create_dir(&root)?;
         let tarball = tarball.display().to_string();
         host.run("tar", &["--xattrs", "--xattrs-include=*", "-xf", &tarball, "-C", &root])?;
-        furnish(Path::new(&root), files)?;
+        prepare_root(Path::new(&root), files)?;
         host.run("mke2fs", &["-q", "-t", "ext4", "-d", &root, &disk, "2G"])?;
 
         let bare = PortSpec { without_v4: true, without_v6: true, mac: None };
         lan.attach_with(&host, "wire", 3, &bare)?;
-        for words in [
+        for command in [
             "link add br0 up type bridge forward_delay 0",
             "tuntap add tap0 mode tap",
             "link set tap0 master br0 up",
             "link set wire master br0",
         ] {
-            host.ip(words)?;
+            host.ip(command)?;
         }
         let emulator = Program::new("qemu", "qemu-system-x86_64")
             .args(["-nodefaults", "-display", "none", "-cpu", "max", "-m", "1G"])
@@ -96,8 +96,8 @@ impl Guest {
             .args(["-nic", &format!("tap,ifname=tap0,script=no,model=virtio-net-pci,mac={MAC}")])
             .args(["-serial", "stdio", "-serial", &format!("unix:{},server=on", at("shell"))])
             .start(&host)?;
-        let shell = until("the emulator", PATIENCE, || UnixStream::connect(at("shell")).ok())?;
-        shell.set_read_timeout(Some(PATIENCE))?;
+        let shell = until("the emulator", TIMEOUT, || UnixStream::connect(at("shell")).ok())?;
+        shell.set_read_timeout(Some(TIMEOUT))?;
         let mut guest = Self { shell: BufReader::new(shell), emulator, _folder: folder };
         guest.wait_for_boot()?;
         Ok(guest)
@@ -135,7 +135,7 @@ impl Guest {
     }
 }
 
-fn furnish(root: &Path, files: &[&Path]) -> Result<()> {
+fn prepare_root(root: &Path, files: &[&Path]) -> Result<()> {
     for (path, text) in FILES {
         fs::write(root.join(path), text).context(path)?;
     }

@@ -37,8 +37,18 @@ fn main() -> Result<()> {
     let packages = std::env::args().nth(1).context("run this by `sh .ci/installed`")?;
     leasehold_lab::sweep();
     let mut site = Site::start(Path::new(&packages))?;
-    let steps =
-        [install, operate, upgrade, journal, faults, network, watchdog, replace, remove, by_hand];
+    let steps = [
+        install,
+        operate,
+        upgrade,
+        journal,
+        faults,
+        network,
+        watchdog,
+        replace,
+        remove,
+        install_from_source,
+    ];
     let outcome = steps.iter().try_for_each(|step| step(&mut site));
     if outcome.is_err() {
         site.show("journalctl --no-pager -n 60 -u leasehold")?;
@@ -57,11 +67,11 @@ fn install(site: &mut Site) -> Result<()> {
     let completion = "source /usr/share/bash-completion/completions/leasehold; COMP_CWORD=1; \
         COMP_WORDS=(leasehold expl); _leasehold leasehold expl leasehold || true; echo $COMPREPLY";
     site.expect(completion, "explain")?;
-    found(site)
+    create_cluster(site)
 }
 
 /// Creates a cluster with `init`, adds a VIP and waits until the VIP replies.
-fn found(site: &mut Site) -> Result<()> {
+fn create_cluster(site: &mut Site) -> Result<()> {
     let init = format!("leasehold init --name ds3 --listen {ADDRESS}:7400 --profile wan");
     site.expect(&init, "next: systemctl enable --now leasehold")?;
     site.show("systemctl enable --now leasehold")?;
@@ -108,9 +118,11 @@ fn upgrade(site: &mut Site) -> Result<()> {
     join(site)?;
     site.peers.apply("toml", CONFIGURATION)?;
     site.judge("switch to the package", TTL / 2, |site, observer| {
-        away(site, observer, "systemctl disable leasehold; rm /etc/systemd/system/leasehold.service; dpkg -i old.deb")
+        run_and_wait_for_takeover(site, observer, "systemctl disable leasehold; rm /etc/systemd/system/leasehold.service; dpkg -i old.deb")
     })?;
-    site.judge("upgrade", TTL / 2, |site, observer| away(site, observer, "dpkg -i new.deb"))?;
+    site.judge("upgrade", TTL / 2, |site, observer| {
+        run_and_wait_for_takeover(site, observer, "dpkg -i new.deb")
+    })?;
     site.judge("upgrade of the peers", TTL / 2, |site, _| site.upgrade_peers())?;
     ensure!(!site.show("leasehold explain VI_1")?.contains("script"), "the script does not work");
     site.expect("leasehold ipvs", "192.168.1.50:80")
@@ -124,14 +136,22 @@ fn journal(site: &mut Site) -> Result<()> {
 
 fn faults(site: &mut Site) -> Result<()> {
     site.judge("stop and start", TTL / 2, |site, observer| {
-        away(site, observer, "systemctl stop leasehold; ! pgrep -a leasehold")?;
+        run_and_wait_for_takeover(
+            site,
+            observer,
+            "systemctl stop leasehold; ! pgrep -a leasehold",
+        )?;
         site.show("systemctl start leasehold").map(drop)
     })?;
     let kill = "kill -9 $(systemctl show -p MainPID --value leasehold)";
-    site.judge("kill -9 of the daemon", TTL / 2, |site, observer| away(site, observer, kill))?;
+    site.judge("kill -9 of the daemon", TTL / 2, |site, observer| {
+        run_and_wait_for_takeover(site, observer, kill)
+    })?;
     site.expect("journalctl -o cat -p warning -t leasehold | grep hung", "gone or hung")?;
     let kill = "systemctl kill -s KILL leasehold";
-    site.judge("kill -9 of both", TTL / 2, |site, observer| away(site, observer, kill))?;
+    site.judge("kill -9 of both", TTL / 2, |site, observer| {
+        run_and_wait_for_takeover(site, observer, kill)
+    })?;
     site.judge("reboot", TTL / 2, |site, _| {
         site.guest.send("systemctl reboot")?;
         site.guest.wait_for_boot()
@@ -179,7 +199,7 @@ fn watchdog(site: &mut Site) -> Result<()> {
         site.guest.wait_for_boot()
     })?;
     let successor =
-        seen.reigns(VIP).into_iter().find(|one| one.mac != MAC).context("a successor")?;
+        seen.reigns(VIP).into_iter().find(|reign| reign.mac != MAC).context("a successor")?;
     let ahead =
         successor.first_ns.checked_sub(reset).context("the reset came after the takeover")?;
     println!("== the guest was reset {} ms before its successor answered", ahead / 1_000_000);
@@ -212,7 +232,7 @@ fn remove(site: &mut Site) -> Result<()> {
 }
 
 /// Follows "From source" in docs/installing.md. The binary was compiled outside the emulator.
-fn by_hand(site: &mut Site) -> Result<()> {
+fn install_from_source(site: &mut Site) -> Result<()> {
     site.guest.run(&format!(
         "ip address del {VIP}/24 dev eth0; rm -r /run/systemd/system/leasehold.service.d; \
          dpkg --extract new.deb built; cp built/usr/bin/leasehold /usr/bin/"
@@ -224,13 +244,14 @@ fn by_hand(site: &mut Site) -> Result<()> {
         "leasehold completion bash | install -D -m 644 /dev/stdin /etc/bash_completion.d/leasehold",
     )?;
     site.expect("man -w leasehold-apply", "/usr/local/man/man8/leasehold-apply.8")?;
-    found(site)
+    create_cluster(site)
 }
 
 /// Runs a shell line in the guest, and waits until another director has taken over the VIP, at
 /// least briefly.
-fn away(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
+fn run_and_wait_for_takeover(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
     site.show(line)?;
-    let moved = || observer.snapshot().reigns(VIP).iter().any(|one| one.mac != MAC).then_some(());
+    let moved =
+        || observer.snapshot().reigns(VIP).iter().any(|reign| reign.mac != MAC).then_some(());
     Ok(leasehold_lab::until("another director to answer", LONG, moved)?)
 }

@@ -34,7 +34,7 @@ impl Site {
     pub(crate) fn start(packages: &Path) -> Result<Self> {
         let folder = Scratch::new()?;
         let [tarball, old, new] =
-            ["debian.tar", "old.deb", "new.deb"].map(|one| packages.join(one));
+            ["debian.tar", "old.deb", "new.deb"].map(|name| packages.join(name));
         let binary = unpack(&old, &folder)?;
         let plan = Plan { directors: 2, profile: "wan", logs_grants: true, ..Plan::new(binary) };
         let peers = Cluster::start(&plan)?;
@@ -96,12 +96,19 @@ impl Site {
         act(self, &observer)?;
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
         let seen = observer.stop()?;
-        let silence = seen.outage(VIP, seen.started_ns).map_or(0, |one| one.length_ns);
-        let silence = Duration::from_nanos(silence);
+        let outage = seen.outage(VIP, seen.started_ns).map_or(0, |outage| outage.length_ns);
+        let outage = Duration::from_nanos(outage);
         let grants = self.peers.grants_with("VI_1", &[("ds3", guest::MAC)])?;
-        let twice = seen.duplicates(VIP, Returns::Granted(&grants));
-        println!("== {what}: silent for {} ms, {} duplicates", silence.as_millis(), twice.len());
-        ensure!(twice.is_empty() && silence <= limit, "{what}: {limit:?} of silence are allowed");
+        let duplicates = seen.duplicates(VIP, Returns::Granted(&grants));
+        println!(
+            "== {what}: silent for {} ms, {} duplicates",
+            outage.as_millis(),
+            duplicates.len()
+        );
+        ensure!(
+            duplicates.is_empty() && outage <= limit,
+            "{what}: {limit:?} of silence are allowed"
+        );
         Ok(seen)
     }
 }
@@ -111,7 +118,7 @@ fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
     let binary = folder.join("usr/bin/leasehold");
     // A running program can be unlinked, but not overwritten.
     let _ = std::fs::remove_file(&binary);
-    let [package, to] = [package, &folder.join(".")].map(|one| one.display().to_string());
+    let [package, to] = [package, &folder.join(".")].map(|path| path.display().to_string());
     Host::new("unpacker")?.run("dpkg-deb", &["--extract", &package, &to])?;
     Ok(binary)
 }

@@ -37,8 +37,8 @@ impl SecondCluster {
         Ok(second)
     }
 
-    fn cli(&self, words: &[&str]) -> Result<String> {
-        cli(self.daemon.host(), &self.directory, words)
+    fn cli(&self, args: &[&str]) -> Result<String> {
+        cli(self.daemon.host(), &self.directory, args)
     }
 
     /// Applies `config` and returns the JSON response, which includes the warnings.
@@ -53,9 +53,9 @@ impl SecondCluster {
     }
 }
 
-fn cli(host: &Host, directory: &Scratch, words: &[&str]) -> Result<String> {
+fn cli(host: &Host, directory: &Scratch, args: &[&str]) -> Result<String> {
     let data_dir = directory.join("data").display().to_string();
-    host.run(&find_binary()?.display().to_string(), &[&["--data-dir", &data_dir], words].concat())
+    host.run(&find_binary()?.display().to_string(), &[&["--data-dir", &data_dir], args].concat())
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{VIP, VIP6, reaches, serving, wait_for_holder, wait_until_reached};
 
 #[test]
-fn a_director_whose_fence_cannot_stay_first_says_so_and_gives_way() -> Result<()> {
+fn a_director_whose_fence_cannot_stay_first_reports_it_and_hands_over() -> Result<()> {
     let cluster = serving(3)?;
     let (director, daemon) = (&cluster.nodes()[0].host, cluster.daemon(0)?);
     let _first = AcceptingProgram::attach_first(director, "eth0")?;
@@ -31,7 +31,7 @@ fn a_director_whose_fence_cannot_stay_first_says_so_and_gives_way() -> Result<()
 }
 
 #[test]
-fn after_a_stop_a_vip_is_free_for_who_binds_it_and_fenced_again_by_a_start() -> Result<()> {
+fn a_stop_frees_a_vip_for_other_programs_and_a_start_fences_it_again() -> Result<()> {
     let mut cluster = serving(1)?;
     cluster.stop(0)?;
     let director = cluster.nodes()[0].host.clone();
@@ -53,7 +53,7 @@ fn after_a_stop_a_vip_is_free_for_who_binds_it_and_fenced_again_by_a_start() -> 
 }
 
 #[test]
-fn a_node_that_joins_again_replaces_the_fence_of_its_stopped_self() -> Result<()> {
+fn a_node_that_joins_again_replaces_its_old_fence() -> Result<()> {
     let mut cluster = serving(3)?;
     let (stopped, node) = (cluster.pin_dir(0)?, &cluster.nodes()[0]);
     let listen = format!("{}:7400", node.port.v4.expect("an address"));

@@ -30,13 +30,13 @@ fn with_neighbour(config: String) -> String {
 }
 
 fn import(site: &Site) -> Result<String> {
-    let mut words = vec!["import".to_owned()];
+    let mut args = vec!["import".to_owned()];
     for nth in 1..=3 {
         let file = site.folder.join(format!("ds{nth}.conf"));
         fs::write(&file, keepalived_conf(nth)).expect("a file");
-        words.push(format!("ds{nth}={}", file.display()));
+        args.push(format!("ds{nth}={}", file.display()));
     }
-    let document = site.cluster.cli(0, &words.iter().map(String::as_str).collect::<Vec<_>>())?;
+    let document = site.cluster.cli(0, &args.iter().map(String::as_str).collect::<Vec<_>>())?;
     with_sockets(site, &document)
 }
 
@@ -66,11 +66,11 @@ fn a_vip_leaves_a_director_whose_session_is_down(daemon: Daemon) -> Result<()> {
         site.cluster.wait_for("the holder, and the real server's state at ds1", |this| {
             let server = &this.status(0)?["virtual_servers"][0]["real_servers"][0];
             let expected = if holder == 0 { "up" } else { "down" };
-            this.holder("web").filter(|one| *one == holder && server["state"] == expected)
+            this.holder("web").filter(|current| *current == holder && server["state"] == expected)
         })
     };
-    let ask = |site: &Site, words: &[&str]| {
-        site.host(0).run(&site.folder.join("leasehold").display().to_string(), words)
+    let ask = |site: &Site, args: &[&str]| {
+        site.host(0).run(&site.folder.join("leasehold").display().to_string(), args)
     };
     // No routing daemon runs yet. The VIP must be served anyway.
     wait_for(&site, 0)?;
@@ -82,7 +82,7 @@ fn a_vip_leaves_a_director_whose_session_is_down(daemon: Daemon) -> Result<()> {
     site.drop_bfd(Some(0))?;
     wait_for(&site, 1)?;
     site.cluster.wait_for("the cause", |this| {
-        this.cli(1, &["explain", "web"]).ok().filter(|said| said.contains("bfd:router"))
+        this.cli(1, &["explain", "web"]).ok().filter(|output| output.contains("bfd:router"))
     })?;
     site.drop_bfd(None)?;
     wait_for(&site, 0).map(drop)
@@ -116,9 +116,9 @@ fn a_check_of_a_real_server_that_is_a_director_is_kept() {
     let file = folder.join("ds1.conf");
     fs::write(&file, keepalived_conf(1).replace("priority 199\n", peer)).expect("a file");
     let mut import = std::process::Command::new(find_binary().expect("the binary"));
-    let said =
+    let output =
         import.arg("import").arg(format!("ds1={}", file.display())).output().expect("it runs");
-    let document = String::from_utf8_lossy(&said.stdout);
-    assert_eq!(document.matches("leasehold bfd 10.0.1.1").count(), 1, "{said:?}");
+    let document = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(document.matches("leasehold bfd 10.0.1.1").count(), 1, "{output:?}");
     assert!(!document.contains("bfd:router"), "{document}");
 }

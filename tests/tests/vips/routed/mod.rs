@@ -23,7 +23,7 @@ fn point_at(site: &Site, director: usize) -> Result<()> {
 }
 
 #[test]
-fn the_fence_silences_a_vip_that_stays_on_lo() -> Result<()> {
+fn the_fence_blocks_a_vip_that_stays_on_lo() -> Result<()> {
     let site = Site::new("relaxed")?;
     site.cluster.apply("toml", &(page("routed.toml") + "director.ds1.priority = 150\n"))?;
     point_at(&site, 0)?;
@@ -49,15 +49,19 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
         host.ip("link add vips up arp off type veth peer name void")?;
         host.ip("link set void up")?;
     }
-    let marks: Vec<usize> =
-        (0..3).map(|one| Ok(site.cluster.daemon(one)?.output().len())).collect::<Result<_>>()?;
+    let marks: Vec<usize> = (0..3)
+        .map(|index| Ok(site.cluster.daemon(index)?.output().len()))
+        .collect::<Result<_>>()?;
     let second = "[instance.dummy]\nvirtual_router_id = 2\ninterface = \"vips\"\n\
          virtual_ipaddress = [\"192.0.2.11/32\"]\n";
     site.cluster.apply("toml", &(page("routed.toml") + second))?;
     site.cluster.wait_for_holder("web")?;
     let holder = site.cluster.wait_for_holder("dummy")?;
     site.cluster.wait_for("the VIP to be bound", |_| {
-        site.host(holder).ip("address show vips").ok().filter(|said| said.contains("192.0.2.11"))
+        site.host(holder)
+            .ip("address show vips")
+            .ok()
+            .filter(|output| output.contains("192.0.2.11"))
     })?;
     // Sleeps for longer than a director takes to report that it receives no hellos.
     std::thread::sleep(Duration::from_secs(5));
@@ -71,8 +75,8 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
         }
     }
     for instance in ["web", "dummy"] {
-        let said = site.cluster.cli(0, &["explain", instance])?;
-        assert!(!said.contains("hear") && !said.contains("route"), "{said}");
+        let output = site.cluster.cli(0, &["explain", instance])?;
+        assert!(!output.contains("hear") && !output.contains("route"), "{output}");
     }
     Ok(())
 }
@@ -80,7 +84,7 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
 /// A routing daemon would announce the VIP during a bind probe, and draw clients away from the
 /// holder.
 #[test]
-fn a_director_that_starts_does_not_bind_a_routed_vip_for_a_trial() -> Result<()> {
+fn the_bind_probe_at_startup_skips_a_routed_vip() -> Result<()> {
     let mut site = Site::new("relaxed")?;
     let wired = "director.ds1.priority = 150\n[instance.wired]\nvirtual_router_id = 2\n\
          interface = \"eth0\"\nvirtual_ipaddress = [\"192.168.1.100/24\"]\n\
@@ -141,8 +145,8 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
         site.wait_for_routes(|to| to != holder)?;
         observer.wait_for_all(SOON)?;
         let seen = observer.stop()?;
-        let silences = vips().map(|vip| seen.outage(vip, began).expect("answers").length_ns);
-        let [four, six] = silences.map(|ns| ns / 1_000_000);
+        let outages = vips().map(|vip| seen.outage(vip, began).expect("answers").length_ns);
+        let [four, six] = outages.map(|ns| ns / 1_000_000);
         println!("{daemon:?}, {fault:?}: silent for {four} ms (IPv4) and {six} ms (IPv6)");
         assert!(four.max(six) < 10_000);
         fault.heal(&site.cluster, holder)?;
@@ -159,7 +163,7 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
 /// freeze and, unlike the outage, can be checked exactly on a busy machine.
 fn wait_for_brief_lifetimes(site: &Site, holder: usize) -> Result<()> {
     site.cluster.wait_for("lifetimes of one second", |_| {
-        let said = site.host(holder).ip("address show lo").ok()?;
-        (said.matches("valid_lft 1sec").count() == VIPS.len()).then_some(())
+        let output = site.host(holder).ip("address show lo").ok()?;
+        (output.matches("valid_lft 1sec").count() == VIPS.len()).then_some(())
     })
 }

@@ -31,8 +31,8 @@ pub(crate) fn page(file: &str) -> String {
     let page = fs::read_to_string(leasehold_tests::root().join("docs/routing.md"));
     let page = page.expect("the page");
     let mut blocks = page.split("```").filter_map(|block| Some(block.split_once('\n')?.1));
-    let is_it = |block: &&str| block.lines().next().is_some_and(|line| line.ends_with(file));
-    blocks.find(is_it).expect("a block for the file").to_owned()
+    let is_wanted = |block: &&str| block.lines().next().is_some_and(|line| line.ends_with(file));
+    blocks.find(is_wanted).expect("a block for the file").to_owned()
 }
 
 pub(crate) fn vips() -> [IpAddr; 2] {
@@ -90,7 +90,8 @@ impl Site {
     }
 
     pub(crate) fn kill_routing(&self, director: usize) -> Result<()> {
-        let is_there = |one: &&Process| one.host().namespace() == self.host(director).namespace();
+        let is_there =
+            |daemon: &&Process| daemon.host().namespace() == self.host(director).namespace();
         self.daemons.iter().filter(is_there).try_for_each(Process::kill_tree)
     }
 
@@ -103,8 +104,8 @@ impl Site {
     pub(crate) fn wait_for_sessions(&self) -> Result<()> {
         let socket = self.folder.join("router/bird.ctl").display().to_string();
         let count = |command, state| {
-            let said = self.router.run("birdc", &["-s", &socket, command]).unwrap_or_default();
-            said.split_whitespace().filter(|word| *word == state).count()
+            let output = self.router.run("birdc", &["-s", &socket, command]).unwrap_or_default();
+            output.split_whitespace().filter(|word| *word == state).count()
         };
         until("six sessions of BGP and of BFD", SOON * 2, || {
             let up = [count("show protocols", "Established"), count("show bfd sessions", "Up")];
@@ -126,7 +127,7 @@ impl Site {
 
     /// Makes the router drop a director's BFD packets. With `None`, the router drops nothing.
     pub(crate) fn drop_bfd(&self, director: Option<usize>) -> Result<()> {
-        let rule = director.map(|one| format!("iifname port{} udp dport 3784 drop;", one + 1));
+        let rule = director.map(|index| format!("iifname port{} udp dport 3784 drop;", index + 1));
         let rules = format!(
             "flush ruleset\ntable inet lab {{ chain input {{ type filter hook input priority 0; {} }}; }}\n",
             rule.unwrap_or_default()
@@ -170,16 +171,16 @@ fn frr(host: &Host, folder: &Path, config: &str) -> Result<Vec<Process>> {
     host.run("chown", &["frr:frr", &at])?;
     let mut daemons = Vec::new();
     for name in ["zebra", "bfdd", "bgpd"] {
-        let mut words = format!(
+        let mut args = format!(
             "--config_file /dev/null --vty_port 0 --vty_socket {at} --pid_file {at}/{name}.pid \
              --socket {at}/zserv.api"
         );
         if name == "bfdd" {
-            words.push_str(&format!(" --bfdctl {at}/bfdd.sock"));
+            args.push_str(&format!(" --bfdctl {at}/bfdd.sock"));
         }
         let program =
             Program::new(name, "nice").args(["-n", "-15", &format!("/usr/lib/frr/{name}")]);
-        daemons.push(program.args(words.split(' ')).start(host)?);
+        daemons.push(program.args(args.split(' ')).start(host)?);
         until(name, SOON, || folder.join(format!("{name}.vty")).exists().then_some(()))?;
     }
     host.run("vtysh", &["--vty_socket", &at, "--inputfile", &file])?;

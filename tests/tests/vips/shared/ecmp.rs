@@ -11,7 +11,7 @@ use leasehold_lab::site::{LATER, Mode, RealServer, plan};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, Lan, Process, Program, Result, Scratch, Signal, until};
 
-use super::load::{Ending, LONG, Load, SHORT};
+use super::load::{LONG, Load, SHORT, StopOnDrop};
 use super::{ALL, VIP, instance};
 
 const ROUTER: &str = "192.168.1.50";
@@ -95,7 +95,7 @@ impl Site {
             // Sleeps so that the load gets the machine's only processor.
             std::thread::sleep(Duration::from_millis(500));
             let route = cluster.client.ip(&format!("route show {VIP}")).ok()?;
-            let is_hop = |one: &usize| route.contains(&format!("via 192.168.1.{} ", one + 1));
+            let is_hop = |index: &usize| route.contains(&format!("via 192.168.1.{} ", index + 1));
             ALL.into_iter().filter(is_hop).eq(wanted.iter().copied()).then_some(())
         })
     }
@@ -133,18 +133,21 @@ impl Site {
         self.wait_for_routes(routes)?;
         let (routed, then) = (begun.elapsed(), Instant::now() + WATCHED);
         until("every connection to go on", LATER, || load.has_passed(then).then_some(()))?;
-        let seen = load.take();
+        let stats = load.take();
         println!(
             "{what:<22} routes after {:>5} ms; downloads: {} broken, longest gap {:>5} ms; new: \
              {:.0}/s, {} failed, slowest {:>5} ms",
             routed.as_millis(),
-            seen.broken,
-            seen.gap.as_millis(),
-            seen.opened as f64 / seen.since.unwrap_or(begun).elapsed().as_secs_f64(),
-            seen.failed.len(),
-            seen.slowest.as_millis(),
+            stats.broken,
+            stats.gap.as_millis(),
+            stats.opened as f64 / stats.since.unwrap_or(begun).elapsed().as_secs_f64(),
+            stats.failed.len(),
+            stats.slowest.as_millis(),
         );
-        assert!(seen.opened > 0 && seen.broken == 0 && seen.failed.is_empty(), "{what}: {seen:?}");
+        assert!(
+            stats.opened > 0 && stats.broken == 0 && stats.failed.is_empty(),
+            "{what}: {stats:?}"
+        );
         Ok(())
     }
 
@@ -211,7 +214,7 @@ fn with_ipvs_no_connection_breaks_when_a_director_leaves_or_returns() -> Result<
         let (client, real) = (&site.client.clone(), site.real.clone());
         let (load, vip) = (&Load::default(), VIP.parse::<Ipv4Addr>().expect("an address"));
         std::thread::scope(|scope| {
-            let _ending = Ending(load);
+            let _stop = StopOnDrop(load);
             for host in &real {
                 scope.spawn(|| host.enter(|| load.serve()));
                 until("a real server to listen", LATER, || {

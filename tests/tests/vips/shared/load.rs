@@ -16,11 +16,11 @@ const READ_EVERY: Duration = Duration::from_millis(100);
 const ACCEPT_EVERY: Duration = Duration::from_millis(25);
 
 /// A new connection that takes longer than this counts as failed.
-const PATIENCE: Duration = Duration::from_secs(70);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// The client's statistics.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Stats {
     pub(crate) broken: usize,
     /// The longest time between two pieces of one download.
     pub(crate) gap: Duration,
@@ -35,17 +35,17 @@ pub(crate) struct Seen {
 #[derive(Default)]
 pub(crate) struct Load {
     is_over: AtomicBool,
-    seen: Mutex<Seen>,
+    stats: Mutex<Stats>,
     /// For each download, when its last piece arrived.
-    heard: Mutex<Vec<Instant>>,
+    last_read: Mutex<Vec<Instant>>,
     /// The start time of each short connection that is in progress.
     opening: Mutex<Vec<Instant>>,
 }
 
 /// Stops the load's threads when dropped, so that they also stop if the test fails.
-pub(crate) struct Ending<'a>(pub(crate) &'a Load);
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a Load);
 
-impl Drop for Ending<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.is_over.store(true, Ordering::Relaxed);
     }
@@ -71,15 +71,15 @@ impl Load {
         });
         let (mut downloads, mut sent) = (Vec::new(), Instant::now());
         self.repeat(ACCEPT_EVERY, || {
-            for mut one in short.incoming().map_while(Result::ok) {
+            for mut stream in short.incoming().map_while(Result::ok) {
                 // Errors are ignored here, because the client counts them.
-                let _ = one.write(b"x");
+                let _ = stream.write(b"x");
             }
             let new = long.incoming().map_while(Result::ok);
-            downloads.extend(new.filter(|one| one.set_nonblocking(true).is_ok()));
+            downloads.extend(new.filter(|stream| stream.set_nonblocking(true).is_ok()));
             if sent.elapsed() >= PIECE_EVERY {
                 sent = Instant::now();
-                downloads.retain_mut(|one| !is_broken(&one.write(&PIECE)));
+                downloads.retain_mut(|stream| !is_broken(&stream.write(&PIECE)));
             }
         });
     }
@@ -87,25 +87,27 @@ impl Load {
     /// Reads `count` downloads. A download that breaks is counted and not restarted.
     pub(crate) fn download(&self, vip: Ipv4Addr, count: usize) {
         let open = |_| {
-            let one = TcpStream::connect_timeout(&(vip, LONG).into(), PATIENCE).expect("a server");
-            one.set_nonblocking(true).expect("a socket");
-            one
+            let stream =
+                TcpStream::connect_timeout(&(vip, LONG).into(), CONNECT_TIMEOUT).expect("a server");
+            stream.set_nonblocking(true).expect("a socket");
+            stream
         };
         let all: Vec<TcpStream> = (0..count).map(open).collect();
-        let mut all: Vec<_> = all.into_iter().map(|one| (one, Instant::now())).collect();
+        let mut all: Vec<_> = all.into_iter().map(|stream| (stream, Instant::now())).collect();
         let mut buffer = vec![0; 1 << 16];
         self.repeat(READ_EVERY, || {
-            all.retain_mut(|(one, heard)| {
-                let read = one.read(&mut buffer);
+            all.retain_mut(|(stream, last_read)| {
+                let read = stream.read(&mut buffer);
                 if is_broken(&read) {
-                    self.note(|seen| seen.broken += 1);
+                    self.note(|stats| stats.broken += 1);
                 } else if read.is_ok() {
-                    self.note(|seen| seen.gap = seen.gap.max(heard.elapsed()));
-                    *heard = Instant::now();
+                    self.note(|stats| stats.gap = stats.gap.max(last_read.elapsed()));
+                    *last_read = Instant::now();
                 }
                 !is_broken(&read)
             });
-            *self.heard.lock().expect("no panic") = all.iter().map(|(_, heard)| *heard).collect();
+            *self.last_read.lock().expect("no panic") =
+                all.iter().map(|(_, last_read)| *last_read).collect();
         });
     }
 
@@ -115,35 +117,36 @@ impl Load {
             let begun = Instant::now();
             self.opening.lock().expect("no panic").push(begun);
             let server = SocketAddr::from((vip, SHORT));
-            let answer = TcpStream::connect_timeout(&server, PATIENCE).and_then(|mut one| {
-                one.set_read_timeout(Some(PATIENCE))?;
-                one.read_exact(&mut [0])
+            let answer =
+                TcpStream::connect_timeout(&server, CONNECT_TIMEOUT).and_then(|mut stream| {
+                    stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+                    stream.read_exact(&mut [0])
+                });
+            self.note(|stats| {
+                stats.opened += 1;
+                stats.since.get_or_insert_with(Instant::now);
+                stats.failed.extend(answer.err().map(|error| error.to_string()));
+                stats.slowest = stats.slowest.max(begun.elapsed());
             });
-            self.note(|seen| {
-                seen.opened += 1;
-                seen.since.get_or_insert_with(Instant::now);
-                seen.failed.extend(answer.err().map(|error| error.to_string()));
-                seen.slowest = seen.slowest.max(begun.elapsed());
-            });
-            self.opening.lock().expect("no panic").retain(|one| *one != begun);
+            self.opening.lock().expect("no panic").retain(|start| *start != begun);
         });
     }
 
     /// Whether every download has received data since `then`, and every short connection that began
     /// before `then` has ended.
     pub(crate) fn has_passed(&self, then: Instant) -> bool {
-        let (heard, opening) =
-            (self.heard.lock().expect("no panic"), self.opening.lock().expect("no panic"));
-        !heard.is_empty() && heard.iter().chain(opening.iter()).all(|one| *one > then)
+        let (last_read, opening) =
+            (self.last_read.lock().expect("no panic"), self.opening.lock().expect("no panic"));
+        !last_read.is_empty() && last_read.iter().chain(opening.iter()).all(|time| *time > then)
     }
 
     /// Returns and resets the statistics.
-    pub(crate) fn take(&self) -> Seen {
-        std::mem::take(&mut self.seen.lock().expect("no panic"))
+    pub(crate) fn take(&self) -> Stats {
+        std::mem::take(&mut self.stats.lock().expect("no panic"))
     }
 
-    fn note(&self, change: impl FnOnce(&mut Seen)) {
-        change(&mut self.seen.lock().expect("no panic"));
+    fn note(&self, change: impl FnOnce(&mut Stats)) {
+        change(&mut self.stats.lock().expect("no panic"));
     }
 }
 

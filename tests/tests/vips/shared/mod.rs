@@ -22,7 +22,7 @@ fn instance(interface: &str, shared: bool) -> String {
 /// Starts three directors, each with a web server that replies with the director's name.
 fn start() -> Result<(Cluster, Vec<Web>)> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
-    let webs = cluster.nodes().iter().map(|one| Web::start(&one.host)).collect::<Result<_>>()?;
+    let webs = cluster.nodes().iter().map(|node| Web::start(&node.host)).collect::<Result<_>>()?;
     Ok((cluster, webs))
 }
 
@@ -44,18 +44,18 @@ fn answers(cluster: &Cluster, director: usize) -> bool {
 
 fn wait_for_servers(cluster: &Cluster, wanted: &[usize]) -> Result<()> {
     cluster.wait_for(&format!("only the directors {wanted:?} to serve"), |this| {
-        (bound(this)? == wanted && wanted.iter().all(|one| answers(this, *one))).then_some(())
+        (bound(this)? == wanted && wanted.iter().all(|index| answers(this, *index))).then_some(())
     })
 }
 
-fn wait_for_words(cluster: &Cluster, command: &[&str], words: &str) -> Result<()> {
-    cluster.wait_for(&format!("{command:?} to say {words:?}"), |this| {
-        this.cli(0, command).ok()?.contains(words).then_some(())
+fn wait_for_output(cluster: &Cluster, command: &[&str], expected: &str) -> Result<()> {
+    cluster.wait_for(&format!("{command:?} to say {expected:?}"), |this| {
+        this.cli(0, command).ok()?.contains(expected).then_some(())
     })
 }
 
 #[test]
-fn every_fit_director_serves_and_says_so() -> Result<()> {
+fn every_eligible_director_serves_and_is_listed() -> Result<()> {
     let (mut cluster, mut webs) = start()?;
     for node in cluster.nodes() {
         node.host.ip("link add inside0 up type veth peer name beyond0")?;
@@ -63,14 +63,14 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
     }
     cluster.apply("toml", &(instance("lo", true) + "track_interface.inside0 = {}\n"))?;
     wait_for_servers(&cluster, &ALL)?;
-    wait_for_words(&cluster, &["status"], "ds1,ds2,ds3")?;
-    wait_for_words(&cluster, &["explain", "WEB"], "WEB is shared by ds1, ds2, ds3")?;
+    wait_for_output(&cluster, &["status"], "ds1,ds2,ds3")?;
+    wait_for_output(&cluster, &["explain", "WEB"], "WEB is shared by ds1, ds2, ds3")?;
     let refused = cluster.cli(0, &["move", "WEB", "--to", "ds2"]).expect_err("it is shared");
     assert!(refused.to_string().contains("WEB is shared"), "{refused}");
 
     cluster.cli(0, &["drain", "ds2"])?;
     wait_for_servers(&cluster, &[0, 2])?;
-    wait_for_words(&cluster, &["events", "--instance", "WEB"], "ds2 stopped serving WEB")?;
+    wait_for_output(&cluster, &["events", "--instance", "WEB"], "ds2 stopped serving WEB")?;
     cluster.cli(0, &["undrain", "ds2"])?;
     cluster.nodes()[2].host.ip("link set beyond0 down")?;
     wait_for_servers(&cluster, &[0, 1])?;
@@ -80,11 +80,11 @@ fn every_fit_director_serves_and_says_so() -> Result<()> {
     cluster.daemon(1)?.kill_tree()?;
     cluster.mark_down(1);
     wait_for_servers(&cluster, &[0, 2])?;
-    wait_for_words(&cluster, &["status"], "ds1,ds3")?;
+    wait_for_output(&cluster, &["status"], "ds1,ds3")?;
     cluster.run(1)?;
     wait_for_servers(&cluster, &ALL)?;
-    let said = cluster.daemon(1)?.output().join("\n");
-    assert!(!said.contains("has neighbours"), "{said}");
+    let output = cluster.daemon(1)?.output().join("\n");
+    assert!(!output.contains("has neighbours"), "{output}");
     let events = cluster.cli(0, &["events"])?;
     assert!(!events.contains("ds1 stopped serving"), "{events}");
 
@@ -115,9 +115,9 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
 
     apart.ip("link del vips0")?;
     wait_for_servers(&cluster, &[])?;
-    wait_for_words(&cluster, &["status"], "eth0 has neighbours")?;
-    wait_for_words(&cluster, &["explain", "WEB"], "WEB is shared, and held by nobody")?;
-    wait_for_words(&cluster, &["events"], "stopped serving WEB, and no director is left")
+    wait_for_output(&cluster, &["status"], "eth0 has neighbours")?;
+    wait_for_output(&cluster, &["explain", "WEB"], "WEB is shared, and held by nobody")?;
+    wait_for_output(&cluster, &["events"], "stopped serving WEB, and no director is left")
 }
 
 #[test]
@@ -130,8 +130,8 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
         cluster.apply("toml", &instance("lo", true))?;
         wait_for_servers(&cluster, &ALL)?;
     }
-    let said = cluster.apply_with("toml", &exclusive.replace("WEB", "ONE"), &["--dry-run"])?;
-    assert!(said.contains(&format!("{VIP}: its directors -> ds2 (from WEB to ONE")), "{said}");
+    let output = cluster.apply_with("toml", &exclusive.replace("WEB", "ONE"), &["--dry-run"])?;
+    assert!(output.contains(&format!("{VIP}: its directors -> ds2 (from WEB to ONE")), "{output}");
     Ok(())
 }
 
@@ -145,7 +145,7 @@ fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     let vip = VIP.parse::<IpAddr>().expect("an address");
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     cluster.apply("toml", &instance("lo", true))?;
-    wait_for_words(&cluster, &["explain", "WEB"], "would answer ARP for it on eth0")?;
+    wait_for_output(&cluster, &["explain", "WEB"], "would answer ARP for it on eth0")?;
     wait_for_servers(&cluster, &[0, 2])?;
     odd.sysctl(setting, "0")?;
     wait_for_servers(&cluster, &ALL)?;
