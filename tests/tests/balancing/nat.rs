@@ -113,7 +113,8 @@ fn a_director_without_ip_forwarding_hands_over() -> Result<()> {
         site.cluster.holder(NatSite::INSTANCE).filter(|next| *next != holder)
     })?;
     let explained = site.cluster.cli(next, &["explain", NatSite::INSTANCE])?;
-    let why = "can't serve all of it: -t 192.168.1.100:80: net.ipv4.ip_forward is 0";
+    let why = "but impaired: -t 192.168.1.100:80: NAT needs packet forwarding, but \
+               net.ipv4.ip_forward is 0";
     assert!(explained.contains(why), "{explained}");
     // No request may fail: the new holder programs its services before it binds the VIP.
     until("an answer", LATER, || ask(&site.cluster.client, NatSite::VIP))?;
@@ -146,12 +147,12 @@ fn features_that_need_ipvs_are_refused_without_it() -> Result<()> {
     let refused =
         |config: String| site.cluster.apply("toml", &config).expect_err("no IPVS here").to_string();
     let why = refused(NatSite::config("lc", [1, 1, 1], "lb_kind = \"DR\""));
-    for wanted in ["has no IPVS", "lc counts connections", "DR leaves addresses", "| lb_kind ="] {
+    for wanted in ["has no IPVS", "lc needs connection counts", "DR forwarding", "| lb_kind ="] {
         assert!(why.contains(wanted), "{why}");
     }
     let config = NatSite::config("rr", [1, 1, 1], "");
     let why = refused(format!("[global]\ndataplane = \"ipvs\"\n{config}"));
-    assert!(why.contains("has no IPVS: install its module ip_vs"), "{why}");
+    assert!(why.contains("has no IPVS; install the module ip_vs"), "{why}");
     Ok(())
 }
 
@@ -164,9 +165,11 @@ fn features_that_nftables_lacks_are_refused() -> Result<()> {
         site.cluster.apply("toml", &config).expect_err("nftables can't do it").to_string()
     };
     let why = refused("wlc", "");
-    assert!(why.contains("nftables can't serve it: wlc counts connections"), "{why}");
+    let expected = "not supported with nftables: the scheduler wlc needs connection counts";
+    assert!(why.contains(expected), "{why}");
     let why = refused("rr", "lb_kind = \"DR\"");
-    assert!(why.contains("nftables can't serve it: DR leaves addresses as they are"), "{why}");
+    let expected = "not supported with nftables: DR forwarding (only NAT is available)";
+    assert!(why.contains(expected), "{why}");
     Ok(())
 }
 

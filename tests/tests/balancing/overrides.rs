@@ -77,7 +77,7 @@ fn an_override_reaches_all_directors_and_survives_restarts() -> Result<()> {
     wait_for_override(&cluster, nine, Some("disable"))?;
     let status = cluster.cli(follower, &["status"])?;
     let line = status.lines().find(|line| line.contains(nine)).unwrap_or_default();
-    assert!(line.contains("disabled") && line.ends_with("operator: disable"), "{status}");
+    assert!(line.contains("disabled") && line.ends_with("override: disable"), "{status}");
 
     let all = 0..cluster.nodes().len();
     for director in all.clone() {
@@ -92,7 +92,7 @@ fn an_override_reaches_all_directors_and_survives_restarts() -> Result<()> {
     wait_for_override(&cluster, eight, Some("weight 65535"))?;
 
     let output = cluster.cli(follower, &["rs", "enable", WEB, nine])?;
-    assert!(output.contains("disable is over"), "{output}");
+    assert!(output.contains("the override (disable) is removed"), "{output}");
     wait_for_override(&cluster, nine, None)?;
     // An override survives a new configuration that keeps the real server, but not one that removes
     // it.
@@ -112,11 +112,13 @@ fn an_unknown_name_is_refused_with_a_suggestion() -> Result<()> {
     let refused =
         |args: &[&str]| cluster.cli(follower, args).expect_err("it is not there").to_string();
     let why = refused(&["rs", "drain", WEB, "192.168.1.8:81"]);
-    let nearest =
-        format!("192.168.1.8:81 is no real server of {WEB}; the nearest is 192.168.1.8:80");
+    let nearest = format!(
+        "192.168.1.8:81 is not a real server of {WEB}; the closest match is 192.168.1.8:80"
+    );
     assert!(why.contains(&nearest), "{why}");
     let why = refused(&["rs", "enable", "192.168.1.100:8080", "192.168.1.8:80"]);
-    let nearest = format!("no virtual server is called 192.168.1.100:8080; the nearest is {WEB}");
+    let nearest =
+        format!("no virtual server is called 192.168.1.100:8080; the closest match is {WEB}");
     assert!(why.contains(&nearest), "{why}");
     Ok(())
 }
@@ -159,7 +161,7 @@ fn a_real_server_that_only_one_director_cannot_reach_is_reported() -> Result<()>
     let leader = wait_for_seen(std::slice::from_ref(&cut_off))?;
     let others: Vec<_> = names.iter().filter(|name| **name != cut_off).cloned().collect();
     let expected = format!(
-        "{WEB}: real server {nine} is down for {cut_off} (holder) and up for {}: look at the path \
+        "{WEB}: real server {nine} is down for {cut_off} (holder) and up for {}; check the path \
          from {cut_off}",
         others.join(" and ")
     );

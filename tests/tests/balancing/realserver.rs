@@ -140,7 +140,9 @@ fn down_keeps_settings_that_another_vip_needs_or_another_program_changed() -> Re
     assert!(left.contains("all/arp_ignore:1"), "{left}");
     site.host.sysctl("net.ipv4.conf.all.arp_ignore", "2")?;
     let output = site.run("down --vip 10.77.0.101")?;
-    assert!(output.contains("# net.ipv4.conf.all.arp_ignore is 2 and was set to 1: left as it is"));
+    let expected =
+        "# not restoring net.ipv4.conf.all.arp_ignore: it has since been changed from 1 to 2";
+    assert!(output.contains(expected), "{output}");
     site.host.sysctl("net.ipv4.conf.all.arp_ignore", "0")?;
     assert_eq!(site.dump()?, before);
     Ok(())
@@ -171,7 +173,8 @@ fn tun_has_a_tunnel_or_reports_the_missing_module() -> Result<()> {
         let refused = site.run(&format!("up --vip {VIP} --mode tun"));
         if let Err(refused) = refused {
             let why = refused.to_string();
-            assert!(why.contains("this kernel has no tunl0: it takes the module ipip"), "{why}");
+            let expected = "there is no interface tunl0; install the kernel module ipip";
+            assert!(why.contains(expected), "{why}");
             assert_eq!(site.dump()?, before);
         }
     }
@@ -194,13 +197,13 @@ fn invalid_arguments_are_refused_and_change_nothing() -> Result<()> {
     let before = site.dump()?;
     let refused = |args: &str| site.run(args).expect_err("it can't be").to_string();
     let cases = [
-        (format!("up --vip {VIP} --mode dr"), format!("{VIP} is on eth0 already: take it off")),
+        (format!("up --vip {VIP} --mode dr"), format!("{VIP} is already on eth0; remove it")),
         ("up --vip 127.0.0.1 --mode dr".to_owned(), "127.0.0.1 can't be a VIP".to_owned()),
         ("up --vip 224.0.0.18 --mode dr".to_owned(), "224.0.0.18 can't be a VIP".to_owned()),
         ("up --vip 10.0.0.1/24 --mode dr".to_owned(), "invalid IP address".to_owned()),
         (
             "up --vip 10.0.0.1 --mode dr --gateway 10.0.0.2".to_owned(),
-            "--gateway is for --mode nat".to_owned(),
+            "--gateway needs --mode nat".to_owned(),
         ),
     ];
     for (args, wanted) in cases {

@@ -181,7 +181,7 @@ fn each_state_change_of_a_real_server_reaches_every_sink_once() -> Result<()> {
             format!("notify_{action} 0 RS {VIP}:80 {REAL}:80 {state} ds1 {epoch} nobody {why}");
         assert!(notify.starts_with(&start), "{notify:?} does not begin with {start:?}");
         let start =
-            format!("quorum_{action} 0 VS {VIP}:80 - {state} ds1 {epoch} nobody the weight");
+            format!("quorum_{action} 0 VS {VIP}:80 - {state} ds1 {epoch} nobody the total weight");
         assert!(quorum.starts_with(&start), "{quorum:?} does not begin with {start:?}");
         let mailed = [
             format!("[ds1] Realserver {rs} of virtual server {vs} - {state}"),
@@ -191,7 +191,7 @@ fn each_state_change_of_a_real_server_reaches_every_sink_once() -> Result<()> {
     };
     drop(web);
     // The check's own error message follows the colon.
-    check(false, "a check of it fails: ");
+    check(false, "a health check failed: ");
     let web = Web::start(&real)?;
     check(true, "its checks pass");
     cluster.cli(0, &["rs", "disable", &format!("{VIP}:80"), &format!("{REAL}:80")])?;
@@ -244,10 +244,10 @@ fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Res
     let (first, second) = (name(holder), name(1 - holder));
     let began = epoch(&cluster, "VI_1");
     let up = |who: &str, epoch: u64| {
-        format!("quorum_up 0 VS {VIP}:80 - UP {who} {epoch} nobody this director began")
+        format!("quorum_up 0 VS {VIP}:80 - UP {who} {epoch} nobody initial state on this director")
     };
     let down = |who: &str, epoch: u64| {
-        let rest = format!("DOWN {who} {epoch} nobody it is served here no more");
+        let rest = format!("DOWN {who} {epoch} nobody this director stopped serving it");
         [
             format!("notify_down 0 RS {VIP}:80 {REAL}:80 {rest}"),
             format!("quorum_down 0 VS {VIP}:80 - {rest}"),

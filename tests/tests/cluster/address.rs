@@ -48,7 +48,7 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     // First: `member address` on the member itself, while its daemon runs.
     renumber(&cluster, 2, first, 203)?;
     let problem =
-        format!("this machine no longer has 192.168.1.{first}, where the others reach ds3");
+        format!("this machine no longer has 192.168.1.{first}, the address of member ds3");
     // A poll between the removal and the addition finds no address to suggest, so wait for the next
     // poll.
     let remedy = "`leasehold member address ds3 192.168.1.203:7400`";
@@ -77,7 +77,7 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     stop(&mut cluster, 2)?;
     renumber(&cluster, 2, 204, 205)?;
     let refused = cluster.cli(0, &["member", "address", "ds3", &peer]).unwrap_err();
-    assert!(refused.to_string().contains("is ds1's address already"), "{refused}");
+    assert!(refused.to_string().contains("is already the address of ds1"), "{refused}");
     cluster.cli(0, &["member", "address", "ds3", &listen(205)])?;
     cluster.run(2)?;
     wait_for(&cluster, "ds3", &listen(205))

@@ -97,7 +97,7 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     let status = ["--connect", &peer, "--certificate", &bundle, "status"];
     std::fs::write(&bundle, old).expect("a file of the lab");
     let refused = cluster.cli(0, &status).unwrap_err().to_string();
-    assert!(refused.contains("it shows another CA"), "{refused}");
+    assert!(refused.contains("it presented a different CA"), "{refused}");
     std::fs::write(&bundle, cluster.cli(0, &["member", "certificate", "ops"])?).expect("the same");
     cluster.cli(0, &status)?;
     cluster.add("ds4", "director", "relaxed")?;

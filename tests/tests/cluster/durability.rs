@@ -118,7 +118,7 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
         }
         Err(error) => Some(error.to_string()),
     })?;
-    assert!(refusal.contains("has no room for another configuration: free "), "{refusal}");
+    assert!(refusal.contains("is too full for a configuration change: free "), "{refusal}");
     assert_eq!(epoch(&cluster), before, "no lease moved");
     for round in 1..=6 {
         let next = (holder + round) % 3;

@@ -90,7 +90,7 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
 fn changes_from_all_members_at_once_are_all_made_and_can_be_rolled_back() -> Result<()> {
     let (cluster, vip) = serving()?;
     let applied = apply(&cluster, 0, &document(vip, "a"))?;
-    let revision = applied.split(' ').nth(1).expect("revision N is in force");
+    let revision = applied.split(' ').nth(1).expect("revision N is now active");
     let first = cluster.cli(0, &["export"])?;
     let set = |nth: usize| {
         let server = format!("192.0.2.1:{}", nth + 1);

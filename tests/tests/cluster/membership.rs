@@ -96,7 +96,10 @@ fn members_are_added_and_removed_while_one_is_down() -> Result<()> {
     let name = cluster.nodes()[stays[1]].name.clone();
     let refused = cluster
         .wait_for("a refusal", |this| this.cli(stays[0], &["member", "remove", &name]).err())?;
-    assert!(refused.to_string().contains(&format!("{unreachable} must run")), "{refused}");
+    assert!(
+        refused.to_string().contains(&format!("start or remove {unreachable} first")),
+        "{refused}"
+    );
     cluster.cli(stays[0], &["member", "remove", unreachable])?;
     Ok(())
 }

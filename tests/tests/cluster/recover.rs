@@ -77,12 +77,12 @@ fn a_survivor_becomes_a_new_cluster_after_confirmation() -> Result<()> {
     }
     cluster.run(1)?;
     let error = refused(&recover(&cluster, 0, "ds2 ds3\n"));
-    assert!(error.contains("ds2 answers at 192.168.1."), "{error}");
+    assert!(error.contains("ds2 is still running at 192.168.1."), "{error}");
     cluster.daemon(1)?.kill_tree()?;
     cluster.mark_down(1);
     for typed in ["", "yes\n", "ds2\n", "ds3 ds2\n"] {
         let error = refused(&recover(&cluster, 0, typed));
-        assert!(error.ends_with("is not `ds2 ds3`: nothing was changed"), "{error}");
+        assert!(error.ends_with("instead of `ds2 ds3`; nothing was changed"), "{error}");
         assert_eq!(settings(&data_dir), lost);
     }
 

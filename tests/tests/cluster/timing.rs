@@ -86,7 +86,7 @@ fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
     );
     assert!(measurement["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{measurement}");
     let output = cluster.cli(0, &["timing", "--auto"])?;
-    assert!(output.ends_with("it follows what the leader measures\n"), "{output}");
+    assert!(output.ends_with("it is adjusted automatically\n"), "{output}");
     // The stall is long enough to delay a wake-up by more than the slack of `relaxed`.
     cluster.wait_longer_for("a late wake-up", Duration::from_secs(60), || {
         cluster.daemon(2).ok()?.kill(Signal::SIGSTOP).ok()?;
@@ -97,7 +97,7 @@ fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
         (measurement["members"]["ds3"]["late_us"].as_u64() > Some(150_000)).then_some(())
     })?;
     let table = cluster.cli(0, &["timing", "--measure"])?;
-    assert!(table.ends_with("this site bears the profile wan\n"), "{table}");
+    assert!(table.ends_with("recommended profile: wan\n"), "{table}");
     wait_for(&cluster, "wan")?;
     let shown = cluster.cli(0, &["timing"])?;
     assert_eq!(shown, "profile wan (automatic): ttl 6000 ms, renewals every 1000 ms\n");

@@ -96,7 +96,7 @@ fn a_python_client_can_use_the_api() -> Result<()> {
     assert_eq!(alone["leader"], Value::Null, "{alone}");
     assert!(alone["leader_heard_ms_ago"].as_u64() > Some(0), "{alone}");
     let shown = cluster.cli(follower, &["status"])?;
-    let none = format!("leader none: no quorum, or an election under way (last {was}, ");
+    let none = format!("leader none: no quorum, or an election in progress (last {was}, ");
     assert!(shown.contains(&none), "{shown}");
     for director in (0..3).filter(|index| *index != follower) {
         cluster.mark_down(director);
@@ -181,9 +181,9 @@ fn rollback_to_a_document_that_became_invalid_is_refused() -> Result<()> {
     cluster.apply("toml", &document)?;
     let before = (history()?, cluster.cli(0, &["export"])?);
     let expected = format!(
-        "revision {bad} can't be served any more: instance.VI_1.preempt_delay_ms: \
-         preempt_delay_ms 2000000 is out of range; 0 to 1000000; `leasehold export --revision \
-         {bad}` prints it, to be changed and applied"
+        "cannot roll back to revision {bad}: instance.VI_1.preempt_delay_ms: \
+         preempt_delay_ms 2000000 is out of range; expected 0 to 1000000; export it with \
+         `leasehold export --revision {bad}`, then fix and apply it"
     );
     for args in [&["rollback", &bad] as &[&str], &["rollback", &bad, "--dry-run"]] {
         let why = cluster.cli(0, args).expect_err("it is refused").to_string();

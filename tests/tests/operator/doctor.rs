@@ -53,14 +53,15 @@ fn faults_are_found_and_reported() -> Result<()> {
     outsider.ip(&format!("addr add {VIP}/24 dev eth0"))?;
     let (found, line) = (failures(&cluster, 0), examine(&cluster, 0).1);
     let expected = format!(
-        "{VIP} is held here, and {} on eth0 answers for it too: take it from that machine",
+        "this node holds {VIP}, but another machine on eth0 also replies for it ({}); remove the \
+         address from that machine",
         port.mac
     );
     assert_eq!(found, [expected.as_str()]);
     assert!(line.contains("failed: "), "{line}");
     assert_eq!(failures(&cluster, 1).len(), 1, "two machines answer, says a third");
     cluster.cli(0, &["move", "VI_1", "--to", "ds2"])?;
-    let warning = format!("{VIP} on eth0 is answered for by {} too", port.mac);
+    let warning = format!("{VIP} on eth0 is also in use by {}, outside the cluster", port.mac);
     cluster.daemon(1)?.wait_for_line(&warning, SOON)?;
     outsider.ip(&format!("addr del {VIP}/24 dev eth0"))?;
 
@@ -127,7 +128,7 @@ fn the_fence_of_a_former_node_is_reported_and_removed() -> Result<()> {
     observer.wait_for(vip, Some(here), SOON)?;
     let own = pin_dir(&settings(&data_dir));
     let refused = host.run(&binary, &[doctor.as_slice(), &[own.as_str()]].concat());
-    assert!(refused.unwrap_err().to_string().contains("is the fence of this node"));
+    assert!(refused.unwrap_err().to_string().contains("is this node's own fence"));
     daemon.kill_tree()?;
     Ok(())
 }
@@ -147,7 +148,7 @@ fn a_foreign_host_that_replies_for_an_ipv6_vip_is_reported() -> Result<()> {
     let vip: IpAddr = "fd77::100".parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]).replace("/24", "/64"))?;
     let holder = cluster.wait_for_holder("VI_1")?;
-    let line = format!("{vip} on eth0 is answered for by {} too", port.mac);
+    let line = format!("{vip} on eth0 is also in use by {}, outside the cluster", port.mac);
     cluster.daemon(holder)?.wait_for_line(&line, SOON)?;
     let found = failures(&cluster, holder);
     assert!(found.iter().any(|finding| finding.contains(&port.mac.to_string())), "{found:?}");

@@ -134,8 +134,9 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     assert_eq!(
         would.trim(),
         format!(
-            "192.168.1.100:80 is added: it would replace revision {before}\n+ virtual server \
-             192.168.1.100:80: 0 real servers\nnothing would move, as directors report themselves now"
+            "192.168.1.100:80 is added: this would replace revision {before}\n+ virtual server \
+             192.168.1.100:80: 0 real servers\nnothing would move, based on the directors' \
+             current state"
         )
     );
     assert_eq!(run_line(&cluster, 2, "export")?.matches("virtual_server").count(), 0);
@@ -143,7 +144,8 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
     let output = run_line(&cluster, 1, "vs add 192.168.1.100:80 -s rr")?;
     let now =
         output.trim().strip_prefix("192.168.1.100:80 is added: revision ").expect("a revision");
-    let now: u64 = now.strip_suffix(" is in force").and_then(|now| now.parse().ok()).expect("one");
+    let now: u64 =
+        now.strip_suffix(" is now active").and_then(|now| now.parse().ok()).expect("one");
     assert!(now > before, "{output}");
     run_line(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.8:80 -w 3")?;
     run_line(&cluster, 2, "rs add 192.168.1.100:80 192.168.1.9:80 check=tcp retry=0")?;
@@ -158,16 +160,17 @@ fn each_command_is_one_revision_or_none() -> Result<()> {
             .expect("JSON");
     assert_eq!(json[0]["real_server"][0]["weight"], 3, "{json}");
     let same = run_line(&cluster, 0, "rs set 192.168.1.100:80 192.168.1.8:80 weight=3")?;
-    assert!(same.starts_with("nothing changed: it is so at revision "), "{same}");
+    assert!(same.starts_with("nothing changed: revision "), "{same}");
+    assert!(same.trim_end().ends_with(" already has these settings"), "{same}");
 
     let at = revision(&cluster, 0)?;
     let why = refused(&cluster, "vs add 192.168.1.100:80 -s rr");
     assert!(
-        why.contains("192.168.1.100:80 is there already: `leasehold vs set` changes it"),
+        why.contains("192.168.1.100:80 already exists; use `leasehold vs set` to change it"),
         "{why}"
     );
     let why = refused(&cluster, "rs set 192.168.1.100:80 192.168.1.8:80 -w 99999");
-    let range = "-w 99999: weight 99999 is out of range; a whole number from 0 to 65535";
+    let range = "-w 99999: weight 99999 is out of range; expected a whole number from 0 to 65535";
     assert!(why.contains(range), "{why}");
     let why = refused(&cluster, "vs set 192.168.1.100:80 qorum=3");
     assert!(why.contains("did you mean quorum?"), "{why}");

@@ -55,9 +55,9 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
 
     let done = cluster.cli(first, &["move", INSTANCE, "--to", &to, "--json"])?;
     assert_eq!(done.trim(), format!(r#"{{"message":"{INSTANCE} is on {to}"}}"#));
-    let moved = wait_for_event(&cluster, third, &["(silent for", "uid 0 (root) asked for it"])?;
+    let moved = wait_for_event(&cluster, third, &["(down for", "requested by uid 0 (root)"])?;
     assert_eq!((&moved["to"], &moved["author"]), (&to.as_str().into(), &"uid 0 (root)".into()));
-    follower.wait_for_line("uid 0 (root) asked for it", SOON)?;
+    follower.wait_for_line("requested by uid 0 (root)", SOON)?;
     cluster.cli(third, &["unpin", INSTANCE])?;
     follower.wait_for_line(&format!("uid 0 (root) unpinned {INSTANCE}"), SOON)?;
     let lines = follower.output();
@@ -66,10 +66,10 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
     Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
-    let cause = format!("the lease expired; {lost} was last heard at");
+    let cause = format!("the lease expired; {lost} was last seen at");
     let expired = wait_for_event(&cluster, other, &[&cause])?;
     assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
-    wait_for_event(&cluster, other, &[&format!("{lost} is lost")])?;
+    wait_for_event(&cluster, other, &[&format!("{lost} is unreachable")])?;
     let host = &cluster.nodes()[other].host;
     assert!(metric(host, r#"leasehold_moves_total{cause="expired"}"#) >= Some(1.0));
     assert!(metric(host, "leasehold_move_silence_seconds_sum") >= Some(0.9));
@@ -118,7 +118,10 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let desk = cluster.desk(holder);
     let [explain, history] = [desk.send(&["explain", INSTANCE]), desk.send(&["history"])]
         .map(|command| command.answer(SOON).expect("an answer").unwrap_err().to_string());
-    assert!(explain.contains("nobody can: 1 of 3 voters"), "{explain}");
+    assert!(
+        explain.contains("no director can hold VI_1 without a quorum: 1 of 3 voters"),
+        "{explain}"
+    );
     assert!(history.contains("no quorum") && !history.contains('{'), "{history}");
 
     cluster.lan.heal_all()?;
@@ -161,7 +164,7 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         // Retry: the deletion fails before the address is bound, and is not reported as a repair
         // while the binding is in progress.
         let _ = this.nodes()[0].host.ip("addr del 192.168.1.100/24 dev eth0");
-        this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was gone"))
+        this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was removed"))
     })?;
 
     // Before Linux 6.6 the fence is attached to the qdisc. Later kernels use pinned links.
@@ -171,7 +174,7 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         cluster.pin_dir(0)?.display()
     );
     cluster.nodes()[0].host.run("sh", &["-c", &detach])?;
-    wait_for_event(&cluster, 1, &["ds1: the fence was taken off eth0"])?;
+    wait_for_event(&cluster, 1, &["ds1: the fence was detached from eth0"])?;
 
     std::fs::write(&flag, "").expect("a flag");
     let cause = "ds1 has priority 71 (-30: script chk_app exited with 1";

@@ -82,7 +82,7 @@ fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> 
     let listed = cluster.cli(0, &["rs", "list", "192.168.1.100:80"])?;
     assert!(listed.contains("down") && listed.contains("refused"), "{listed}");
     cluster.wait_for("its event", |this| {
-        let expected = "real server 192.168.1.9:80 of 192.168.1.100:80 is down for ds1";
+        let expected = "real server 192.168.1.9:80 of 192.168.1.100:80 is down as seen from ds1";
         this.cli(0, &["events", "--instance", INSTANCE]).ok().filter(|all| all.contains(expected))
     })?;
     Ok(())

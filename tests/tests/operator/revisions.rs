@@ -151,7 +151,7 @@ fn rollback(session: &Session, first: u64, second: u64) -> Result<()> {
         format!(
             "revision {first} would replace revision {second}\n\
              ~ virtual server 192.168.1.100:80\n    ~ real server 10.9.0.1:80\n        \
-             weight: - 5\nnothing would move, as directors report themselves now\n"
+             weight: - 5\nnothing would move, based on the directors' current state\n"
         )
     );
     let expected = first.to_string();
@@ -161,8 +161,8 @@ fn rollback(session: &Session, first: u64, second: u64) -> Result<()> {
         "the configuration is at revision {second}, not {first}: uid 0 (root) changed it at 20"
     );
     let end = format!(
-        " UTC, \"more weight\"; look with `leasehold diff {first}`, and apply your change to what \
-         is in force now"
+        " UTC, \"more weight\"; run `leasehold diff {first}`, then redo your change on the \
+         current revision"
     );
     assert!(conflict.starts_with(&start) && conflict.ends_with(&end), "{conflict}");
 
@@ -175,11 +175,11 @@ fn rollback(session: &Session, first: u64, second: u64) -> Result<()> {
 
     let beyond = (third + 1000).to_string();
     let why = session.refused(follower, &["rollback", &beyond]);
-    assert_eq!(why, format!("there is no revision {beyond} yet: {third} is in force"));
+    assert_eq!(why, format!("there is no revision {beyond} yet: the current revision is {third}"));
     let before = (first - 1).to_string();
     let why = session.refused(follower, &["export", "--revision", &before]);
-    let oldest = format!("the oldest that is kept is {first}");
-    assert_eq!(why, format!("revision {before} is not kept, if there was one: {oldest}"));
+    let oldest = format!("the oldest revision kept is {first}");
+    assert_eq!(why, format!("revision {before} is not in the history: {oldest}"));
     empty(session, third)
 }
 
@@ -191,8 +191,7 @@ fn empty(session: &Session, before: u64) -> Result<()> {
     let empty = all[0].0.to_string();
     session.cluster.cli(0, &["rollback", &before.to_string()])?;
     let why = session.refused(0, &["rollback", &empty]);
-    let what = "configures no instance, and would take every VIP away: if that is meant, say \
-                --allow-empty";
+    let what = "has no instances, so it would remove every VIP; use --allow-empty to confirm";
     assert_eq!(why, format!("revision {empty} {what}"));
     session.cluster.cli(0, &["rollback", &empty, "--allow-empty", "-m", "away"])?;
     assert_eq!(entries(&session.history(0, &[])?)[0].2, "away");
@@ -219,7 +218,7 @@ fn a_forwarded_change_has_the_client_certificate_as_its_author() -> Result<()> {
     assert_eq!((all[0].1.as_str(), all[0].2.as_str()), ("client ops", "x"));
     let long = "x".repeat(1025);
     let why = session.refused(follower, &["apply", &toml, "-m", &long]);
-    assert_eq!(why, "the message has 1025 bytes: at most 1024 are kept with a revision");
+    assert_eq!(why, "the message is 1025 bytes long; the limit is 1024");
     Ok(())
 }
 
@@ -315,7 +314,8 @@ fn a_watch_reports_every_revision_and_ends_when_its_node_stops() -> Result<()> {
 
     session.cluster.daemon(follower)?.kill(Signal::SIGTERM)?;
     for watcher in [&all, &late] {
-        watcher.wait_for_line("leasehold: this node is stopping: watch another member", SOON)?;
+        watcher
+            .wait_for_line("leasehold: this node is stopping; connect to another member", SOON)?;
         assert_eq!(watcher.wait(SOON)?.code(), Some(1));
     }
     session.cluster.daemon(follower)?.wait(Duration::from_secs(10))?;
@@ -343,7 +343,7 @@ fn a_dry_run_lists_changes_and_moves() -> Result<()> {
         "{file} would replace revision {revision}\n\
          ~ instance VI_1\n    director.{to}.priority: + 200\n\
          + instance VI_2: 192.168.1.101/24\n\
-         would move, as directors report themselves now:\n  \
+         would move, based on the directors' current state:\n  \
          VI_1: {from} -> {to} ({to} has the higher priority)\n  \
          VI_2: nobody -> nobody (no director can hold it: ds1: interface eth9 is down or missing; \
          ds2: interface eth9 is down or missing; ds3: interface eth9 is down or missing)\n"

@@ -22,7 +22,7 @@ fn close_unbinds_the_vips_of_a_killed_daemon_and_guard() -> Result<()> {
         addresses.expect("ip").contains("192.168.1.100")
     };
     assert!(bound(&cluster), "nobody was left to unbind it");
-    assert_eq!(cluster.cli(0, &["close"])?.trim(), "ds1 answers for nothing");
+    assert_eq!(cluster.cli(0, &["close"])?.trim(), "ds1 serves no VIPs");
     assert!(!bound(&cluster));
     cluster.run(0)?;
     observer.wait_for(vip, None, SOON)?;

@@ -77,7 +77,11 @@ fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
         site.drain(0)
     });
     // The follower stops replying to heartbeats, and cannot store a new leader's term either.
-    let causes = ["the leader can't reach it", "not heard", "it does not follow the log"];
+    let causes = [
+        "the leader can't reach it",
+        "the leader has not heard from it",
+        "it has stopped applying the log",
+    ];
     let returned = served.and_then(|()| site.follower_returns(&causes, || disk.thaw()));
     disk.thaw().and(returned)
 }
@@ -96,7 +100,7 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
         site.cluster.apply_with("toml", &config, &["-m", &"x".repeat(1024)])?;
         site.drain(0)
     })?;
-    let causes = ["it does not follow the log"];
+    let causes = ["it has stopped applying the log"];
     site.follower_returns(&causes, || host.run("nft", &["delete table ip mtu"]).map(drop))
 }
 

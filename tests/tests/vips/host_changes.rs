@@ -41,7 +41,8 @@ fn a_director_that_cannot_serve_retries_without_taking_the_vip() -> Result<()> {
     cluster.apply("toml", &preferred("virtual_ipaddress_excluded = [\"fd77::100/64\"]\n"))?;
     cluster.wait_for("the other director to hold", |this| {
         let explained = this.cli(1, &["explain", INSTANCE]).ok()?;
-        (this.holder(INSTANCE) == Some(1) && explained.contains("could not serve it")).then_some(())
+        (this.holder(INSTANCE) == Some(1) && explained.contains("can't serve the instance"))
+            .then_some(())
     })?;
     let before = epoch(&cluster);
     // Wait long enough for ds1 to retry at least twice.
@@ -99,7 +100,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     let cluster = Cluster::start(&plan()?)?;
     let own: IpAddr = cluster.lan.port(&cluster.nodes()[1].host)?.v4.expect("IPv4").into();
     let refused = cluster.apply("toml", &instance(INSTANCE, 88, &[own])).unwrap_err().to_string();
-    assert!(refused.contains("the address by which its peers reach ds2"), "{refused}");
+    assert!(refused.contains("the address at which the other members reach ds2"), "{refused}");
 
     // Next, an address of the machine that its peers do not use.
     let unused: IpAddr = "192.168.1.77".parse().expect("an address");
@@ -170,10 +171,10 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let rule = "table ip t { chain c { type filter hook input priority 0; ip saddr 192.168.1.100 drop; }; }";
     cluster.nodes()[1].host.feed("nft", &["-f", "-"], rule)?;
     let output = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
-    assert!(output.contains("ds2 shakes hands"), "{output}");
+    assert!(output.contains("ds2 at 192.168.1.2:7400: TLS handshake in"), "{output}");
     // The guard must not connect from the VIP either.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
-    cluster.daemon(1)?.wait_for_line("a guard ended its daemon", AT_ONCE).map(drop)
+    cluster.daemon(1)?.wait_for_line("a guard reported a dead daemon", AT_ONCE).map(drop)
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn with_preempt_delay_the_vip_returns_after_the_delay() -> Result<()> {
     let started = site.lose_and_regain()?;
     site.cluster.wait_for("the other to say when it goes back", |cluster| {
         let why = cluster.cli(OTHER, &["explain", INSTANCE]).ok()?;
-        why.contains("takes it in").then_some(())
+        why.contains("takes over in").then_some(())
     })?;
     site.wait_for(PREFERRED)?;
     let seen = site.observer.snapshot();

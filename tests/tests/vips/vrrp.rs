@@ -162,8 +162,8 @@ fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
     observer.wait_for(vip, Some(site.port.mac), SOON)?;
     let explained = site.cluster.wait_for("nobody of ours to hold it", |this| {
         let text = this.cli(0, &["explain", INSTANCE]).ok()?;
-        (text.contains("held by nobody") && text.contains("it yields to a router from outside"))
-            .then_some(text)
+        let has_no_holder = text.lines().next()?.contains("no holder");
+        (has_no_holder && text.contains("it yields to routers outside the cluster")).then_some(text)
     })?;
     assert!(explained.contains("with priority 200"), "{explained}");
 
@@ -274,7 +274,7 @@ fn a_foreign_master_is_reported() -> Result<()> {
     assert_eq!(captured["priority"], 200);
     assert_eq!(captured["address"], site.port.v4.expect("an address").to_string());
     let text = site.cluster.cli(holder, &["status"])?;
-    assert!(text.contains("which is no director, speaks for it with priority 200"), "{text}");
+    assert!(text.contains("is not a director, but sends adverts with priority 200"), "{text}");
     assert_eq!(site.cluster.holder(INSTANCE), Some(holder));
     Ok(())
 }

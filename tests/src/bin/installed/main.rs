@@ -147,7 +147,7 @@ fn faults(site: &mut Site) -> Result<()> {
     site.judge("kill -9 of the daemon", TTL / 2, |site, observer| {
         run_and_wait_for_takeover(site, observer, kill)
     })?;
-    site.expect("journalctl -o cat -p warning -t leasehold | grep hung", "gone or hung")?;
+    site.expect("journalctl -o cat -p warning -t leasehold | grep hung", "died or hung")?;
     let kill = "systemctl kill -s KILL leasehold";
     site.judge("kill -9 of both", TTL / 2, |site, observer| {
         run_and_wait_for_takeover(site, observer, kill)

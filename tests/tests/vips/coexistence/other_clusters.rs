@@ -65,7 +65,7 @@ fn a_second_cluster_takes_the_vips_only_when_the_first_is_gone() -> Result<()> {
     let observer = first.lan.observe(&first.client, &vips)?;
     let second = SecondCluster::beside(&first)?;
     let holder = first.nodes()[0].port.mac;
-    let advice = format!("another cluster serves {VIP} on eth0, from {holder}: join that cluster");
+    let advice = format!("another cluster serves {VIP} on eth0, from {holder}; join that cluster");
 
     let answer = second.apply(CONFIG)?;
     assert!(answer.contains(&advice), "{answer}");
@@ -98,7 +98,7 @@ fn only_a_vip_that_a_director_answers_for_is_held_back() -> Result<()> {
 
     let answer = second.apply(&instance("VI_2", 89, &[own]))?;
     assert!(!answer.contains("another cluster"), "{answer}");
-    second.daemon.wait_for_line(&format!("{own} on eth0 is answered for by"), SOON)?;
+    second.daemon.wait_for_line(&format!("{own} on eth0 is also in use by"), SOON)?;
 
     let answer = second.apply(&instance("VI_2", 89, &[own, vip()]))?;
     assert!(answer.contains(&format!("another cluster serves {VIP}")), "{answer}");

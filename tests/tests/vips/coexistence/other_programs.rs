@@ -14,7 +14,8 @@ fn a_director_whose_fence_cannot_stay_first_reports_it_and_hands_over() -> Resul
     let cluster = serving(3)?;
     let (director, daemon) = (&cluster.nodes()[0].host, cluster.daemon(0)?);
     let _first = AcceptingProgram::attach_first(director, "eth0")?;
-    daemon.wait_for_line("ran before the fence on eth0: the fence is first again", SOON)?;
+    let repaired = "ahead of the fence on eth0, so the fence was moved back to first place";
+    daemon.wait_for_line(repaired, SOON)?;
     assert_eq!(cluster.holder("VI_1"), Some(0), "once is no contest");
 
     let _second = AcceptingProgram::attach_first(director, "eth0")?;

@@ -70,13 +70,15 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
         let link: serde_json::Value = serde_json::from_str(&link).expect("JSON");
         assert_eq!(link[0]["stats64"]["tx"]["packets"], 0);
         let log = site.cluster.daemon(director)?.output().split_off(mark).join("\n");
-        for word in ["advert", "arp_", "announcement", "route"] {
+        for word in ["advert", "multicast group", "arp_", "announce", "route"] {
             assert!(!log.contains(word), "{log}");
         }
     }
     for instance in ["web", "dummy"] {
         let output = site.cluster.cli(0, &["explain", instance])?;
-        assert!(!output.contains("hear") && !output.contains("route"), "{output}");
+        for word in ["hear", "route", "advert"] {
+            assert!(!output.contains(word), "{output}");
+        }
     }
     Ok(())
 }
@@ -99,7 +101,7 @@ fn the_bind_probe_at_startup_skips_a_routed_vip() -> Result<()> {
     })?;
     site.cluster.run(2)?;
     monitor.wait_for_line("Deleted", SOON)?;
-    site.cluster.daemon(2)?.wait_for_line("web can be served here", SOON)?;
+    site.cluster.daemon(2)?.wait_for_line("this director can serve web", SOON)?;
     let seen = monitor.output().join("\n");
     assert!(seen.contains("192.168.1.100") && !seen.contains(VIPS[0]), "{seen}");
     Ok(())

@@ -116,7 +116,7 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
     apart.ip("link del vips0")?;
     wait_for_servers(&cluster, &[])?;
     wait_for_output(&cluster, &["status"], "eth0 has neighbours")?;
-    wait_for_output(&cluster, &["explain", "WEB"], "WEB is shared, and held by nobody")?;
+    wait_for_output(&cluster, &["explain", "WEB"], "WEB is shared, but no director serves it")?;
     wait_for_output(&cluster, &["events"], "stopped serving WEB, and no director is left")
 }
 
@@ -131,7 +131,12 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
         wait_for_servers(&cluster, &ALL)?;
     }
     let output = cluster.apply_with("toml", &exclusive.replace("WEB", "ONE"), &["--dry-run"])?;
-    assert!(output.contains(&format!("{VIP}: its directors -> ds2 (from WEB to ONE")), "{output}");
+    assert!(
+        output.contains(&format!(
+            "{VIP}: the sharing directors -> ds2 (moves from instance WEB to ONE"
+        )),
+        "{output}"
+    );
     Ok(())
 }
 
@@ -145,7 +150,7 @@ fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     let vip = VIP.parse::<IpAddr>().expect("an address");
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     cluster.apply("toml", &instance("lo", true))?;
-    wait_for_output(&cluster, &["explain", "WEB"], "would answer ARP for it on eth0")?;
+    wait_for_output(&cluster, &["explain", "WEB"], "would reply to ARP for it on eth0")?;
     wait_for_servers(&cluster, &[0, 2])?;
     odd.sysctl(setting, "0")?;
     wait_for_servers(&cluster, &ALL)?;
