@@ -89,11 +89,11 @@ fn row(what: &str, check: &Check, real: SocketAddr, checks: usize, side_by_side:
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (cpu, wall) = runtime.expect("a runtime").block_on(async {
         // Warm up: each prober's first check has a full handshake and a cold path.
-        join_all(probers.iter().map(Prober::ask)).await;
+        join_all(probers.iter().map(Prober::probe)).await;
         let (cpu, begun) = (cpu_time(), Instant::now());
         join_all(probers.iter().map(|prober| async {
             for _ in 0..rounds {
-                prober.ask().await.expect("the check passes");
+                prober.probe().await.expect("the check passes");
             }
         }))
         .await;

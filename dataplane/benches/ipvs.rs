@@ -104,7 +104,8 @@ fn put(balancer: &mut Balancer, table: &Table, what: &str) {
     let before = counters(balancer);
     let begun = Instant::now();
     let now = BootNanos::default();
-    let done = balancer.put(&services, &mut Drains::default(), now).expect("a kernel that answers");
+    let done =
+        balancer.apply(&services, &mut Drains::default(), now).expect("a kernel that answers");
     assert_eq!(done.failures.values().next(), None);
     row(what, begun, Some((before, counters(balancer))));
 }
@@ -113,7 +114,7 @@ fn retire(balancer: &mut Balancer, table: &Table, what: &str) {
     let owned = table.keys().cloned().collect();
     let before = counters(balancer);
     let begun = Instant::now();
-    let left = balancer.retire(&Table::new(), &owned).expect("a kernel that answers");
+    let left = balancer.remove_stale(&Table::new(), &owned).expect("a kernel that answers");
     assert_eq!(left.values().next(), None);
     row(what, begun, Some((before, counters(balancer))));
 }

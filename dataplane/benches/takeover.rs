@@ -60,8 +60,8 @@ struct Round {
 
 fn round(client: &Client, gate: &mut Gate, vip: IpAddr) -> Round {
     let question = match vip {
-        IpAddr::V4(vip) => client.arp_question(vip),
-        IpAddr::V6(vip) => client.nd_question(vip),
+        IpAddr::V4(vip) => client.arp_request(vip),
+        IpAddr::V6(vip) => client.solicitation(vip),
     };
     while client.received().is_some() {}
     let opened = boot_now();

@@ -10,7 +10,7 @@ use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
 use crate::ipvs::Ipvs;
 use crate::nftables::{NftError, Nftables};
-use crate::{Journal, returning, sloppy};
+use crate::{ServiceRecord, returning, sloppy};
 
 /// Why services can't be programmed.
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +20,7 @@ pub enum BalancerError {
     #[error("cannot remove service {0} from IPVS: {1}")]
     Left(Key, String),
     #[error("cannot access the record of programmed services: {0}")]
-    Journal(#[source] std::io::Error),
+    Record(#[source] std::io::Error),
     #[error(transparent)]
     Nftables(#[from] NftError),
 }
@@ -51,10 +51,10 @@ pub type Failures = BTreeMap<Key, String>;
 
 /// The result of one reconcile pass.
 #[derive(Debug, Default)]
-pub struct Done {
+pub struct PassResult {
     pub failures: Failures,
     /// Why connection synchronisation could not be set up, if it failed.
-    pub unsynced: Option<String>,
+    pub sync_error: Option<String>,
     /// The actual state of the table's services before the pass.
     pub before: BTreeMap<Key, Existing>,
     /// The kernel has persistent services that are not ours.
@@ -66,14 +66,14 @@ pub struct Done {
 /// # Errors
 /// If the kernel cannot be reached. Anything that the kernel refuses to remove stays in the record.
 pub fn clear(record: &Path) -> Result<(), BalancerError> {
-    let mut record = Journal::open(record).map_err(BalancerError::Journal)?;
+    let mut record = ServiceRecord::open(record).map_err(BalancerError::Record)?;
     if record.is_empty() {
         return Ok(());
     }
     let (left, unstopped) = match Ipvs::open() {
         Ok(mut ipvs) => {
             let stopped = if record.has_sync() { ipvs.stop_sync() } else { Ok(()) };
-            (ipvs.retire(&Table::new(), record.keys())?, stopped.err())
+            (ipvs.remove_stale(&Table::new(), record.keys())?, stopped.err())
         }
         Err(kernel::Error::NoIpvs) => (Failures::new(), None),
         Err(error) => return Err(error.into()),
@@ -85,8 +85,8 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     if let Some(error) = &unstopped {
         tracing::warn!(%error, "cannot stop the IPVS sync daemon");
     }
-    returning::follow(&Table::new(), false, &mut record);
-    sloppy::give_back(&mut record);
+    returning::reconcile(&Table::new(), false, &mut record);
+    sloppy::restore(&mut record);
     let noted = record.write(left.into_keys().collect());
     let noted = noted.and_then(|()| record.note_sync(unstopped.is_some()));
     if let Err(error) = noted {
@@ -131,7 +131,7 @@ impl Balancer {
                 if end_sync {
                     ipvs.stop_sync()?;
                 }
-                let left = ipvs.retire(&Table::new(), owned)?;
+                let left = ipvs.remove_stale(&Table::new(), owned)?;
                 if let Some((key, why)) = left.into_iter().next() {
                     return Err(BalancerError::Left(key, why));
                 }
@@ -161,15 +161,15 @@ impl Balancer {
     ///
     /// # Errors
     /// If the kernel cannot be reached. Refused requests are returned as failures instead.
-    pub fn put(
+    pub fn apply(
         &mut self,
         desired: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
-    ) -> Result<Done, BalancerError> {
+    ) -> Result<PassResult, BalancerError> {
         match self {
-            Self::Ipvs(ipvs) => Ok(ipvs.put(desired, drains, now)?),
-            Self::Nftables(nftables) => Ok(nftables.put(desired)?),
+            Self::Ipvs(ipvs) => Ok(ipvs.apply(desired, drains, now)?),
+            Self::Nftables(nftables) => Ok(nftables.apply(desired)?),
         }
     }
 
@@ -177,7 +177,7 @@ impl Balancer {
     /// nftables, which takes only whole tables. The caller must then call [`apply`](Self::apply).
     pub fn amend(&mut self, ops: &[Op]) -> bool {
         match self {
-            Self::Ipvs(ipvs) => ipvs.carry_out(ops).is_ok_and(|failures| failures.is_empty()),
+            Self::Ipvs(ipvs) => ipvs.execute(ops).is_ok_and(|failures| failures.is_empty()),
             Self::Nftables(_) => false,
         }
     }
@@ -186,15 +186,15 @@ impl Balancer {
     ///
     /// # Errors
     /// If the kernel cannot be reached. Refused requests are returned as failures instead.
-    pub fn retire(
+    pub fn remove_stale(
         &mut self,
         table: &Table,
         owned: &BTreeSet<Key>,
     ) -> Result<Failures, BalancerError> {
         match self {
-            Self::Ipvs(ipvs) => Ok(ipvs.retire(table, owned)?),
+            Self::Ipvs(ipvs) => Ok(ipvs.remove_stale(table, owned)?),
             Self::Nftables(nftables) => {
-                nftables.retire(table)?;
+                nftables.remove_stale(table)?;
                 Ok(Failures::new())
             }
         }

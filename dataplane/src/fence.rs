@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_fence as raw;
-pub use leasehold_fence::{Attached, Displaced, Drops, DropsOf, FenceError, Home, Hook};
+pub use leasehold_fence::{Attached, Displaced, Drops, DropsOf, FenceError, Hook, VipInterface};
 use leasehold_model::{BootNanos, GroupId, Zoned, zone_of};
 
 /// The current `CLOCK_BOOTTIME`, the clock of all deadlines.
@@ -143,7 +143,7 @@ impl Fence {
     /// See [`raw::Transit::set`].
     pub(crate) fn set_transit(
         &mut self,
-        vips: impl Iterator<Item = (Zoned, Home)>,
+        vips: impl Iterator<Item = (Zoned, VipInterface)>,
     ) -> Result<(), FenceError> {
         self.0.transit.set(vips.map(|(vip, interface)| (raw_vip(vip), interface)))
     }

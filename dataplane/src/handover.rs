@@ -16,7 +16,7 @@ use crate::fence::boot_now;
 use crate::ipvs::{self, Ipvs};
 
 /// The most connections to read. A larger table takes too long, and the VIP is down meanwhile.
-const MOST: u64 = 50_000;
+const MAX_CONNECTIONS: u64 = 50_000;
 
 /// The kernel has already synced a connection that began to close this many seconds ago.
 const SYNCED_AFTER_S: u32 = 5;
@@ -40,7 +40,7 @@ pub struct Leaving {
 
 #[derive(Debug, thiserror::Error)]
 pub enum HandoverError {
-    #[error("IPVS has {0} connections, and only {MOST} can be read in time")]
+    #[error("IPVS has {0} connections, and only {MAX_CONNECTIONS} can be read in time")]
     TooMany(u64),
     #[error("reading the connection table took too long")]
     Late,
@@ -65,12 +65,12 @@ pub fn send(
     let mut services = ipvs.read(|_| true)?;
     let loads = services.values().flat_map(|service| &service.servers).map(|server| server.load);
     let count = loads.map(|load| u64::from(load.active) + u64::from(load.inactive)).sum();
-    if count > MOST {
+    if count > MAX_CONNECTIONS {
         return Err(HandoverError::TooMany(count));
     }
     services.retain(|key, _| leaving.services.contains(key));
     let fin_wait_s = ipvs.client().timeouts()?.tcp_fin.unwrap_or(FIN_WAIT_S);
-    let choice = Choice { services, vips: &leaving.vips, fin_wait_s };
+    let choice = Selector { services, vips: &leaving.vips, fin_wait_s };
     let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
     let mut sent = 0;
     let in_time = || if boot_now() < until { Ok(()) } else { Err(HandoverError::Late) };
@@ -90,13 +90,13 @@ pub fn send(
 }
 
 /// Decides which entries are sent. The table also has copies of other holders' connections.
-struct Choice<'a> {
+struct Selector<'a> {
     services: BTreeMap<Key, Existing>,
     vips: &'a BTreeSet<IpAddr>,
     fin_wait_s: u32,
 }
 
-impl Choice<'_> {
+impl Selector<'_> {
     fn of(&self, mut connection: Connection) -> Option<Synced> {
         if self.has_ended(&connection) {
             return None;
@@ -201,7 +201,7 @@ mod tests {
         let service = Existing { settings, servers: vec![server] };
         let services = services.iter().map(|key| (key.parse().unwrap(), service.clone())).collect();
         let vips = BTreeSet::from([IpAddr::from([10, 0, 0, 1])]);
-        Choice { services, vips: &vips, fin_wait_s: 30 }.of(Connection::parse(line).unwrap())
+        Selector { services, vips: &vips, fin_wait_s: 30 }.of(Connection::parse(line).unwrap())
     }
 
     fn tcp(to: &str, state: &str) -> String {

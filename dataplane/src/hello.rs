@@ -24,7 +24,7 @@ use crate::links::Link;
 const FRAME: usize = 128;
 
 /// The most frames read from a socket in one poll.
-const READING: usize = 1024;
+const MAX_FRAMES_PER_POLL: usize = 1024;
 
 /// A hello from another director, with where it came from.
 #[derive(Clone, Copy, Debug)]
@@ -32,12 +32,12 @@ pub struct ReceivedHello {
     /// The receiving interface's index.
     pub interface: u32,
     pub from: Mac,
-    pub greeting: Hello,
+    pub hello: Hello,
 }
 
 /// An ARP reply or a neighbour advertisement for `address`.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer {
+pub struct ProbeReply {
     /// The receiving interface's index.
     pub interface: u32,
     pub from: Mac,
@@ -48,9 +48,9 @@ pub struct Answer {
 pub struct HelloSocket {
     socket: Socket,
     /// Sockets for replies, IPv4 and IPv6, each opened at its first probe.
-    answers: [Option<Socket>; 2],
+    reply_sockets: [Option<Socket>; 2],
     /// Link-layer addresses by interface name; reread when an index or MAC address changes.
-    ways: BTreeMap<String, LinkAddr>,
+    link_addresses: BTreeMap<String, LinkAddr>,
 }
 
 impl HelloSocket {
@@ -59,15 +59,15 @@ impl HelloSocket {
     /// # Errors
     /// If the packet socket cannot be opened.
     pub fn open() -> Result<Self, DataplaneError> {
-        let socket = open(libc::ETH_P_ARP, GREETINGS).map_err(DataplaneError::Netlink)?;
-        Ok(Self { socket, answers: [None, None], ways: BTreeMap::new() })
+        let socket = open(libc::ETH_P_ARP, HELLOS).map_err(DataplaneError::Netlink)?;
+        Ok(Self { socket, reply_sockets: [None, None], link_addresses: BTreeMap::new() })
     }
 
     /// Sends a hello on `interface`, described by `link`. Skips non-Ethernet interfaces.
     ///
     /// # Errors
     /// If the frame can't be sent. A frame dropped by a full queue counts as ordinary packet loss.
-    pub fn greet(
+    pub fn send_hello(
         &mut self,
         interface: &str,
         link: &Link,
@@ -81,7 +81,7 @@ impl HelloSocket {
     ///
     /// # Errors
     /// If the probe can't be sent, or a packet socket can't be opened.
-    pub fn ask(
+    pub fn probe(
         &mut self,
         interface: &str,
         link: &Link,
@@ -89,8 +89,8 @@ impl HelloSocket {
         target: IpAddr,
     ) -> Result<(), DataplaneError> {
         let (answers, protocol, filter) = match target {
-            IpAddr::V4(_) => (&mut self.answers[0], libc::ETH_P_ARP, REPLIES),
-            IpAddr::V6(_) => (&mut self.answers[1], libc::ETH_P_IPV6, ADVERTISEMENTS),
+            IpAddr::V4(_) => (&mut self.reply_sockets[0], libc::ETH_P_ARP, REPLIES),
+            IpAddr::V6(_) => (&mut self.reply_sockets[1], libc::ETH_P_IPV6, ADVERTISEMENTS),
         };
         if answers.is_none() {
             *answers = Some(open(protocol, filter).map_err(DataplaneError::Netlink)?);
@@ -102,9 +102,9 @@ impl HelloSocket {
     }
 
     /// The replies to probes that were received since the last call.
-    pub fn answered(&self) -> Vec<Answer> {
+    pub fn receive_replies(&self) -> Vec<ProbeReply> {
         let mut all = Vec::new();
-        for socket in self.answers.iter().flatten() {
+        for socket in self.reply_sockets.iter().flatten() {
             read(socket, |interface, from, frame| {
                 let replied = Arp::parse(frame).filter(|arp| arp.operation == ArpOperation::Reply);
                 let address =
@@ -112,7 +112,7 @@ impl HelloSocket {
                         Nd::Advertisement(advertisement) => Some(advertisement.target.into()),
                         Nd::Solicitation(_) => None,
                     });
-                all.extend(address.map(|address| Answer { interface, from, address }));
+                all.extend(address.map(|address| ProbeReply { interface, from, address }));
             });
         }
         all
@@ -129,10 +129,10 @@ impl HelloSocket {
         let is = |address: &LinkAddr| {
             u32::try_from(address.ifindex()) == Ok(link.index) && address.addr() == Some(mac.0)
         };
-        if !self.ways.get(interface).is_some_and(is) {
-            self.ways = link_addresses().map_err(failed)?;
+        if !self.link_addresses.get(interface).is_some_and(is) {
+            self.link_addresses = link_addresses().map_err(failed)?;
         }
-        let Some(address) = self.ways.get(interface) else { return Ok(()) };
+        let Some(address) = self.link_addresses.get(interface) else { return Ok(()) };
         match sendto(self.socket.as_raw_fd(), &frame(mac), address, MsgFlags::MSG_DONTWAIT) {
             Ok(_) | Err(Errno::EAGAIN | Errno::ENOBUFS) => Ok(()),
             Err(error) => Err(failed(error.into())),
@@ -140,14 +140,10 @@ impl HelloSocket {
     }
 
     /// The hellos received since the last call.
-    pub fn hear(&self) -> Vec<ReceivedHello> {
+    pub fn receive_hellos(&self) -> Vec<ReceivedHello> {
         let mut all = Vec::new();
         read(&self.socket, |interface, from, frame| {
-            all.extend(Hello::parse(frame).map(|hello| ReceivedHello {
-                interface,
-                from,
-                greeting: hello,
-            }));
+            all.extend(Hello::parse(frame).map(|hello| ReceivedHello { interface, from, hello }));
         });
         all
     }
@@ -156,7 +152,7 @@ impl HelloSocket {
 /// Passes each frame to `each`, with the receiving interface's index and the sender's address.
 fn read(socket: &Socket, mut each: impl FnMut(u32, Mac, &[u8])) {
     let mut frame = [0; FRAME];
-    for _ in 0..READING {
+    for _ in 0..MAX_FRAMES_PER_POLL {
         match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
             Ok((length, Some(from))) => {
                 if let (Ok(index), Some(mac)) = (u32::try_from(from.ifindex()), from.addr()) {
@@ -179,17 +175,17 @@ fn open(protocol: i32, filter: &[SockFilter]) -> io::Result<Socket> {
 }
 
 /// Accepts only hellos, so that a storm of other ARP traffic cannot push them out of the buffer.
-const GREETINGS: &[SockFilter] = &[word_at(MARK_AT), unless(MARK, 1), TAKEN, PASSED_OVER];
+const HELLOS: &[SockFilter] = &[word_at(MARK_AT), unless(MARK, 1), ACCEPT, DROP];
 
 /// Accepts only ARP replies. The operation is in bytes 6 and 7 of the ARP packet.
-const REPLIES: &[SockFilter] = &[half_at(14 + 6), unless(2, 1), TAKEN, PASSED_OVER];
+const REPLIES: &[SockFilter] = &[half_at(14 + 6), unless(2, 1), ACCEPT, DROP];
 
 /// Accepts only neighbour advertisements: ICMPv6 (next header 58) of type 136.
 const ADVERTISEMENTS: &[SockFilter] =
-    &[byte_at(14 + 6), unless(58, 3), byte_at(14 + 40), unless(136, 1), TAKEN, PASSED_OVER];
+    &[byte_at(14 + 6), unless(58, 3), byte_at(14 + 40), unless(136, 1), ACCEPT, DROP];
 
-const TAKEN: SockFilter = SockFilter::new(0x06, 0, 0, u32::MAX);
-const PASSED_OVER: SockFilter = SockFilter::new(0x06, 0, 0, 0);
+const ACCEPT: SockFilter = SockFilter::new(0x06, 0, 0, u32::MAX);
+const DROP: SockFilter = SockFilter::new(0x06, 0, 0, 0);
 
 const fn word_at(offset: u32) -> SockFilter {
     SockFilter::new(0x20, 0, 0, offset)

@@ -17,7 +17,7 @@ use leasehold_model::{
     TunnelKind,
 };
 
-use crate::balancer::{DesiredServices, Done, Failures};
+use crate::balancer::{DesiredServices, Failures, PassResult};
 use crate::run::{LIMIT, run};
 
 /// The IPVS backend of this network namespace.
@@ -25,7 +25,7 @@ use crate::run::{LIMIT, run};
 pub struct Ipvs {
     client: Client,
     /// The last error from setting the timeouts, kept so that it is logged only once.
-    untimed: Option<String>,
+    timeouts_error: Option<String>,
     /// Services confirmed gone from the kernel, and not added again since.
     absent: BTreeSet<Key>,
 }
@@ -45,16 +45,16 @@ impl Ipvs {
     /// # Errors
     /// If this kernel has no IPVS.
     pub fn open() -> Result<Self, Error> {
-        Ok(Self { client: Client::open()?, untimed: None, absent: BTreeSet::new() })
+        Ok(Self { client: Client::open()?, timeouts_error: None, absent: BTreeSet::new() })
     }
 
     /// Creates and updates services: see [`crate::Balancer::apply`].
-    pub(crate) fn put(
+    pub(crate) fn apply(
         &mut self,
         desired: &DesiredServices<'_>,
         drains: &mut Drains,
         now: BootNanos,
-    ) -> Result<Done, Error> {
+    ) -> Result<PassResult, Error> {
         self.absent.retain(|key| !desired.table.contains_key(key));
         self.try_timeouts(desired.timeouts);
         let there = self.client.services()?;
@@ -65,7 +65,7 @@ impl Ipvs {
         let before = self.read_of(there, |key| desired.table.contains_key(key))?;
         let none = BTreeSet::new();
         let ops = diff(desired.table, &before, &none, drains, now, desired.drain_for);
-        let mut failures = self.carry_out(&ops)?;
+        let mut failures = self.execute(&ops)?;
         if !failures.is_empty() {
             // A dump is not atomic: during a concurrent change a service may be listed twice or not
             // at all. Reread and retry, to distinguish that from a real refusal.
@@ -74,17 +74,17 @@ impl Ipvs {
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
             let mut fresh = Drains::default();
             let ops = diff(&table, &now_there, &none, &mut fresh, now, desired.drain_for);
-            failures = self.carry_out(&ops)?;
+            failures = self.execute(&ops)?;
         }
         // Start sync last, because the kernel rejects mixed-family services while a sync daemon
         // runs.
         let unsynced = self.set_sync(desired.sync, desired.end_sync).err();
         let unsynced = unsynced.map(|error| error.to_string());
-        Ok(Done { failures, unsynced, before, others_persist })
+        Ok(PassResult { failures, sync_error: unsynced, before, others_persist })
     }
 
     /// Removes unwanted services: see [`crate::Balancer::remove_stale`].
-    pub(crate) fn retire(
+    pub(crate) fn remove_stale(
         &mut self,
         table: &Table,
         owned: &BTreeSet<Key>,
@@ -150,7 +150,7 @@ impl Ipvs {
         &mut self.client
     }
 
-    pub(crate) fn carry_out(&mut self, ops: &[Op]) -> Result<Failures, Error> {
+    pub(crate) fn execute(&mut self, ops: &[Op]) -> Result<Failures, Error> {
         if ops.is_empty() {
             return Ok(Failures::new());
         }
@@ -166,10 +166,10 @@ impl Ipvs {
     /// Sets the timeouts. A refusal is logged and does not block the services.
     fn try_timeouts(&mut self, wanted: Option<LvsTimeouts>) {
         let why = self.set_timeouts(wanted).err().map(|error| error.to_string());
-        if let Some(why) = why.as_ref().filter(|why| self.untimed.as_ref() != Some(*why)) {
+        if let Some(why) = why.as_ref().filter(|why| self.timeouts_error.as_ref() != Some(*why)) {
             tracing::error!("cannot set lvs_timeouts: {why}");
         }
-        self.untimed = why;
+        self.timeouts_error = why;
     }
 
     fn set_timeouts(&mut self, wanted: Option<LvsTimeouts>) -> Result<(), Error> {

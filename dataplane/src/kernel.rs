@@ -8,13 +8,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{
-    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, lent,
+    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, served_by_own,
 };
 use leasehold_model::Zoned;
 
 use crate::address::Addresses;
 use crate::announce::Announcer;
-use crate::fence::{Attached, Fence, Gate, Home};
+use crate::fence::{Attached, Fence, Gate, VipInterface};
 use crate::macvlan::Macvlans;
 use crate::route::Routes;
 use crate::sysctl;
@@ -35,9 +35,9 @@ pub struct Kernel {
     /// All addresses that were bound at the last read.
     present: BTreeSet<Zoned>,
     /// VIPs that are already configured as the machine's own addresses, and are used as they are.
-    lent: BTreeSet<Zoned>,
+    served_by_own: BTreeSet<Zoned>,
     /// VIPs still listed before the machine's own address even after being rebound.
-    stubborn: BTreeSet<Zoned>,
+    still_misordered: BTreeSet<Zoned>,
 }
 
 /// What [`Kernel::reconcile`] had to change.
@@ -76,14 +76,14 @@ impl Kernel {
             own: BTreeSet::new(),
             addressed: BTreeSet::new(),
             present: BTreeSet::new(),
-            lent: BTreeSet::new(),
-            stubborn: BTreeSet::new(),
+            served_by_own: BTreeSet::new(),
+            still_misordered: BTreeSet::new(),
         })
     }
 
     /// Attaches the fence, and verifies that it covers `bindings`. If an address is new, every
     /// interface gets the fence regardless of the time limit.
-    fn guard(&mut self, bindings: &[Binding]) -> Result<Attached, DataplaneError> {
+    fn prepare_fence(&mut self, bindings: &[Binding]) -> Result<Attached, DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(Attached::default()) };
         let binds = bindings.iter().any(|binding| !self.present.contains(&binding.vip()));
         let attached = fence.attach_within(ATTACHING_AT_MOST, binds)?;
@@ -107,7 +107,7 @@ impl Kernel {
     /// If the kernel refuses a write.
     pub fn set_transit(
         &mut self,
-        vips: impl Iterator<Item = (Zoned, Home)>,
+        vips: impl Iterator<Item = (Zoned, VipInterface)>,
     ) -> Result<(), DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(()) };
         Ok(fence.set_transit(vips.filter(|(vip, _)| !self.present.contains(vip)))?)
@@ -132,7 +132,7 @@ impl Kernel {
         bindings: &[Binding],
         valid_for: Duration,
     ) -> Result<(), DataplaneError> {
-        let ours = bindings.iter().filter(|binding| !self.lent.contains(&binding.vip()));
+        let ours = bindings.iter().filter(|binding| !self.served_by_own.contains(&binding.vip()));
         self.addresses.renew(&ours.cloned().collect::<Vec<_>>(), valid_for).await
     }
 
@@ -148,7 +148,7 @@ impl Kernel {
         owned: &BTreeSet<Zoned>,
         valid_for: Duration,
     ) -> Result<Report, DataplaneError> {
-        let fence = self.guard(desired)?;
+        let fence = self.prepare_fence(desired)?;
         let report = self.converge(desired, owned, valid_for).await?;
         Ok(Report { fence, ..report })
     }
@@ -196,7 +196,7 @@ impl Kernel {
             let coming = desired.iter().map(|binding| (binding.address, &binding.interface));
             self.sources.set(SourceTable::new(there.chain(coming), &actual));
             let mut ops = diff(desired, &actual, owned);
-            self.lent = lent(desired, &actual);
+            self.served_by_own = served_by_own(desired, &actual);
             for op in &ops {
                 match op {
                     AddressOp::Bind(binding) => report.bound.push(binding.vip()),
@@ -238,8 +238,8 @@ impl Kernel {
         let names: BTreeSet<Zoned> = ahead.iter().map(|(_, binding)| binding.vip()).collect();
         // Do not rebind a VIP if unbinding it would remove the subnet's other addresses.
         let is_safe = promote_secondaries(ahead.iter().map(|(_, binding)| binding));
-        if !is_safe || !report.reordered.is_empty() || names.is_subset(&self.stubborn) {
-            self.stubborn = names;
+        if !is_safe || !report.reordered.is_empty() || names.is_subset(&self.still_misordered) {
+            self.still_misordered = names;
             return Vec::new();
         }
         report.reordered.extend(names);

@@ -33,7 +33,7 @@ pub struct Link {
 impl Link {
     /// Whether directors can exchange hellos over this interface when it is up.
     #[must_use]
-    pub fn carries_greetings(&self) -> bool {
+    pub fn carries_hellos(&self) -> bool {
         self.has_neighbours && self.mac.is_some() && !self.ours
     }
 }

@@ -28,7 +28,7 @@ const OWN: [(&str, &str); 4] = [
     ("promote_secondaries", "1"),
 ];
 /// Sysctls of the parent, which would otherwise use its own MAC in ARP for the VIPs.
-const BELOW: [(&str, &str); 3] = [("arp_ignore", "1"), ("arp_announce", "2"), ("arp_filter", "1")];
+const PARENT: [(&str, &str); 3] = [("arp_ignore", "1"), ("arp_announce", "2"), ("arp_filter", "1")];
 /// IPv6 sysctls of the macvlan: no automatically configured addresses.
 const OWN_V6: [(&str, &str); 3] = [("addr_gen_mode", "1"), ("accept_ra", "0"), ("autoconf", "0")];
 
@@ -40,9 +40,9 @@ pub struct Macvlans {
 
 /// An existing macvlan of ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct There {
+struct ExistingMacvlan {
     index: u32,
-    is: Macvlan,
+    macvlan: Macvlan,
     up: bool,
 }
 
@@ -64,16 +64,16 @@ impl Macvlans {
         wanted: &[Macvlan],
     ) -> Result<Vec<(String, DataplaneError)>, DataplaneError> {
         let (there, indices) = self.read().await?;
-        let (kept, stale): (Vec<There>, Vec<There>) =
-            there.into_iter().partition(|existing| wanted.contains(&existing.is));
+        let (kept, stale): (Vec<ExistingMacvlan>, Vec<ExistingMacvlan>) =
+            there.into_iter().partition(|existing| wanted.contains(&existing.macvlan));
         let mut failed = Vec::new();
         for existing in &stale {
             failed.extend(
-                self.delete(existing).await.err().map(|why| (existing.is.name.clone(), why)),
+                self.delete(existing).await.err().map(|why| (existing.macvlan.name.clone(), why)),
             );
         }
         for macvlan in wanted {
-            let there = kept.iter().find(|existing| existing.is == *macvlan);
+            let there = kept.iter().find(|existing| existing.macvlan == *macvlan);
             if there.is_none_or(|existing| !existing.up) {
                 let made = self.make(macvlan, there, &indices).await;
                 failed.extend(made.err().map(|why| (macvlan.name.clone(), why)));
@@ -95,7 +95,7 @@ impl Macvlans {
         outcome
     }
 
-    async fn read(&self) -> Result<(Vec<There>, BTreeMap<String, u32>), DataplaneError> {
+    async fn read(&self) -> Result<(Vec<ExistingMacvlan>, BTreeMap<String, u32>), DataplaneError> {
         let all = links::read(&self.handle).await?;
         let named = all.iter().filter_map(|link| Some((name(link)?, link.header.index)));
         let indices: BTreeMap<String, u32> = named.collect();
@@ -105,7 +105,7 @@ impl Macvlans {
     async fn make(
         &self,
         wanted: &Macvlan,
-        there: Option<&There>,
+        there: Option<&ExistingMacvlan>,
         indices: &BTreeMap<String, u32>,
     ) -> Result<(), DataplaneError> {
         let Some(parent) = indices.get(&wanted.parent) else {
@@ -119,19 +119,19 @@ impl Macvlans {
             self.handle.link().add(link.build()).execute().await.map_err(failed)?;
         }
         // Set the sysctls before the link is up, so that autoconfiguration never starts.
-        settle(wanted)
+        set_sysctls(wanted)
             .map_err(|source| DataplaneError::Settings { name: wanted.name.clone(), source })?;
         let up = LinkUnspec::new_with_name(&wanted.name).up().build();
         self.handle.link().change(up).execute().await.map_err(failed)
     }
 
-    async fn delete(&self, existing: &There) -> Result<(), DataplaneError> {
+    async fn delete(&self, existing: &ExistingMacvlan) -> Result<(), DataplaneError> {
         match self.handle.link().del(existing.index).execute().await {
             Err(rtnetlink::Error::NetlinkError(error)) if -error.raw_code() == libc::ENODEV => {
                 Ok(())
             }
             outcome => outcome.map_err(|source| DataplaneError::Macvlan {
-                name: existing.is.name.clone(),
+                name: existing.macvlan.name.clone(),
                 source,
             }),
         }
@@ -139,14 +139,14 @@ impl Macvlans {
 }
 
 /// Sets the sysctls that the macvlan needs, on it and on its parent.
-fn settle(macvlan: &Macvlan) -> io::Result<()> {
+fn set_sysctls(macvlan: &Macvlan) -> io::Result<()> {
     for (setting, value) in OWN {
         write("ipv4", &macvlan.name, setting, value)?;
     }
     // The kernel uses the maximum of this and `all`; 2 (loose) overrides 1 (strict).
     let all = std::fs::read_to_string(setting("ipv4", "all", "rp_filter"))?;
     write("ipv4", &macvlan.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
-    for (name, value) in BELOW {
+    for (name, value) in PARENT {
         let is = std::fs::read_to_string(setting("ipv4", &macvlan.parent, name))?;
         // Keep a higher value, which an operator set on purpose.
         if is.trim() < value {
@@ -198,7 +198,7 @@ fn mac_of_ours(message: &LinkMessage) -> Option<Mac> {
 }
 
 /// Parses the link, or returns `None` if it is not one of our macvlans.
-fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<There> {
+fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<ExistingMacvlan> {
     let mac = mac_of_ours(message)?;
     let below = message.attributes.iter().find_map(|attribute| {
         if let LinkAttribute::Link(index) = attribute { Some(*index) } else { None }
@@ -207,5 +207,5 @@ fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<There>
     let parent = parent.map(|(name, _)| name.clone()).unwrap_or_default();
     let is = Macvlan { name: name(message)?, parent, mac };
     let up = message.header.flags.contains(netlink_packet_route::link::LinkFlags::Up);
-    Some(There { index: message.header.index, is, up })
+    Some(ExistingMacvlan { index: message.header.index, macvlan: is, up })
 }

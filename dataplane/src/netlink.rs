@@ -12,7 +12,7 @@ use crate::DataplaneError;
 
 /// The most attempts at a consistent dump. The last attempt is used even if it was interrupted,
 /// since callers soon read again.
-const READINGS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// Opens a netlink socket in the calling thread's network namespace. With `strict`, the kernel
 /// applies the filters in a route dump request.
@@ -46,7 +46,7 @@ pub(crate) async fn dump<T>(
 ) -> Result<Vec<T>, DataplaneError> {
     let failed = |source| DataplaneError::Read { what, source };
     let mut all = Vec::new();
-    for _ in 0..READINGS {
+    for _ in 0..MAX_ATTEMPTS {
         all.clear();
         let mut message = NetlinkMessage::from(request.clone());
         message.header.flags = NLM_F_REQUEST | NLM_F_DUMP;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{Key, Service, Table, refused, ruleset, unservable};
 
-use crate::balancer::{DesiredServices, Done, Failures};
+use crate::balancer::{DesiredServices, Failures, PassResult};
 use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
@@ -60,7 +60,7 @@ impl Nftables {
     }
 
     /// Creates and updates services. Unwanted services stay until [`Nftables::remove_stale`].
-    pub(crate) fn put(&mut self, desired: &DesiredServices<'_>) -> Result<Done, NftError> {
+    pub(crate) fn apply(&mut self, desired: &DesiredServices<'_>) -> Result<PassResult, NftError> {
         let mut both = self.applied.as_ref().map(|(table, _)| table.clone()).unwrap_or_default();
         both.extend(desired.table.iter().map(|(key, service)| (*key, service.clone())));
         self.serve(both)?;
@@ -74,11 +74,16 @@ impl Nftables {
         }
         // nftables tracks connections by address, not by real server, so there are no counts.
         let unsynced = desired.sync.map(|_| "nftables does not support connection sync".to_owned());
-        Ok(Done { failures, unsynced, before: BTreeMap::new(), others_persist: false })
+        Ok(PassResult {
+            failures,
+            sync_error: unsynced,
+            before: BTreeMap::new(),
+            others_persist: false,
+        })
     }
 
     /// Removes all services that are not in `table`.
-    pub(crate) fn retire(&mut self, table: &Table) -> Result<(), NftError> {
+    pub(crate) fn remove_stale(&mut self, table: &Table) -> Result<(), NftError> {
         self.serve(table.clone())
     }
 

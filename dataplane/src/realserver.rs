@@ -12,7 +12,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use leasehold_dataplane_core::realserver::{
-    Done, Memory, Thing, Use, giving_back, is_replayable, leads_to, suffices, things, without_state,
+    AppliedChange, ChangeRecord, SystemChange, VipSetup, is_replayable, leads_to, required_changes,
+    restore_command, suffices, without_state,
 };
 
 /// The command timeout. It is generous, because only an operator waits, and a pause of the machine
@@ -56,7 +57,7 @@ type Result<T> = std::result::Result<T, RealServerError>;
 #[derive(Debug)]
 pub struct RealServers {
     path: PathBuf,
-    memory: Memory,
+    record: ChangeRecord,
     _lock: File,
 }
 
@@ -72,37 +73,37 @@ impl RealServers {
         lock.lock().map_err(failed)?;
         let path = directory.join("realserver.json");
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").map_err(failed)?;
-        let fresh = Memory { boot: boot.trim().to_owned(), ..Memory::default() };
+        let fresh = ChangeRecord { boot: boot.trim().to_owned(), ..ChangeRecord::default() };
         let record = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|error| RealServerError::Unreadable(path.display().to_string(), error))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Memory::default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => ChangeRecord::default(),
             Err(error) => return Err(failed(error)),
         };
         // A reboot has undone all recorded changes.
         let record = if record.boot == fresh.boot { record } else { fresh };
-        Ok(Self { path, memory: record, _lock: lock })
+        Ok(Self { path, record, _lock: lock })
     }
 
     #[must_use]
-    pub fn memory(&self) -> &Memory {
-        &self.memory
+    pub fn record(&self) -> &ChangeRecord {
+        &self.record
     }
 
     /// Makes this machine a real server of `vip`. Returns the commands that were run.
     ///
     /// # Errors
     /// If a step fails. Problems that can be foreseen are reported before any change.
-    pub fn up(&mut self, vip: IpAddr, setup: Use) -> Result<Vec<String>> {
-        self.refuse(vip, setup)?;
-        if self.memory.vips.insert(vip, setup) != Some(setup) {
+    pub fn up(&mut self, vip: IpAddr, setup: VipSetup) -> Result<Vec<String>> {
+        self.validate(vip, setup)?;
+        if self.record.vips.insert(vip, setup) != Some(setup) {
             self.write()?;
         }
         let mut commands = Vec::new();
-        for change in things(vip, setup) {
+        for change in required_changes(vip, setup) {
             let before = observe(&change)?;
             let Some(before) = before else { continue };
-            if self.memory.note(&change, &before) {
+            if self.record.note(&change, &before) {
                 self.write()?;
             }
             make(&change)?;
@@ -117,37 +118,37 @@ impl RealServers {
     /// # Errors
     /// If a change cannot be undone. The next call continues with that change.
     pub fn down(&mut self, vip: IpAddr) -> Result<Vec<String>> {
-        if self.memory.vips.remove(&vip).is_some() {
+        if self.record.vips.remove(&vip).is_some() {
             self.write()?;
         }
         let mut commands = Vec::new();
-        for done in self.memory.superfluous() {
+        for done in self.record.superfluous() {
             commands.extend(undo(&done)?);
-            self.memory.done.retain(|applied| applied.thing != done.thing);
+            self.record.done.retain(|applied| applied.thing != done.thing);
             self.write()?;
         }
         Ok(commands)
     }
 
     /// Checks for foreseeable problems before anything is changed.
-    fn refuse(&self, vip: IpAddr, setup: Use) -> Result<()> {
-        for change in things(vip, setup) {
+    fn validate(&self, vip: IpAddr, setup: VipSetup) -> Result<()> {
+        for change in required_changes(vip, setup) {
             match &change {
-                Thing::Module { name, interface } if !has_link(interface)? => {
+                SystemChange::Module { name, interface } if !has_link(interface)? => {
                     // Loading the module creates the interface; a missing module changes nothing.
                     let _ = quietly("modprobe", &["--quiet", name]);
                     if !has_link(interface)? {
                         return Err(RealServerError::NoTunnel(interface.clone(), name.clone()));
                     }
                 }
-                Thing::Address { address, interface } => {
+                SystemChange::Address { address, interface } => {
                     let there = interfaces_with(*address)?;
                     if let Some(other) = there.into_iter().find(|name| name != interface) {
                         return Err(RealServerError::Elsewhere(*address, other));
                     }
                 }
-                Thing::Gateway(gateway) => {
-                    if let Some((vip, other)) = self.memory.other_gateway(vip, *gateway) {
+                SystemChange::Gateway(gateway) => {
+                    if let Some((vip, other)) = self.record.other_gateway(vip, *gateway) {
                         return Err(RealServerError::Gateway(vip, other));
                     }
                     let routes = default_routes(*gateway)?;
@@ -155,7 +156,9 @@ impl RealServers {
                         return Err(RealServerError::Route(route.to_owned()));
                     }
                 }
-                Thing::Module { .. } | Thing::LinkUp(_) | Thing::Sysctl { .. } => {}
+                SystemChange::Module { .. }
+                | SystemChange::LinkUp(_)
+                | SystemChange::Sysctl { .. } => {}
             }
         }
         Ok(())
@@ -163,7 +166,7 @@ impl RealServers {
 
     fn write(&self) -> Result<()> {
         let failed = |error| RealServerError::State(self.path.display().to_string(), error);
-        let text = serde_json::to_vec_pretty(&self.memory)
+        let text = serde_json::to_vec_pretty(&self.record)
             .map_err(|error| RealServerError::Unreadable(self.path.display().to_string(), error))?;
         let new = self.path.with_extension("new");
         let mut file = File::create(&new).map_err(failed)?;
@@ -191,18 +194,18 @@ fn lasting_routes(like: IpAddr) -> Result<Vec<String>> {
 }
 
 /// The current state of what `change` affects, to restore later. `None` if no change is needed.
-fn observe(change: &Thing) -> Result<Option<String>> {
+fn observe(change: &SystemChange) -> Result<Option<String>> {
     Ok(match change {
-        Thing::Module { interface, .. } => (!has_link(interface)?).then(String::new),
-        Thing::LinkUp(interface) => (!is_up(interface)?).then(String::new),
-        Thing::Sysctl { name, value } => {
+        SystemChange::Module { interface, .. } => (!has_link(interface)?).then(String::new),
+        SystemChange::LinkUp(interface) => (!is_up(interface)?).then(String::new),
+        SystemChange::Sysctl { name, value } => {
             let is = read_sysctl(name);
             (!suffices(name, value, &effective(name, &is))).then_some(is)
         }
-        Thing::Address { address, interface } => {
+        SystemChange::Address { address, interface } => {
             (!interfaces_with(*address)?.contains(interface)).then(String::new)
         }
-        Thing::Gateway(gateway) => {
+        SystemChange::Gateway(gateway) => {
             let routes = lasting_routes(*gateway)?;
             let is_only = routes.len() == 1 && leads_to(&routes[0], *gateway);
             (!is_only).then(|| routes.join("\n"))
@@ -224,10 +227,10 @@ fn effective(name: &str, is: &str) -> String {
     is.to_owned().max(read_sysctl("net.ipv4.conf.all.rp_filter"))
 }
 
-fn make(change: &Thing) -> Result<()> {
+fn make(change: &SystemChange) -> Result<()> {
     // An unreachable gateway fails here, before the old routes are deleted.
     run_line(&change.to_string())?;
-    if let Thing::Gateway(gateway) = change {
+    if let SystemChange::Gateway(gateway) = change {
         let family = if gateway.is_ipv4() { "-4" } else { "-6" };
         for route in lasting_routes(*gateway)?.iter().filter(|route| !leads_to(route, *gateway)) {
             run_line(&format!("ip {family} route del {route}"))?;
@@ -238,12 +241,12 @@ fn make(change: &Thing) -> Result<()> {
 
 /// Undoes a change unless another program altered the setting since, and verifies the result.
 /// Returns the commands that were run.
-fn undo(done: &Done) -> Result<Vec<String>> {
+fn undo(done: &AppliedChange) -> Result<Vec<String>> {
     let (interface, is_theirs) = match &done.thing {
-        Thing::Gateway(gateway) => return give_back(*gateway, &done.before),
+        SystemChange::Gateway(gateway) => return restore_routes(*gateway, &done.before),
         // Keep the module loaded: other tunnels may use it by now.
-        Thing::Module { .. } => return Ok(Vec::new()),
-        Thing::Sysctl { name, value } => {
+        SystemChange::Module { .. } => return Ok(Vec::new()),
+        SystemChange::Sysctl { name, value } => {
             let is = read_sysctl(name);
             let note =
                 format!("# not restoring {name}: it has since been changed from {value} to {is}");
@@ -253,10 +256,10 @@ fn undo(done: &Done) -> Result<Vec<String>> {
             }
             (None, false)
         }
-        Thing::LinkUp(interface) => {
+        SystemChange::LinkUp(interface) => {
             (Some(interface), has_link(interface)? && has_addresses(interface)?)
         }
-        Thing::Address { interface, .. } => (Some(interface), false),
+        SystemChange::Address { interface, .. } => (Some(interface), false),
     };
     if let Some(interface) = interface {
         // If the device is gone, so is its configuration.
@@ -270,21 +273,22 @@ fn undo(done: &Done) -> Result<Vec<String>> {
     if observe(&done.thing)?.is_some() {
         return Ok(Vec::new());
     }
-    let commands = done.undoing();
+    let commands = done.undo_commands();
     for command in &commands {
         run_line(command)?;
     }
     let is_undone = match &done.thing {
-        Thing::Sysctl { name, .. } => read_sysctl(name) == done.before,
-        Thing::Module { .. } | Thing::LinkUp(_) | Thing::Address { .. } | Thing::Gateway(_) => {
-            observe(&done.thing)?.is_some()
-        }
+        SystemChange::Sysctl { name, .. } => read_sysctl(name) == done.before,
+        SystemChange::Module { .. }
+        | SystemChange::LinkUp(_)
+        | SystemChange::Address { .. }
+        | SystemChange::Gateway(_) => observe(&done.thing)?.is_some(),
     };
     if is_undone { Ok(commands) } else { Err(RealServerError::NotUndone(commands.join("; "))) }
 }
 
 /// Restores the old default routes before deleting ours, so that there is always a default route.
-fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
+fn restore_routes(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let was_there = |route: &String| before.lines().any(|is| is == route);
     let is_ours = |route: &&String| leads_to(route, gateway) && !was_there(route);
     let routes = lasting_routes(gateway)?;
@@ -298,7 +302,7 @@ fn give_back(gateway: IpAddr, before: &str) -> Result<Vec<String>> {
     let back = before.lines().filter(|route| !routes.iter().any(|is| is == route));
     let family = if gateway.is_ipv4() { "-4" } else { "-6" };
     let gone = routes.iter().filter(is_ours).map(|route| format!("ip {family} route del {route}"));
-    for command in back.map(|route| giving_back(gateway, route)).chain(gone) {
+    for command in back.map(|route| restore_command(gateway, route)).chain(gone) {
         run_line(&command)?;
         commands.push(command);
     }

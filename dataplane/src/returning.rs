@@ -8,7 +8,7 @@ use std::io;
 
 use leasehold_dataplane_core::service::{Returning, Table, returning};
 
-use crate::Journal;
+use crate::ServiceRecord;
 use crate::sysctl::IpvsSwitch;
 
 const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
@@ -16,24 +16,26 @@ const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
 /// Sets the sysctl as the services of `table` need, unless that affects another program. `others`
 /// is true if another program has persistent services. Returns a warning if the sysctl could not be
 /// set.
-pub fn follow(table: &Table, others: bool, record: &mut Journal) -> Option<String> {
+pub fn reconcile(table: &Table, others: bool, record: &mut ServiceRecord) -> Option<String> {
     // Without IPVS the sysctl does not exist.
     let is_on = SETTING.is_on().ok()?;
-    let done = match returning(table, others, is_on, record.chooses_anew()) {
+    let done = match returning(table, others, is_on, record.expires_templates()) {
         Returning::Leave => return None,
         Returning::Shared => {
             Err(io::Error::other("another program also has persistent IPVS services"))
         }
-        Returning::Choose => {
+        Returning::SwitchOn => {
             // Record the change first: an unrecorded change would never be undone.
-            let done = record.note_choosing_anew(true).and_then(|()| SETTING.set(true));
+            let done = record.note_expiring_templates(true).and_then(|()| SETTING.set(true));
             if done.is_err() {
                 // If this write fails, the next pass reports it.
-                let _ = record.note_choosing_anew(false);
+                let _ = record.note_expiring_templates(false);
             }
             done
         }
-        Returning::GiveBack => SETTING.set(false).and_then(|()| record.note_choosing_anew(false)),
+        Returning::Restore => {
+            SETTING.set(false).and_then(|()| record.note_expiring_templates(false))
+        }
     };
     let why = done.err()?;
     Some(format!(

@@ -96,7 +96,7 @@ impl Routes {
         // Remove rules first, so that none points to an emptied table.
         for rule in &some.rules {
             let outcome = self.handle.rule().del(rule_message(rule)).execute().await;
-            refused.extend(failed(outcome, "remove the rule", || rule_words(rule)));
+            refused.extend(failed(outcome, "remove the rule", || format_rule(rule)));
         }
         for route in some.routes.iter().rev() {
             let message = match route_message(route, &links) {
@@ -106,7 +106,7 @@ impl Routes {
                 Err(error) => return Err(error),
             };
             let outcome = self.handle.route().del(message).execute().await;
-            refused.extend(failed(outcome, "remove the route", || route_words(route)));
+            refused.extend(failed(outcome, "remove the route", || format_route(route)));
         }
         Ok(refused)
     }
@@ -127,13 +127,13 @@ impl Routes {
                 }
             };
             let outcome = self.handle.route().add(message).execute().await;
-            refused.extend(failed(outcome, "add the route", || route_words(route)));
+            refused.extend(failed(outcome, "add the route", || format_route(route)));
         }
         // Add rules last, so that none points to an incomplete table.
         for rule in &some.rules {
             let mut request = self.handle.rule().add();
             *request.message_mut() = rule_message(rule);
-            refused.extend(failed(request.execute().await, "add the rule", || rule_words(rule)));
+            refused.extend(failed(request.execute().await, "add the rule", || format_rule(rule)));
         }
         Ok(refused)
     }
@@ -333,7 +333,7 @@ fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
 }
 
 /// Formats a route in the syntax of `ip route`.
-fn route_words(route: &KernelRoute) -> String {
+fn format_route(route: &KernelRoute) -> String {
     let to = route.to.map_or("default".to_owned(), |to| format!("{}/{}", to.address, to.prefix));
     let via = route.via.map(|via| format!(" via {via}")).unwrap_or_default();
     let dev = route.dev.as_ref().map(|dev| format!(" dev {dev}")).unwrap_or_default();
@@ -341,7 +341,7 @@ fn route_words(route: &KernelRoute) -> String {
     format!("{to}{via}{dev}{src} table {} metric {}", route.table, route.metric)
 }
 
-fn rule_words(rule: &KernelRule) -> String {
+fn format_rule(rule: &KernelRule) -> String {
     let network = |word: &str, network: Option<Network>| {
         network
             .map(|network| format!("{word} {}/{} ", network.address, network.prefix))

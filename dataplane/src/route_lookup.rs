@@ -16,7 +16,7 @@ use crate::route::{PROTOCOL, number};
 ///
 /// # Errors
 /// If the lookup fails, or matches a route that rejects traffic, such as a blackhole.
-pub async fn way(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, DataplaneError> {
+pub async fn look_up(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, DataplaneError> {
     let mut message = RouteMessage::default();
     let header = &mut message.header;
     header.address_family = number(Family::of(to));

@@ -45,8 +45,8 @@ pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Re
 
 /// Writes the child's input and collects its output, until it exits and its pipes close.
 fn watch(child: &mut Child, input: &str, until: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> {
-    let stdout = listen(child.stdout.take());
-    let stderr = listen(child.stderr.take());
+    let stdout = read_in_background(child.stdout.take());
+    let stderr = read_in_background(child.stderr.take());
     if let Some(mut stdin) = child.stdin.take() {
         let input = input.to_owned();
         // A child that exits early breaks the pipe; its stderr says why.
@@ -75,7 +75,7 @@ fn left(until: Instant) -> Duration {
 }
 
 /// Reads a pipe on a new thread, and delivers its contents once the pipe is closed.
-fn listen(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
+fn read_in_background(pipe: Option<impl Read + Send + 'static>) -> Receiver<Vec<u8>> {
     let (sender, received) = sync_channel(1);
     thread::spawn(move || {
         let mut output = Vec::new();

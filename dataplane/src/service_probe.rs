@@ -18,7 +18,7 @@ use crate::{Balancer, BalancerError, DesiredServices, Failures};
 ///
 /// # Errors
 /// If this process may not create a network namespace, as in many containers.
-pub fn rehearse(choice: Dataplane, mut table: Table) -> io::Result<Failures> {
+pub fn probe_services(choice: Dataplane, mut table: Table) -> io::Result<Failures> {
     // The namespace ends with the thread.
     let thread = std::thread::Builder::new().name("service-probe".to_owned()).spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET)?;
@@ -43,5 +43,5 @@ fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerErr
         timeouts: None,
         drain_for: Duration::ZERO,
     };
-    Ok(balancer.put(&desired, &mut Drains::default(), boot_now())?.failures)
+    Ok(balancer.apply(&desired, &mut Drains::default(), boot_now())?.failures)
 }

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use crate::Journal;
+use crate::ServiceRecord;
 use crate::sysctl::IpvsSwitch;
 
 const SETTING: IpvsSwitch = IpvsSwitch("sloppy_tcp");
@@ -15,7 +15,7 @@ const SETTING: IpvsSwitch = IpvsSwitch("sloppy_tcp");
 ///
 /// # Errors
 /// If the kernel has no IPVS, or the sysctl cannot be written.
-pub fn switch_on(record: &mut Journal) -> io::Result<()> {
+pub fn switch_on(record: &mut ServiceRecord) -> io::Result<()> {
     if SETTING.is_on()? {
         return Ok(());
     }
@@ -28,7 +28,7 @@ pub fn switch_on(record: &mut Journal) -> io::Result<()> {
 }
 
 /// Switches `sloppy_tcp` off, if [`switch_on`] switched it on. The next call retries a failure.
-pub fn give_back(record: &mut Journal) {
+pub fn restore(record: &mut ServiceRecord) {
     if record.is_sloppy()
         && let Err(error) = SETTING.set(false).and_then(|()| record.note_sloppy(false))
     {

@@ -110,7 +110,7 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
 
 /// Whether `interface` has strict reverse-path filtering, which drops asymmetric traffic.
 #[must_use]
-pub fn drops_detours(interface: &str) -> bool {
+pub fn has_strict_rp_filter(interface: &str) -> bool {
     let own = [interface, "all"].map(|name| read(name, "rp_filter").unwrap_or_default());
     own.iter().max().is_some_and(|value| value == "1")
 }

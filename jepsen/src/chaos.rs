@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use leasehold_jepsen::check::Sum;
+use leasehold_jepsen::check::OverallVerdict;
 use leasehold_jepsen::nemesis::Kind;
-use leasehold_jepsen::run::{DiskKind, OF_A_PAIR, Peer, Profile, Report, Settings, run_pair};
+use leasehold_jepsen::run::{
+    DiskKind, KEEPALIVED_KINDS, Peer, Profile, Report, Settings, run_pair,
+};
 use leasehold_lab::{LabError, find_binary, now_ns};
 
 #[derive(clap::Args)]
@@ -46,9 +48,9 @@ pub(super) struct Chaos {
 }
 
 /// Runs the chaos test, and returns the overall verdict.
-pub(super) fn run(args: Chaos) -> Result<Sum, LabError> {
+pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
     let few = args.as_a_pair || args.keepalived.is_some();
-    let all: &[Kind] = if few { &OF_A_PAIR } else { Kind::all() };
+    let all: &[Kind] = if few { &KEEPALIVED_KINDS } else { Kind::all() };
     let kinds = if args.nemesis.is_empty() { all.to_vec() } else { args.nemesis };
     let settings = Settings {
         binary: if args.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
@@ -76,7 +78,7 @@ pub(super) fn run(args: Chaos) -> Result<Sum, LabError> {
     };
     print!("{report}");
     let sum = report.sum();
-    if sum == Sum::Good && args.keep.is_none() {
+    if sum == OverallVerdict::Good && args.keep.is_none() {
         // A failed removal is harmless: the folder is small and in the temporary directory.
         let _ = std::fs::remove_dir_all(&report.folder);
     }

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use leasehold_jepsen::check::{self, Run, Sum};
+use leasehold_jepsen::check::{self, OverallVerdict, Run};
 use leasehold_jepsen::history::{Folder, FolderError};
 use leasehold_jepsen::report;
 use leasehold_jepsen::run::Row;
@@ -89,17 +89,17 @@ fn main() -> ExitCode {
             Ok(sum) => return ExitCode::from(sum.exit_code()),
             Err(error) => {
                 println!("error: {error}");
-                return ExitCode::from(Sum::Unclear.exit_code());
+                return ExitCode::from(OverallVerdict::Unclear.exit_code());
             }
         },
-        Case::Beside { folders } => match beside(folders) {
+        Case::Beside { folders } => match print_comparison(folders) {
             Ok(()) => return ExitCode::SUCCESS,
             Err(error) => {
                 println!("error: {error}");
                 return ExitCode::FAILURE;
             }
         },
-        Case::Model { planted: true, .. } => Ok(take_rules_away()),
+        Case::Model { planted: true, .. } => Ok(check_planted_rules()),
         Case::Model { scope, horizon, planted: false } => Ok(explore(scope, horizon)),
         Case::Run(asked) => {
             sweep();
@@ -123,11 +123,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn judge(folder: PathBuf, report: bool) -> Result<Sum, FolderError> {
+fn judge(folder: PathBuf, report: bool) -> Result<OverallVerdict, FolderError> {
     let folder = Folder::new(folder);
     let run = Run::read(&folder)?;
     let judged = check::all(&run);
-    print!("{}", check::tell(&judged));
+    print!("{}", check::format_verdicts(&judged));
     if report {
         report::write(&folder, &run, &judged)?;
         println!("see {}", folder.path().join("report.html").display());
@@ -135,7 +135,7 @@ fn judge(folder: PathBuf, report: bool) -> Result<Sum, FolderError> {
     Ok(check::sum(&judged))
 }
 
-fn beside(folders: Vec<PathBuf>) -> Result<(), FolderError> {
+fn print_comparison(folders: Vec<PathBuf>) -> Result<(), FolderError> {
     println!("{}", Row::HEAD);
     for folder in folders {
         println!("{}", Row::new(&Run::read(&Folder::new(folder))?));
@@ -143,11 +143,11 @@ fn beside(folders: Vec<PathBuf>) -> Result<(), FolderError> {
     Ok(())
 }
 
-fn take_rules_away() -> bool {
+fn check_planted_rules() -> bool {
     println!("{}", model::Found::HEAD);
     let mut good = true;
     for removed in model::REMOVED {
-        let found = model::look(removed);
+        let found = model::find_counterexample(removed);
         println!("{found}");
         good &= found.steps().is_some();
     }

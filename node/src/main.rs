@@ -17,6 +17,6 @@ mod member;
 mod support;
 
 fn main() -> std::process::ExitCode {
-    support::panics::end_the_process();
+    support::panics::install_hook();
     cli::main()
 }

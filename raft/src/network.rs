@@ -1,16 +1,16 @@
 //! openraft's messages between nodes, over gRPC.
 
-mod ask;
 mod channels;
 mod client;
+mod leader_query;
 mod server;
 mod upload;
 mod wire;
 
-pub(crate) use ask::{Place, whom_do_you_follow};
-pub use channels::{ChannelError, Channels, Connections, Transport, over, tuned};
+pub use channels::{ChannelError, Channels, Connections, Transport, into_transport, tuned};
 pub(crate) use channels::{Lane, Peers};
 pub(crate) use client::Network;
-pub(crate) use server::Served;
-pub use server::{Caller, RaftService, server_builder};
+pub(crate) use leader_query::{LeaderReply, query_leader};
+pub(crate) use server::RaftHandler;
+pub use server::{CallerLookup, RaftService, server_builder};
 pub(crate) use upload::{ChunkedUpload, Inbox, Pace};

@@ -47,14 +47,14 @@ pub use status::Status;
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::network::{Caller, Channels, Inbox, RaftService, Served};
+use crate::network::{CallerLookup, Channels, Inbox, RaftHandler, RaftService};
 use crate::store::Opened;
 use crate::types::Peer;
-use engine::Frame;
+use engine::EngineContext;
 
 /// openraft on Leasehold's store. The type is not generic, so that only this crate compiles
 /// openraft's code.
-pub(crate) type Raft = openraft::Raft<TypeConfig, lent::Lent>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, lent::LentStateMachine>;
 
 /// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -114,7 +114,7 @@ struct Inner {
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,
-    reach: Arc<LeaderDiscovery>,
+    discovery: Arc<LeaderDiscovery>,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
     /// The task that replaces the engine when the timing changes.
@@ -152,7 +152,7 @@ impl RaftNode {
         channels: Arc<dyn Channels>,
     ) -> Result<Self, StartError> {
         let compact = state_machine.compactions();
-        let mut context = Frame {
+        let mut context = EngineContext {
             log,
             compact,
             channels,
@@ -161,7 +161,7 @@ impl RaftNode {
             // Earlier acknowledgements are unknown, so the current time counts as one. That is
             // safe, because nothing is acknowledged until openraft runs.
             acks: Acks::new(boot_now()),
-            reach: Arc::default(),
+            discovery: Arc::default(),
         };
         let node = settings.node;
         let (engine, returned) = context.start(settings, state_machine).await?;
@@ -172,7 +172,7 @@ impl RaftNode {
             state,
             leadership: context.leadership.subscribe(),
             removed: context.removed.subscribe(),
-            reach: Arc::clone(&context.reach),
+            discovery: Arc::clone(&context.discovery),
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
             replacing: OnceLock::new(),
@@ -185,14 +185,14 @@ impl RaftNode {
     /// The gRPC service for the peers' openraft. `caller` identifies the member behind a
     /// connection. Without it senders are not verified, which is only for tests.
     #[must_use]
-    pub fn raft_service(&self, caller: Option<Caller>) -> RaftService {
+    pub fn raft_service(&self, caller: Option<CallerLookup>) -> RaftService {
         let inner = &self.inner;
-        Served {
+        RaftHandler {
             me: inner.node,
             engines: inner.engines.clone(),
             acks: Arc::clone(&inner.acks),
             inbox: Arc::clone(&inner.inbox),
-            reach: Arc::clone(&inner.reach),
+            discovery: Arc::clone(&inner.discovery),
             caller,
         }
         .into_service()
@@ -246,8 +246,8 @@ impl RaftNode {
 
     /// How long a connection between members may go without a response before it is closed.
     #[must_use]
-    pub fn silence(&self) -> Duration {
-        self.engine().settings.silence()
+    pub fn connection_timeout(&self) -> Duration {
+        self.engine().settings.connection_timeout()
     }
 
     /// The replicated state as far as this node has applied the log.
@@ -277,7 +277,7 @@ impl RaftNode {
         let mut engines = self.inner.engines.clone();
         loop {
             let engine = engines.borrow_and_update().clone();
-            let why = status::died(&engine.raft).await;
+            let why = status::wait_for_fatal(&engine.raft).await;
             if !engine.is_replaced.load(Ordering::SeqCst) || engines.changed().await.is_err() {
                 return why;
             }

@@ -21,7 +21,7 @@ pub enum Mode {
 
 /// The real-server setup for one VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Use {
+pub struct VipSetup {
     pub mode: Mode,
     /// With [`Mode::Nat`]: the director's address on the real server's network. `None` leaves the
     /// default route unchanged.
@@ -31,7 +31,7 @@ pub struct Use {
 /// One piece of desired system state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Thing {
+pub enum SystemChange {
     /// Load the kernel module `name`, which creates `interface`.
     Module {
         name: String,
@@ -52,35 +52,35 @@ pub enum Thing {
 
 /// A change that was applied, and the state before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Done {
-    pub thing: Thing,
+pub struct AppliedChange {
+    pub thing: SystemChange,
     /// The sysctl's previous value, or the previous default routes, one per line.
     pub before: String,
 }
 
 /// The record of applied changes, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memory {
+pub struct ChangeRecord {
     /// Identifies the boot, since a reboot discards the changes.
     pub boot: String,
-    pub vips: BTreeMap<IpAddr, Use>,
-    pub done: Vec<Done>,
+    pub vips: BTreeMap<IpAddr, VipSetup>,
+    pub done: Vec<AppliedChange>,
 }
 
 /// The changes that `vip` needs, in order: ARP is suppressed before the address is added.
 #[must_use]
-pub fn things(vip: IpAddr, setup: Use) -> Vec<Thing> {
+pub fn required_changes(vip: IpAddr, setup: VipSetup) -> Vec<SystemChange> {
     let (interface, module) = match (setup.mode, vip) {
         (Mode::Dr, _) => ("lo", None),
         (Mode::Tun, IpAddr::V4(_)) => ("tunl0", Some("ipip")),
         (Mode::Tun, IpAddr::V6(_)) => ("ip6tnl0", Some("ip6_tunnel")),
-        (Mode::Nat, _) => return setup.gateway.map(Thing::Gateway).into_iter().collect(),
+        (Mode::Nat, _) => return setup.gateway.map(SystemChange::Gateway).into_iter().collect(),
     };
     let mut all = Vec::new();
     if let Some(name) = module {
         let (name, interface) = (name.to_owned(), interface.to_owned());
-        all.push(Thing::Module { name, interface: interface.clone() });
-        all.push(Thing::LinkUp(interface));
+        all.push(SystemChange::Module { name, interface: interface.clone() });
+        all.push(SystemChange::LinkUp(interface));
     }
     // IPv6 uses neighbour discovery, which needs none of these sysctls.
     if vip.is_ipv4() {
@@ -96,13 +96,13 @@ pub fn things(vip: IpAddr, setup: Use) -> Vec<Thing> {
             all.push(sysctl(interface, "rp_filter", "2"));
         }
     }
-    all.push(Thing::Address { address: vip, interface: interface.to_owned() });
+    all.push(SystemChange::Address { address: vip, interface: interface.to_owned() });
     all
 }
 
-fn sysctl(interface: &str, name: &str, value: &str) -> Thing {
+fn sysctl(interface: &str, name: &str, value: &str) -> SystemChange {
     let name = format!("net.ipv4.conf.{interface}.{name}");
-    Thing::Sysctl { name, value: value.to_owned() }
+    SystemChange::Sysctl { name, value: value.to_owned() }
 }
 
 /// Whether the effective value `is` of a sysctl works as well as `wanted`. For `rp_filter`, the
@@ -160,16 +160,16 @@ pub fn leads_to(route: &str, gateway: IpAddr) -> bool {
     format!("{route} ").starts_with(&format!("default via {gateway} "))
 }
 
-impl Memory {
+impl ChangeRecord {
     /// Records the state before `change` is applied, and returns true if the record changed. A
     /// newer state replaces the recorded state, since another program has changed it meanwhile.
-    pub fn note(&mut self, change: &Thing, before: &str) -> bool {
+    pub fn note(&mut self, change: &SystemChange, before: &str) -> bool {
         let Some(done) = self.done.iter_mut().find(|done| done.thing == *change) else {
-            self.done.push(Done { thing: change.clone(), before: before.to_owned() });
+            self.done.push(AppliedChange { thing: change.clone(), before: before.to_owned() });
             return true;
         };
         let now = match change {
-            Thing::Gateway(gateway) => {
+            SystemChange::Gateway(gateway) => {
                 let mut routes: Vec<&str> = before.lines().collect();
                 let is_ours = |route: &&str| leads_to(route, *gateway);
                 // The change is half applied, or another route was added. The routes that our route
@@ -184,10 +184,10 @@ impl Memory {
                     before.to_owned()
                 }
             }
-            Thing::Module { .. }
-            | Thing::LinkUp(_)
-            | Thing::Sysctl { .. }
-            | Thing::Address { .. } => before.to_owned(),
+            SystemChange::Module { .. }
+            | SystemChange::LinkUp(_)
+            | SystemChange::Sysctl { .. }
+            | SystemChange::Address { .. } => before.to_owned(),
         };
         let is_new = done.before != now;
         done.before = now;
@@ -200,11 +200,11 @@ impl Memory {
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
         let used = self.vips.iter().filter_map(|(vip, setup)| Some((*vip, setup.gateway?)));
         let left = self.done.iter().filter_map(|done| match &done.thing {
-            Thing::Gateway(is) => Some((vip, *is)),
-            Thing::Module { .. }
-            | Thing::LinkUp(_)
-            | Thing::Sysctl { .. }
-            | Thing::Address { .. } => None,
+            SystemChange::Gateway(is) => Some((vip, *is)),
+            SystemChange::Module { .. }
+            | SystemChange::LinkUp(_)
+            | SystemChange::Sysctl { .. }
+            | SystemChange::Address { .. } => None,
         });
         let other =
             |(_, is): &(IpAddr, IpAddr)| *is != gateway && is.is_ipv4() == gateway.is_ipv4();
@@ -213,29 +213,29 @@ impl Memory {
 
     /// The applied changes that no VIP needs any more, newest first.
     #[must_use]
-    pub fn superfluous(&self) -> Vec<Done> {
-        let needed: Vec<Thing> =
-            self.vips.iter().flat_map(|(vip, setup)| things(*vip, *setup)).collect();
+    pub fn superfluous(&self) -> Vec<AppliedChange> {
+        let needed: Vec<SystemChange> =
+            self.vips.iter().flat_map(|(vip, setup)| required_changes(*vip, *setup)).collect();
         let superfluous = self.done.iter().filter(|done| !needed.contains(&done.thing));
         superfluous.rev().cloned().collect()
     }
 }
 
-impl Done {
+impl AppliedChange {
     /// The commands that undo this change.
     #[must_use]
-    pub fn undoing(&self) -> Vec<String> {
+    pub fn undo_commands(&self) -> Vec<String> {
         match &self.thing {
             // Keep the module loaded: other tunnels may use it by now.
-            Thing::Module { .. } => Vec::new(),
-            Thing::LinkUp(interface) => vec![format!("ip link set {interface} down")],
-            Thing::Sysctl { name, .. } => vec![format!("sysctl -w {name}={}", self.before)],
-            Thing::Address { address, interface } => {
+            SystemChange::Module { .. } => Vec::new(),
+            SystemChange::LinkUp(interface) => vec![format!("ip link set {interface} down")],
+            SystemChange::Sysctl { name, .. } => vec![format!("sysctl -w {name}={}", self.before)],
+            SystemChange::Address { address, interface } => {
                 vec![format!("ip addr del {address}/{} dev {interface}", length(*address))]
             }
-            Thing::Gateway(gateway) => {
+            SystemChange::Gateway(gateway) => {
                 let back = self.before.lines();
-                let back = back.map(|route| giving_back(*gateway, route));
+                let back = back.map(|route| restore_command(*gateway, route));
                 // Restore the old routes first, so that the machine always has a default route.
                 let gone = format!("ip {} route del default via {gateway}", family(*gateway));
                 back.chain([gone]).collect()
@@ -246,7 +246,7 @@ impl Done {
 
 /// The command that restores an old default route without replacing ours.
 #[must_use]
-pub fn giving_back(gateway: IpAddr, route: &str) -> String {
+pub fn restore_command(gateway: IpAddr, route: &str) -> String {
     format!("ip {} route append {route}", family(gateway))
 }
 
@@ -259,7 +259,7 @@ fn family(address: IpAddr) -> &'static str {
 }
 
 /// Formats the change as the command that applies it.
-impl fmt::Display for Thing {
+impl fmt::Display for SystemChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Module { name, .. } => write!(f, "modprobe {name}"),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     fn commands(address: &str, mode: Mode) -> Vec<String> {
-        let all = things(vip(address), Use { mode, gateway: None });
+        let all = required_changes(vip(address), VipSetup { mode, gateway: None });
         all.iter().map(ToString::to_string).collect()
     }
 
@@ -320,15 +320,19 @@ mod tests {
     #[test]
     fn what_another_vip_needs_stays() {
         let (first, second) = (vip("10.0.0.1"), vip("10.0.0.2"));
-        let setup = Use { mode: Mode::Dr, gateway: None };
-        let done = |change| Done { thing: change, before: "0".to_owned() };
-        let mut all: Vec<Done> = things(first, setup).into_iter().map(done).collect();
-        all.extend(things(second, setup).into_iter().last().map(done));
-        let mut record = Memory { boot: String::new(), vips: [(second, setup)].into(), done: all };
-        let left: Vec<String> = record.superfluous().iter().flat_map(Done::undoing).collect();
+        let setup = VipSetup { mode: Mode::Dr, gateway: None };
+        let done = |change| AppliedChange { thing: change, before: "0".to_owned() };
+        let mut all: Vec<AppliedChange> =
+            required_changes(first, setup).into_iter().map(done).collect();
+        all.extend(required_changes(second, setup).into_iter().last().map(done));
+        let mut record =
+            ChangeRecord { boot: String::new(), vips: [(second, setup)].into(), done: all };
+        let left: Vec<String> =
+            record.superfluous().iter().flat_map(AppliedChange::undo_commands).collect();
         assert_eq!(left, ["ip addr del 10.0.0.1/32 dev lo"]);
         record.vips.clear();
-        let left: Vec<String> = record.superfluous().iter().flat_map(Done::undoing).collect();
+        let left: Vec<String> =
+            record.superfluous().iter().flat_map(AppliedChange::undo_commands).collect();
         assert_eq!(left[..2], ["ip addr del 10.0.0.2/32 dev lo", "ip addr del 10.0.0.1/32 dev lo"]);
         assert_eq!(left.last().expect("some"), "sysctl -w net.ipv4.conf.all.arp_ignore=0");
     }
@@ -336,9 +340,12 @@ mod tests {
     #[test]
     fn undoing_a_gateway_restores_the_old_routes() {
         let before = "default via 10.0.0.1 dev eth0 metric 100\ndefault via 10.0.0.2 dev eth0";
-        let done = Done { thing: Thing::Gateway(vip("10.0.0.254")), before: before.to_owned() };
+        let done = AppliedChange {
+            thing: SystemChange::Gateway(vip("10.0.0.254")),
+            before: before.to_owned(),
+        };
         assert_eq!(
-            done.undoing(),
+            done.undo_commands(),
             [
                 "ip -4 route append default via 10.0.0.1 dev eth0 metric 100",
                 "ip -4 route append default via 10.0.0.2 dev eth0",
@@ -386,15 +393,15 @@ mod tests {
 
     #[test]
     fn an_outside_change_updates_the_record() {
-        let mut record = Memory::default();
+        let mut record = ChangeRecord::default();
         let setting = sysctl("all", "arp_ignore", "1");
         assert!(record.note(&setting, "0") && !record.note(&setting, "0"));
         assert!(record.note(&setting, "3"));
-        assert_eq!(record.done, [Done { thing: setting, before: "3".to_owned() }]);
+        assert_eq!(record.done, [AppliedChange { thing: setting, before: "3".to_owned() }]);
 
-        let gateway = Thing::Gateway(vip("10.0.0.254"));
-        let mut record = Memory::default();
-        let before = |record: &Memory| record.done[0].before.clone();
+        let gateway = SystemChange::Gateway(vip("10.0.0.254"));
+        let mut record = ChangeRecord::default();
+        let before = |record: &ChangeRecord| record.done[0].before.clone();
         record.note(&gateway, "default via 10.0.0.1 dev eth0");
         record.note(&gateway, "");
         assert_eq!(before(&record), "default via 10.0.0.1 dev eth0", "the link was down");
@@ -406,14 +413,14 @@ mod tests {
 
     #[test]
     fn a_machine_has_one_gateway() {
-        let setup = |gateway: &str| Use { mode: Mode::Nat, gateway: Some(vip(gateway)) };
+        let setup = |gateway: &str| VipSetup { mode: Mode::Nat, gateway: Some(vip(gateway)) };
         let vips = [(vip("10.0.0.1"), setup("10.1.0.254")), (vip("fd00::1"), setup("fd00::fe"))];
-        let mut record = Memory { vips: vips.into(), ..Memory::default() };
+        let mut record = ChangeRecord { vips: vips.into(), ..ChangeRecord::default() };
         let another = vip("10.0.0.2");
         assert_eq!(record.other_gateway(another, vip("10.1.0.254")), None);
         let other = Some((vip("10.0.0.1"), vip("10.1.0.254")));
         assert_eq!(record.other_gateway(another, vip("10.1.0.253")), other);
-        record.note(&Thing::Gateway(vip("10.1.0.254")), "");
+        record.note(&SystemChange::Gateway(vip("10.1.0.254")), "");
         record.vips.clear();
         let left = Some((another, vip("10.1.0.254")));
         assert_eq!(record.other_gateway(another, vip("10.1.0.253")), left);

@@ -34,5 +34,5 @@ pub use fence::{Attached, Displaced, Fence};
 pub use gate::{Drops, DropsOf, Gate, Slot};
 pub use layout::{MAX_SLOTS, MAX_VIPS, Vip};
 pub use position::Side;
-pub use transit::{Home, Transit};
+pub use transit::{Transit, VipInterface};
 pub use zones::ZoneOf;

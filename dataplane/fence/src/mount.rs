@@ -29,7 +29,7 @@ const MAX_ANCESTORS: usize = 64;
 pub(crate) fn outlives_this_process(directory: &Path) -> bool {
     let Ok(device) = fs::metadata(directory).map(|entry| entry.dev()) else { return true };
     let signs = [lasts_as_long_as_the_network(device), is_older_than_init(directory, device)];
-    signs.into_iter().any(|sign| sign.unwrap_or(true)) || is_an_outer_ancestors(device)
+    signs.into_iter().any(|sign| sign.unwrap_or(true)) || is_mounted_by_outer_ancestor(device)
 }
 
 /// Whether PID 1 has mounted the file system, and the network namespace ends with PID 1.
@@ -60,7 +60,7 @@ fn is_older_than_init(directory: &Path, device: u64) -> Option<bool> {
 
 /// Whether an ancestor process in another network namespace has mounted the file system, as in the
 /// demo.
-fn is_an_outer_ancestors(device: u64) -> bool {
+fn is_mounted_by_outer_ancestor(device: u64) -> bool {
     let network = namespace("self", "net");
     let is_outside = |pid: &String| namespace(pid, "net").is_some_and(|id| Some(id) != network);
     let ancestors = std::iter::successors(parent("self"), |pid| parent(pid)).take(MAX_ANCESTORS);

@@ -23,7 +23,7 @@ const UNKNOWN: TransitValue = [u32::MAX; 2];
 
 /// The interface that a VIP belongs on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Home {
+pub struct VipInterface {
     /// The interface's index, or 0 if it does not exist.
     pub interface: u32,
     /// Drop packets to the closed VIP that arrive on this interface, instead of forwarding them.
@@ -66,7 +66,10 @@ impl Transit {
     ///
     /// # Errors
     /// If the kernel refuses a write.
-    pub fn set(&mut self, vips: impl IntoIterator<Item = (Vip, Home)>) -> Result<(), FenceError> {
+    pub fn set(
+        &mut self,
+        vips: impl IntoIterator<Item = (Vip, VipInterface)>,
+    ) -> Result<(), FenceError> {
         let entries = vips.into_iter().map(|(vip, target)| {
             (layout::key(vip), [target.interface, target.drops_packets.into()])
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::attribute::{self, Writer};
-use crate::message::{self, Said};
+use crate::message::{self, Payload};
 use crate::request::{attr, command};
 use crate::{
     DestinationStatus, Error, Refusal, Request, ServiceId, ServiceStatus, SyncDaemon, Timeouts,
@@ -17,7 +17,7 @@ const AF_NETLINK: i32 = 16;
 const NETLINK_GENERIC: i32 = 16;
 
 /// Reply timeout in seconds. The kernel executes a request during the send, so replies are prompt.
-const ANSWERS_WITHIN: u64 = 30;
+const REPLY_TIMEOUT_S: u64 = 30;
 
 /// The batch size in bytes at which requests are sent in one system call.
 const BATCH: usize = 32 * 1024;
@@ -94,7 +94,7 @@ impl Client {
             let count = index + 1 - first;
             if last || batch.len() >= BATCH || count == BATCH_REQUESTS {
                 message::acknowledge(&mut batch, start);
-                let refused = self.channel.carry_out(&batch, count, sequence)?;
+                let refused = self.channel.execute(&batch, count, sequence)?;
                 refusals.extend(refused.into_iter().map(|(nth, why)| {
                     let index = first + nth;
                     Refusal::new(index, &requests[index], why)
@@ -170,7 +170,7 @@ impl Client {
     pub fn timeouts(&mut self) -> Result<Timeouts, Error> {
         let mut timeouts = Timeouts::default();
         let none = Writer::default();
-        self.channel.ask(self.family, command::GET_CONFIG, 0, &none, |reply| {
+        self.channel.query(self.family, command::GET_CONFIG, 0, &none, |reply| {
             attribute::read(reply).try_for_each(|attribute| timeouts.take(&attribute?))
         })?;
         Ok(timeouts)
@@ -181,7 +181,7 @@ impl Client {
     pub fn info(&mut self) -> Result<Info, Error> {
         let mut info = Info::default();
         let none = Writer::default();
-        self.channel.ask(self.family, command::GET_INFO, 0, &none, |reply| {
+        self.channel.query(self.family, command::GET_INFO, 0, &none, |reply| {
             for attribute in attribute::read(reply) {
                 let attribute = attribute?;
                 match attribute.kind {
@@ -207,7 +207,7 @@ impl Client {
         kind: u16,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.channel.ask(self.family, command, message::DUMP, query, |reply| {
+        self.channel.query(self.family, command, message::DUMP, query, |reply| {
             for attribute in attribute::read(reply) {
                 let attribute = attribute?;
                 if attribute.kind == kind {
@@ -233,7 +233,7 @@ impl Channel {
         let protocol = Some(Protocol::from(NETLINK_GENERIC));
         let socket = Socket::new(Domain::from(AF_NETLINK), Type::RAW, protocol);
         let socket = socket.map_err(Error::Socket)?;
-        let limit = Some(Duration::from_secs(ANSWERS_WITHIN));
+        let limit = Some(Duration::from_secs(REPLY_TIMEOUT_S));
         socket.set_read_timeout(limit).map_err(Error::Socket)?;
         // The kernel caps this size at `net.core.rmem_max`.
         socket.set_recv_buffer_size(RECEIVE_BUFFER).map_err(Error::Socket)?;
@@ -260,7 +260,7 @@ impl Channel {
                 Ok(length) => Ok(length),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    Err(Error::Silent(ANSWERS_WITHIN))
+                    Err(Error::Timeout(REPLY_TIMEOUT_S))
                 }
                 Err(error) => Err(Error::Socket(error)),
             };
@@ -268,7 +268,7 @@ impl Channel {
     }
 
     /// Sends one query, and calls `each` with the attributes of every reply message.
-    pub(crate) fn ask(
+    pub(crate) fn query(
         &mut self,
         family: u16,
         command: u8,
@@ -291,9 +291,9 @@ impl Channel {
                     continue;
                 }
                 match message.payload {
-                    Said::Data(attributes) => each(attributes)?,
-                    Said::Outcome(0) | Said::Done => return Ok(()),
-                    Said::Outcome(number) => {
+                    Payload::Data(attributes) => each(attributes)?,
+                    Payload::Outcome(0) | Payload::Done => return Ok(()),
+                    Payload::Outcome(number) => {
                         return Err(Error::Refused(io::Error::from_raw_os_error(number)));
                     }
                 }
@@ -304,7 +304,7 @@ impl Channel {
     /// Sends `count` requests, of which only the last, numbered `last`, asks for an
     /// acknowledgement. Returns the errors; a request with no error before that acknowledgement has
     /// succeeded.
-    fn carry_out(
+    fn execute(
         &mut self,
         batch: &[u8],
         count: usize,
@@ -319,7 +319,7 @@ impl Channel {
                 // Older sequence numbers are replies to an abandoned request.
                 let ago = usize::try_from(last.wrapping_sub(message.sequence)).ok();
                 let Some(ago) = ago.filter(|ago| *ago < count) else { continue };
-                if let Said::Outcome(number) = message.payload {
+                if let Payload::Outcome(number) = message.payload {
                     if number != 0 {
                         let why = io::Error::from_raw_os_error(number);
                         refused.push((count - 1 - ago, why));

@@ -14,7 +14,7 @@ pub enum Error {
     #[error("netlink socket error: {0}")]
     Socket(#[source] io::Error),
     #[error("the kernel does not answer within {0} seconds")]
-    Silent(u64),
+    Timeout(u64),
     #[error("the kernel's reply is malformed: {0}")]
     Malformed(&'static str),
     #[error("invalid service {0:?}; use ipvsadm's syntax, such as -t 192.0.2.1:80 or -f 1")]

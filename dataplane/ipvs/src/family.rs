@@ -24,13 +24,13 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// Looks up the IPVS family ID, and loads the module if the family is missing.
 pub(crate) fn resolve(channel: &mut Channel) -> Result<u16, Error> {
-    if let Some(id) = ask(channel)? {
+    if let Some(id) = look_up(channel)? {
         return Ok(id);
     }
     // The kernel autoloads a family's module by an alias, which `ip_vs` lacks. If `modprobe` or the
     // module is missing, the second lookup fails.
     modprobe();
-    ask(channel)?.ok_or(Error::NoIpvs)
+    look_up(channel)?.ok_or(Error::NoIpvs)
 }
 
 /// Loads the module, with a timeout.
@@ -61,11 +61,11 @@ fn end_within(mut child: Child, limit: Duration) {
     thread::spawn(move || child.wait());
 }
 
-fn ask(channel: &mut Channel) -> Result<Option<u16>, Error> {
+fn look_up(channel: &mut Channel) -> Result<Option<u16>, Error> {
     let mut attributes = Writer::default();
     attributes.string(FAMILY_NAME, NAME);
     let mut id = None;
-    let asked = channel.ask(CONTROL, GET_FAMILY, 0, &attributes, |answer| {
+    let asked = channel.query(CONTROL, GET_FAMILY, 0, &attributes, |answer| {
         for attribute in attribute::read(answer) {
             let attribute = attribute?;
             if attribute.kind == FAMILY_ID {

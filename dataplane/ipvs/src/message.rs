@@ -45,7 +45,7 @@ pub(crate) fn acknowledge(bytes: &mut [u8], start: usize) {
 
 /// The payload of a message from the kernel.
 #[derive(Debug)]
-pub(crate) enum Said<'a> {
+pub(crate) enum Payload<'a> {
     /// Encoded attributes.
     Data(&'a [u8]),
     /// 0 for an acknowledgement, or else an errno.
@@ -57,7 +57,7 @@ pub(crate) enum Said<'a> {
 #[derive(Debug)]
 pub(crate) struct Message<'a> {
     pub(crate) sequence: u32,
-    pub(crate) payload: Said<'a>,
+    pub(crate) payload: Payload<'a>,
 }
 
 /// The messages in one datagram.
@@ -85,12 +85,12 @@ fn read_one(bytes: &[u8]) -> Result<(Message<'_>, usize), Error> {
     // The errno is negative in `struct nlmsgerr`. `DONE` can carry an errno too.
     let number = || u32_at(body, 0).map(|number| i32::from_ne_bytes(number.to_ne_bytes()));
     let payload = match kind {
-        ERROR => Said::Outcome(number().ok_or(CUT)?.saturating_neg()),
+        ERROR => Payload::Outcome(number().ok_or(CUT)?.saturating_neg()),
         DONE => match number() {
-            Some(failed) if failed < 0 => Said::Outcome(failed.saturating_neg()),
-            Some(_) | None => Said::Done,
+            Some(failed) if failed < 0 => Payload::Outcome(failed.saturating_neg()),
+            Some(_) | None => Payload::Done,
         },
-        _ => Said::Data(body.get(GENERIC..).ok_or(CUT)?),
+        _ => Payload::Data(body.get(GENERIC..).ok_or(CUT)?),
     };
     Ok((Message { sequence, payload }, length))
 }

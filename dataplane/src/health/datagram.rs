@@ -34,7 +34,7 @@ impl Datagrams {
         }
         .map_err(|errno| unknown(errno.into()))?;
         let connected = socket.connect(&target.address.into());
-        connected.map_err(|error| target.failed(lacking(error, libc::EADDRNOTAVAIL)))?;
+        connected.map_err(|error| target.failed(replace_eagain(error, libc::EADDRNOTAVAIL)))?;
         Ok(Self(UdpSocket::from_std(socket.into()).map_err(unknown)?))
     }
 
@@ -44,7 +44,7 @@ impl Datagrams {
 
     pub(super) fn send(&self, bytes: &[u8]) -> io::Result<()> {
         let sent = self.socket().send(bytes).map(drop);
-        sent.map_err(|error| lacking(error, libc::ENOBUFS))
+        sent.map_err(|error| replace_eagain(error, libc::ENOBUFS))
     }
 
     /// Receives the next datagram, truncated to `buffer`, and returns its length. An ICMP error is
@@ -59,7 +59,7 @@ impl Datagrams {
 
 /// Replaces `EAGAIN` with the errno `what`. Datagram sockets report exhausted local ports or
 /// buffers only as `EAGAIN`, whereas stream sockets name the cause.
-fn lacking(error: io::Error, what: i32) -> io::Error {
+fn replace_eagain(error: io::Error, what: i32) -> io::Error {
     if error.kind() == io::ErrorKind::WouldBlock {
         return io::Error::from_raw_os_error(what);
     }

@@ -7,7 +7,7 @@
 
 use std::net::SocketAddr;
 
-use leasehold_dataplane_core::health::wire::dns::{self, Code, Heard, NameError};
+use leasehold_dataplane_core::health::wire::dns::{self, Code, Message, NameError};
 use leasehold_model::DnsCheck;
 use socket2::Type;
 
@@ -37,7 +37,7 @@ impl Lookup {
         Self { check: check.clone(), bytes: dns::Query::new(&check.name, check.record) }
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {
+    pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
         let question = self.bytes.as_ref().map_err(|error| DnsError::Name(error.clone()))?;
         let failed = |error| target.failed(error);
         let socket = Datagrams::open(target, Type::DGRAM, None)?;
@@ -47,9 +47,9 @@ impl Lookup {
             let mut message = [0; MESSAGE_MAX];
             loop {
                 let length = socket.receive(&mut message).await.map_err(failed)?;
-                match question.judge(id, &message[..length]) {
-                    Heard::Answer(code) => return Ok(code),
-                    Heard::Unrelated => {}
+                match question.classify(id, &message[..length]) {
+                    Message::Answer(code) => return Ok(code),
+                    Message::Unrelated => {}
                 }
             }
         };

@@ -36,7 +36,7 @@ pub enum CheckError {
     #[error("cannot connect to {0}: {1}")]
     Connect(SocketAddr, io::Error),
     #[error("no response from {0} within {1:?}")]
-    Silent(SocketAddr, Duration),
+    Timeout(SocketAddr, Duration),
     #[error("TLS connection to {0} failed: {1}")]
     Tls(SocketAddr, TlsFault),
     #[error(transparent)]
@@ -59,7 +59,7 @@ impl CheckError {
 
 /// A check that runs a program or reads a file instead of using the network.
 #[derive(Clone, Copy, Debug)]
-pub enum Elsewhere<'a> {
+pub enum LocalCheck<'a> {
     Program(&'a MiscCheck),
     File(&'a FileCheck),
 }
@@ -90,7 +90,7 @@ impl Prober {
         check: &'a Check,
         real: SocketAddr,
         virtualhost: Option<&str>,
-    ) -> Result<Self, Elsewhere<'a>> {
+    ) -> Result<Self, LocalCheck<'a>> {
         let address = check.connect.unwrap_or(real);
         let protocol = match &check.kind {
             CheckKind::Tcp => Protocol::Tcp,
@@ -99,8 +99,8 @@ impl Prober {
             CheckKind::Dns(kind) => Protocol::Dns(dns::Lookup::new(kind)),
             CheckKind::Udp(kind) => Protocol::Udp(udp::Exchange::new(kind)),
             CheckKind::Ping => Protocol::Ping,
-            CheckKind::Misc(kind) => return Err(Elsewhere::Program(kind)),
-            CheckKind::File(kind) => return Err(Elsewhere::File(kind)),
+            CheckKind::Misc(kind) => return Err(LocalCheck::Program(kind)),
+            CheckKind::File(kind) => return Err(LocalCheck::File(kind)),
         };
         let target = Target {
             address,
@@ -123,14 +123,14 @@ impl Prober {
     ///
     /// # Errors
     /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.
-    pub async fn ask(&self) -> Result<(), CheckError> {
+    pub async fn probe(&self) -> Result<(), CheckError> {
         match &self.protocol {
-            Protocol::Tcp => tcp::ask(&self.target).await,
-            Protocol::Http(pages) => pages.ask(&self.target).await,
-            Protocol::Smtp(hosts) => hosts.ask(&self.target).await,
-            Protocol::Dns(lookup) => lookup.ask(&self.target).await,
-            Protocol::Udp(exchange) => exchange.ask(&self.target).await,
-            Protocol::Ping => ping::ask(&self.target).await,
+            Protocol::Tcp => tcp::probe(&self.target).await,
+            Protocol::Http(pages) => pages.probe(&self.target).await,
+            Protocol::Smtp(hosts) => hosts.probe(&self.target).await,
+            Protocol::Dns(lookup) => lookup.probe(&self.target).await,
+            Protocol::Udp(exchange) => exchange.probe(&self.target).await,
+            Protocol::Ping => ping::probe(&self.target).await,
         }
     }
 }
@@ -150,7 +150,7 @@ impl Target {
         &self,
         step: impl Future<Output = Result<T, CheckError>>,
     ) -> Result<T, CheckError> {
-        let late = Err(CheckError::Silent(self.address, self.limit));
+        let late = Err(CheckError::Timeout(self.address, self.limit));
         awake::within(self.limit, step).await.unwrap_or(late)
     }
 

@@ -21,7 +21,7 @@ const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
 
 /// Sends an echo request and waits for the reply. Replies to other requests are ignored, so they
 /// cannot hide that a real server is not responding.
-pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
+pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
     let failed = |error| target.failed(error);
     let (socket, echo) = open(target)?;
     socket.send(&echo.request()).map_err(failed)?;
@@ -31,7 +31,7 @@ pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
         loop {
             let length = match socket.receive(&mut packet).await {
                 Ok(length) => length,
-                Err(_) if is_raw && is_of_others(&socket, &echo) => continue,
+                Err(_) if is_raw && has_only_unrelated_errors(&socket, &echo) => continue,
                 Err(error) => return Err(failed(error)),
             };
             let received = &packet[..length];
@@ -60,7 +60,7 @@ fn open(target: &Target) -> Result<(Datagrams, Echo), CheckError> {
     let mut echo =
         Echo { family, identifier: None, sequence: rand::random(), nonce: rand::random() };
     match Datagrams::open(&target, Type::DGRAM, Some(protocol)) {
-        Err(CheckError::Unknown(_, error)) if is_not_to_be_had(&error) => {}
+        Err(CheckError::Unknown(_, error)) if is_unavailable(&error) => {}
         socket => return Ok((socket?, echo)),
     }
     let socket = Datagrams::open(&target, Type::RAW, Some(protocol))?;
@@ -71,7 +71,7 @@ fn open(target: &Target) -> Result<(Datagrams, Echo), CheckError> {
     Ok((socket, echo))
 }
 
-fn is_not_to_be_had(error: &io::Error) -> bool {
+fn is_unavailable(error: &io::Error) -> bool {
     let number = error.raw_os_error();
     number.is_some_and(|errno| [libc::EACCES, libc::EPERM, libc::EPROTONOSUPPORT].contains(&errno))
 }
@@ -104,7 +104,7 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
 
 /// Whether all errors queued on a raw socket concern other requests to the same address, such as a
 /// traceroute's. An empty queue means that an earlier call already examined the error.
-fn is_of_others(socket: &Datagrams, echo: &Echo) -> bool {
+fn has_only_unrelated_errors(socket: &Datagrams, echo: &Echo) -> bool {
     loop {
         let mut bytes = [0; PACKET_MAX];
         let mut slices = [io::IoSliceMut::new(&mut bytes)];

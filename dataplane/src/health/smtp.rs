@@ -9,7 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use leasehold_dataplane_core::health::wire::smtp::{Answer, Malformed, Reply};
+use leasehold_dataplane_core::health::wire::smtp::{CompleteReply, Malformed, ReplyParser};
 use leasehold_model::{SmtpCheck, SmtpHost};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -53,18 +53,18 @@ pub enum SmtpError {
     #[error("{0}: invalid {1}: {2}")]
     Malformed(SocketAddr, Step, Malformed),
     #[error("{0}: no complete {1} within {2:?}{3}")]
-    Silent(SocketAddr, Step, Duration, Said),
+    Timeout(SocketAddr, Step, Duration, PartialLine),
     #[error("{0}: the server closed the connection before the {1} was complete{2}")]
-    Closed(SocketAddr, Step, Said),
+    Closed(SocketAddr, Step, PartialLine),
     #[error("{0}: cannot read the {1}: {2}")]
     Broken(SocketAddr, Step, io::Error),
 }
 
 /// The incomplete reply line received so far, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said(Option<String>);
+pub struct PartialLine(Option<String>);
 
-impl fmt::Display for Said {
+impl fmt::Display for PartialLine {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Some(line) => write!(to, " (received `{line}`)"),
@@ -84,38 +84,38 @@ impl Hosts {
         Self { helo: format!("HELO {}\r\n", check.helo_name), hosts: check.hosts.clone() }
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {
+    pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
         if self.hosts.is_empty() {
-            return self.converse(target).await;
+            return self.run_session(target).await;
         }
         for SmtpHost { connect, source } in &self.hosts {
             let host = Target { address: *connect, source: source.clone(), ..target.clone() };
-            self.converse(&host).await?;
+            self.run_session(&host).await?;
         }
         Ok(())
     }
 
-    async fn converse(&self, host: &Target) -> Result<(), CheckError> {
-        let mut session = Talk { host, stream: tcp::connect(host).await? };
+    async fn run_session(&self, host: &Target) -> Result<(), CheckError> {
+        let mut session = Session { host, stream: tcp::connect(host).await? };
         session.step(Step::Hello, "").await?;
         session.step(Step::Helo, &self.helo).await?;
         session.step(Step::Quit, "QUIT\r\n").await
     }
 }
 
-struct Talk<'a> {
+struct Session<'a> {
     host: &'a Target,
     stream: TcpStream,
 }
 
-impl Talk<'_> {
+impl Session<'_> {
     /// Sends `command` and checks the reply.
     async fn step(&mut self, step: Step, command: &str) -> Result<(), CheckError> {
         let Target { address, limit, .. } = *self.host;
-        let mut reply = Reply::default();
+        let mut reply = ReplyParser::default();
         let received = awake::within(limit, self.reply(step, command, &mut reply)).await;
-        let late = || SmtpError::Silent(address, step, limit, Said(reply.unfinished()));
-        let Answer { status, text } = received.unwrap_or_else(|| Err(late().into()))?;
+        let late = || SmtpError::Timeout(address, step, limit, PartialLine(reply.unfinished()));
+        let CompleteReply { status, text } = received.unwrap_or_else(|| Err(late().into()))?;
         match step.wanted() {
             Some(wanted) if wanted != status => {
                 Err(SmtpError::Status(address, step, text, wanted).into())
@@ -128,8 +128,8 @@ impl Talk<'_> {
         &mut self,
         step: Step,
         command: &str,
-        reply: &mut Reply,
-    ) -> Result<Answer, CheckError> {
+        reply: &mut ReplyParser,
+    ) -> Result<CompleteReply, CheckError> {
         let address = self.host.address;
         let broken = |error| {
             if is_local(&error) {
@@ -142,7 +142,9 @@ impl Talk<'_> {
         loop {
             let length = self.stream.read(&mut packet).await.map_err(broken)?;
             if length == 0 {
-                return Err(SmtpError::Closed(address, step, Said(reply.unfinished())).into());
+                return Err(
+                    SmtpError::Closed(address, step, PartialLine(reply.unfinished())).into()
+                );
             }
             let answer = reply.handle_bytes(&packet[..length]);
             if let Some(answer) = answer.map_err(|why| SmtpError::Malformed(address, step, why))? {

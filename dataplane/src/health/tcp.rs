@@ -12,14 +12,14 @@ use super::{CheckError, Target};
 
 /// How long to wait for the real server to close its side of the connection. This delays the
 /// verdict.
-const PARTING: Duration = Duration::from_millis(200);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
-pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
+pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
     let stream = connect(target).await?;
     // With a fixed source port, close by RST so that the port is free for the next probe.
     if target.source.bind_port.is_none() {
         // The connect succeeded: how the server closes does not affect the verdict.
-        let _ = timeout(PARTING, part(stream)).await;
+        let _ = timeout(CLOSE_TIMEOUT, close(stream)).await;
     }
     Ok(())
 }
@@ -27,7 +27,7 @@ pub(super) async fn ask(target: &Target) -> Result<(), CheckError> {
 /// Closes the connection with FIN. A reset fills the logs of many servers, and makes some block
 /// this machine after a while. Any banner is read, since unread data would make the kernel send a
 /// reset anyway.
-async fn part(mut stream: TcpStream) -> io::Result<()> {
+async fn close(mut stream: TcpStream) -> io::Result<()> {
     SockRef::from(&stream).set_linger(None)?;
     stream.shutdown().await?;
     let mut banner = [0; 512];

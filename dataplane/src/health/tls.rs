@@ -187,12 +187,12 @@ fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
     if let Some(config) = found.and_then(|(_, config)| config.upgrade()) {
         return Ok(config);
     }
-    let config = Arc::new(made(key)?);
+    let config = Arc::new(build_config(key)?);
     shared.push((key.clone(), Arc::downgrade(&config)));
     Ok(config)
 }
 
-fn made(key: &Key) -> io::Result<ClientConfig> {
+fn build_config(key: &Key) -> io::Result<ClientConfig> {
     #[expect(
         deprecated,
         reason = "ring lacks only post-quantum algorithms; other providers compile C"
@@ -266,7 +266,7 @@ fn failed(server: SocketAddr, name: &ServerName<'_>, error: io::Error) -> CheckE
         return CheckError::Unknown(server, error);
     }
     let fault = match error.downcast::<rustls::Error>() {
-        Ok(rustls::Error::InvalidCertificate(why)) => distrust(why, name),
+        Ok(rustls::Error::InvalidCertificate(why)) => certificate_fault(why, name),
         Ok(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
             TlsFault::NoHttp2
         }
@@ -277,7 +277,7 @@ fn failed(server: SocketAddr, name: &ServerName<'_>, error: io::Error) -> CheckE
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "rustls may add more error variants")]
-fn distrust(why: CertificateError, name: &ServerName<'_>) -> TlsFault {
+fn certificate_fault(why: CertificateError, name: &ServerName<'_>) -> TlsFault {
     match why {
         CertificateError::Expired => TlsFault::Expired(0),
         CertificateError::ExpiredContext { time, not_after } => {

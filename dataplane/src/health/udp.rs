@@ -17,7 +17,7 @@ use super::{CheckError, Target, awake};
 const LENGTH_MAX: usize = 0xffff;
 
 /// The default payload, of the same length as keepalived's.
-const NOTHING: [u8; 32] = [b'.'; 32];
+const DEFAULT_PAYLOAD: [u8; 32] = [b'.'; 32];
 
 /// What is wrong with a reply.
 #[derive(Debug, thiserror::Error)]
@@ -39,11 +39,11 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(check: &UdpCheck) -> Self {
         let payload =
-            if check.payload.is_empty() { NOTHING.to_vec() } else { check.payload.clone() };
+            if check.payload.is_empty() { DEFAULT_PAYLOAD.to_vec() } else { check.payload.clone() };
         Self { payload, reply: check.reply.clone() }
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {
+    pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
         let failed = |error| target.failed(error);
         let socket = Datagrams::open(target, Type::DGRAM, None)?;
         socket.send(&self.payload).map_err(failed)?;
@@ -59,12 +59,12 @@ impl Exchange {
         let mut bytes = vec![0; size];
         let answer = async { socket.receive(&mut bytes).await.map_err(failed) };
         let length = target.within(answer).await?;
-        judge(target.address, reply, &bytes[..length]).map_err(CheckError::from)
+        check_reply(target.address, reply, &bytes[..length]).map_err(CheckError::from)
     }
 }
 
 /// Checks the length, then the prefix. As in keepalived, only the bytes received are compared.
-fn judge(from: SocketAddr, reply: &UdpReply, bytes: &[u8]) -> Result<(), UdpError> {
+fn check_reply(from: SocketAddr, reply: &UdpReply, bytes: &[u8]) -> Result<(), UdpError> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     if length < reply.min_length {
         return Err(UdpError::Short(from, reply.min_length, bytes.len()));
@@ -95,7 +95,7 @@ mod tests {
     fn passes(pattern: &str, lengths: (u32, u32), bytes: &[u8]) -> bool {
         let reply =
             UdpReply { begins: begins(pattern), min_length: lengths.0, max_length: lengths.1 };
-        judge("192.0.2.1:53".parse().unwrap(), &reply, bytes).is_ok()
+        check_reply("192.0.2.1:53".parse().unwrap(), &reply, bytes).is_ok()
     }
 
     #[test]

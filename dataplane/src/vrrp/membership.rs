@@ -47,7 +47,7 @@ impl Memberships {
     /// Leaves the group, and stops retrying the join.
     pub(super) fn leave(&mut self, interface: &str, group: IpAddr) {
         if let Some(Some(joined)) = self.wanted.remove(&(interface.to_owned(), group)) {
-            self.drop_out(group, joined);
+            self.release(group, joined);
         }
     }
 
@@ -67,7 +67,7 @@ impl Memberships {
     fn forget(&mut self, key: &(String, IpAddr)) {
         let Some(Some(joined)) = self.wanted.get(key).copied() else { return };
         if !matches!(index_of(&key.0), Ok(index) if index == joined.index) {
-            self.drop_out(key.1, joined);
+            self.release(key.1, joined);
             self.wanted.insert(key.clone(), None);
         }
     }
@@ -78,7 +78,7 @@ impl Memberships {
             IpAddr::V6(_) => (Domain::IPV6, &mut self.v6),
         };
         for (holder, socket) in holders.iter().enumerate() {
-            match ask(socket, index, group) {
+            match add_membership(socket, index, group) {
                 // This socket is full: IPv4 limits the count, IPv6 the option memory.
                 Err(error) if is_full(&error) => {}
                 outcome => return outcome.map(|()| holder),
@@ -86,22 +86,23 @@ impl Memberships {
         }
         // The socket is bound to no port, so it receives nothing.
         let socket = Socket::new(domain, Type::DGRAM, None)?;
-        ask(&socket, index, group)?;
+        add_membership(&socket, index, group)?;
         holders.push(socket);
         Ok(holders.len() - 1)
     }
 
-    fn drop_out(&self, group: IpAddr, joined: Joined) {
+    fn release(&self, group: IpAddr, joined: Joined) {
         let holders = match group {
             IpAddr::V4(_) => &self.v4,
             IpAddr::V6(_) => &self.v6,
         };
         // Ignore errors: the kernel may have dropped the membership together with the interface.
-        let _ = holders.get(joined.holder).map(|socket| unask(socket, joined.index, group));
+        let _ =
+            holders.get(joined.holder).map(|socket| drop_membership(socket, joined.index, group));
     }
 }
 
-fn ask(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
+fn add_membership(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
     let once = || match group {
         IpAddr::V4(group) => {
             socket.join_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(index))
@@ -111,14 +112,14 @@ fn ask(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
     match once() {
         // The socket has a stale membership from a deleted interface with the same index.
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            unask(socket, index, group)?;
+            drop_membership(socket, index, group)?;
             once()
         }
         outcome => outcome,
     }
 }
 
-fn unask(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
+fn drop_membership(socket: &Socket, index: u32, group: IpAddr) -> io::Result<()> {
     match group {
         IpAddr::V4(group) => {
             socket.leave_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(index))

@@ -10,7 +10,7 @@ mod transmit;
 pub use leasehold_dataplane_core::vrrp as wire;
 pub use receive::{Arrival, Receiver};
 pub use source::source_of;
-pub use transmit::{Manner, Transmitter};
+pub use transmit::{SendOptions, Transmitter};
 
 use std::io;
 use std::net::IpAddr;

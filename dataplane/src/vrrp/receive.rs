@@ -20,7 +20,7 @@ use super::membership::Memberships;
 /// adverts.
 const BUFFER: usize = 1 << 20;
 /// The longest packet with the longest IP and AH headers, plus one byte to detect longer packets.
-const ROOM: usize = 60 + 24 + LONGEST + 1;
+const PACKET_MAX: usize = 60 + 24 + LONGEST + 1;
 
 /// A received packet, and the interface that it arrived on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ async fn next_v6(socket: Option<&AsyncFd<Socket>>) -> io::Result<Option<Arrival>
 
 /// Reads one packet. `None` if the packet is to be ignored.
 fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
-    let mut bytes = vec![0; ROOM];
+    let mut bytes = vec![0; PACKET_MAX];
     let mut space = nix::cmsg_space!(libc::in_pktinfo);
     let mut slices = [IoSliceMut::new(&mut bytes)];
     let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
@@ -138,7 +138,7 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
 }
 
 fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
-    let mut bytes = vec![0; ROOM];
+    let mut bytes = vec![0; PACKET_MAX];
     let mut space = nix::cmsg_space!(libc::in6_pktinfo, libc::c_int);
     let mut slices = [IoSliceMut::new(&mut bytes)];
     let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);

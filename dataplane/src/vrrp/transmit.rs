@@ -16,18 +16,18 @@ const TRAFFIC_CLASS: u32 = 0xc0;
 
 /// Options for sending an instance's adverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Manner {
+pub struct SendOptions {
     /// 255, unless `unicast_ttl` is configured.
     pub ttl: u8,
     /// Omit the pseudo-header from a version 3 checksum over IPv4.
     pub checksum_as_v2: bool,
     /// Loop multicast adverts back, so that other programs on this machine receive them too.
-    pub heard_here: bool,
+    pub loop_back: bool,
 }
 
-impl Default for Manner {
+impl Default for SendOptions {
     fn default() -> Self {
-        Self { ttl: TTL, checksum_as_v2: false, heard_here: false }
+        Self { ttl: TTL, checksum_as_v2: false, loop_back: false }
     }
 }
 
@@ -41,7 +41,7 @@ pub struct Transmitter {
     v6: Option<Socket>,
     id: u16,
     /// The sockets' current multicast loopback setting.
-    heard_here: bool,
+    loop_back: bool,
 }
 
 impl Transmitter {
@@ -56,7 +56,7 @@ impl Transmitter {
             Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => None,
             Err(source) => return Err(VrrpError::Socket { family: "IPv6", source }),
         };
-        Ok(Self { v4, v6, id: 0, heard_here: false })
+        Ok(Self { v4, v6, id: 0, loop_back: false })
     }
 
     /// Sends one advert on `interface` to each address in `to`: a multicast group or unicast peers.
@@ -70,18 +70,18 @@ impl Transmitter {
         source: IpAddr,
         to: &[IpAddr],
         advert: &Advert,
-        options: Manner,
+        options: SendOptions,
     ) -> Result<(), VrrpError> {
         let index = index_of(interface)?;
-        self.be_heard_here(options.heard_here);
+        self.set_loop_back(options.loop_back);
         // Skip the identification 0, which the kernel would replace.
         self.id = self.id.checked_add(1).unwrap_or(1);
         let mut outcome = Ok(());
         for destination in to.iter().copied() {
-            let Manner { ttl, checksum_as_v2, .. } = options;
+            let SendOptions { ttl, checksum_as_v2, .. } = options;
             let envelope = Envelope { source, destination, ttl, id: self.id, checksum_as_v2 };
             let bytes = encode(advert, &envelope)?;
-            let sent = self.pass_on(index, &envelope, &bytes);
+            let sent = self.send_packet(index, &envelope, &bytes);
             if let (Err(source), true) = (sent, outcome.is_ok()) {
                 let interface = interface.to_owned();
                 outcome = Err(VrrpError::Send { interface, destination, source });
@@ -91,18 +91,18 @@ impl Transmitter {
     }
 
     /// Switches multicast loopback to this machine's sockets on or off.
-    fn be_heard_here(&mut self, wanted: bool) {
-        if self.heard_here != wanted {
+    fn set_loop_back(&mut self, wanted: bool) {
+        if self.loop_back != wanted {
             // A failure would be permanent, so ignore it: adverts still go out on the wire.
             let _ = self.v4.set_multicast_loop_v4(wanted);
             if let Some(v6) = &self.v6 {
                 let _ = v6.set_multicast_loop_v6(wanted);
             }
-            self.heard_here = wanted;
+            self.loop_back = wanted;
         }
     }
 
-    fn pass_on(&self, index: u32, envelope: &Envelope, bytes: &[u8]) -> io::Result<()> {
+    fn send_packet(&self, index: u32, envelope: &Envelope, bytes: &[u8]) -> io::Result<()> {
         let data = [IoSlice::new(bytes)];
         let flags = MsgFlags::MSG_DONTWAIT;
         match (envelope.source, envelope.destination) {

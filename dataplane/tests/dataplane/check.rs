@@ -11,7 +11,7 @@ use leasehold_model::{Check, CheckKind, HttpCheck, Url};
 use nix::sched::{CloneFlags, unshare};
 
 async fn ask(check: &Check, real: SocketAddr, virtualhost: Option<&str>) -> Result<(), CheckError> {
-    Prober::new(check, real, virtualhost).expect("it asks the network").ask().await
+    Prober::new(check, real, virtualhost).expect("it asks the network").probe().await
 }
 
 fn check(kind: CheckKind) -> Check {
@@ -84,7 +84,7 @@ async fn a_malformed_or_missing_response_fails() {
     let address = listener.local_addr().expect("bound");
     let short = Check { connect_timeout_ms: 50, ..http("/", &[]) };
     let silent = ask(&short, address, None).await;
-    assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
+    assert!(matches!(silent, Err(CheckError::Timeout(..))), "{silent:?}");
 }
 
 /// The timeout applies per page: three pages together may exceed it.

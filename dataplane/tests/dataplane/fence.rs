@@ -21,13 +21,13 @@ const LONG: Duration = Duration::from_secs(5);
 const BOTH: [IpAddr; 2] = [IpAddr::V4(VIP), IpAddr::V6(VIP6)];
 
 /// Probes until `deadline` has passed, then fails if a reply still arrives.
-fn silent_after(client: &bed::Client, vip: IpAddr, deadline: BootNanos) {
+fn assert_closed_after(client: &bed::Client, vip: IpAddr, deadline: BootNanos) {
     while boot_now() < deadline {
-        client.asks(vip, Duration::from_millis(5));
+        client.probe(vip, Duration::from_millis(5));
     }
     // Discard any reply that was sent before the deadline and is still queued.
-    client.hears(Duration::from_millis(20), |_| false);
-    assert!(!client.asks(vip, PATIENCE), "{vip} answers after its deadline");
+    client.wait_for(Duration::from_millis(20), |_| false);
+    assert!(!client.probe(vip, PATIENCE), "{vip} answers after its deadline");
 }
 
 #[test]
@@ -38,15 +38,15 @@ fn a_bound_vip_replies_only_between_opening_and_its_deadline() {
     let mut gate = fence.gate().unwrap();
     for vip in BOTH {
         bed.bind(vip);
-        assert!(!client.asks(vip, PATIENCE), "{vip} answers and was never opened");
+        assert!(!client.probe(vip, PATIENCE), "{vip} answers and was never opened");
         let deadline = ahead(SOON);
         gate.open_until(GROUP, deadline).unwrap();
         assert!(client.reaches(vip), "{vip} is open and does not answer");
-        silent_after(&client, vip, deadline);
+        assert_closed_after(&client, vip, deadline);
         gate.open_until(GROUP, ahead(LONG)).unwrap();
         assert!(client.reaches(vip), "{vip} was opened again and does not answer");
         gate.close(GROUP).unwrap();
-        assert!(!client.asks(vip, PATIENCE), "{vip} answers though it was closed");
+        assert!(!client.probe(vip, PATIENCE), "{vip} answers though it was closed");
     }
     let drops = gate.drops().unwrap();
     assert!(drops.ingress.arp >= 3 && drops.ingress.neighbour_discovery >= 3, "{drops:?}");
@@ -96,7 +96,7 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
     let deadline = gate.deadline(GROUP).unwrap().unwrap();
     // Dropping the holder sends it SIGKILL.
     drop(holder);
-    assert!(client.asks(VIP.into(), PATIENCE), "the fence closed with its process");
+    assert!(client.probe(VIP.into(), PATIENCE), "the fence closed with its process");
 
     let pin_dir = bed.pin_dir.clone();
     let (next, attached_to, unguarded) = bed.on_director(move || {
@@ -107,7 +107,7 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
     assert_eq!((attached_to, unguarded), (vec![], vec![]), "what was attached is adopted");
     assert_eq!(next.gate().unwrap().deadline(GROUP).unwrap(), Some(deadline));
     assert_eq!(next.gate().unwrap().vips().unwrap(), [(vip(VIP), GROUP)].into());
-    silent_after(&client, VIP.into(), deadline);
+    assert_closed_after(&client, VIP.into(), deadline);
 
     next.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
     next.gate().unwrap().open_until(GROUP, ahead(LONG)).unwrap();
@@ -126,7 +126,7 @@ fn a_deadline_that_is_written_late_opens_nothing() {
         std::thread::yield_now();
     }
     gate.open_until(GROUP, computed).unwrap();
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
 }
 
 /// An Ethernet frame with an IPv4 packet of protocol 253 (RFC 3692: for experiments).
@@ -148,7 +148,7 @@ fn every_kind_of_packet_to_a_closed_vip_is_dropped() {
     let dropped = || fence.gate().unwrap().drops().unwrap().ingress;
 
     // ARP, plain and under one and two VLAN tags.
-    let question = client.arp_question(VIP);
+    let question = client.arp_request(VIP);
     let (header, payload) = Ethernet::parse(&question).unwrap();
     let service = Tag { service: true, control: 5 };
     for tags in [vec![], vec![Tag::vlan(5)], vec![service, Tag::vlan(6)]] {
@@ -167,7 +167,7 @@ fn every_kind_of_packet_to_a_closed_vip_is_dropped() {
 
     // A neighbour solicitation after hop-by-hop options, after destination options, and in a first
     // fragment. The fence skips all these extension headers.
-    let question = client.nd_question(VIP6);
+    let question = client.solicitation(VIP6);
     let (header, packet) = Ethernet::parse(&question).unwrap();
     let (ip, message) = packet.split_at(40);
     for extension in [0u8, 60, 44] {
@@ -237,7 +237,7 @@ fn no_packet_leaves_from_a_closed_vip() {
         assert!(!director.offer(&frame), "{frame:x?}");
     }
 
-    let received = client.hears(PATIENCE, |frame| {
+    let received = client.wait_for(PATIENCE, |frame| {
         Ethernet::parse(frame).is_some_and(|(header, _)| header.source == director.mac)
             && (client.is_claim(frame, VIP.into()) || client.is_claim(frame, VIP6.into()))
     });
@@ -249,7 +249,7 @@ fn no_packet_leaves_from_a_closed_vip() {
     director.send(&announcement(VIP.into(), director.mac, false));
     director.send(&announcement(VIP6.into(), director.mac, false));
     for vip in BOTH {
-        assert!(client.hears(LONG, |frame| client.is_claim(frame, vip)).is_some(), "{vip}");
+        assert!(client.wait_for(LONG, |frame| client.is_claim(frame, vip)).is_some(), "{vip}");
     }
 }
 
@@ -269,14 +269,14 @@ fn a_link_local_vip_is_separate_on_each_link() {
     for (open, closed) in [(GROUP, other), (other, GROUP)] {
         gate.close(closed).unwrap();
         gate.open_until(open, ahead(LONG)).unwrap();
-        let answers = |client: &Client| client.asks(router.into(), PATIENCE);
+        let answers = |client: &Client| client.probe(router.into(), PATIENCE);
         assert_eq!(clients.each_ref().map(answers), [open == GROUP, open == other]);
     }
 
     // While the VIP is closed on eth0, tagged frames pass on to the VLAN's interface. Tag 0 counts
     // as untagged.
     let dropped = || gate.drops().unwrap().ingress.neighbour_discovery;
-    let question = clients[0].nd_question(router);
+    let question = clients[0].solicitation(router);
     let (header, packet) = Ethernet::parse(&question).unwrap();
     for (vlan, more) in [(7, 0), (0, 1)] {
         let before = dropped();
@@ -301,14 +301,14 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     assert_eq!(gate.vips().unwrap(), [(vip(VIP), moved), (vip(other), GROUP)].into());
     gate.open_until(GROUP, ahead(LONG)).unwrap();
     assert!(client.reaches(other));
-    assert!(!client.asks(VIP.into(), PATIENCE), "its new group is not open");
+    assert!(!client.probe(VIP.into(), PATIENCE), "its new group is not open");
     gate.open_until(moved, ahead(LONG)).unwrap();
     assert!(client.reaches(VIP.into()));
 
     gate.close_all().unwrap();
     assert_eq!((gate.deadline(GROUP).unwrap(), gate.deadline(moved).unwrap()), (None, None));
     for closed in [VIP.into(), other] {
-        assert!(!client.asks(closed, PATIENCE));
+        assert!(!client.probe(closed, PATIENCE));
     }
     let vips: std::collections::BTreeMap<Zoned, GroupId> = (0..20_000u32)
         .map(|number| (vip((0x0b00_0000 + number).to_be_bytes()), GroupId(number)))

@@ -34,7 +34,7 @@ fn a_machine_without_a_descriptor_left_has_no_verdict() {
     }
     for kind in [CheckKind::Tcp, CheckKind::Http(plain), CheckKind::Http(tls)] {
         let prober = Prober::new(&Check::new(kind), address, None).expect("it asks the network");
-        let error = runtime.block_on(prober.ask()).expect_err("there is no descriptor");
+        let error = runtime.block_on(prober.probe()).expect_err("there is no descriptor");
         assert!(
             matches!(&error, CheckError::Unknown(at, why)
             if *at == address && why.raw_os_error() == Some(libc::EMFILE)),
@@ -45,5 +45,5 @@ fn a_machine_without_a_descriptor_left_has_no_verdict() {
     drop(all);
     setrlimit(Resource::Nofile, before).expect("as it was");
     let tcp = Prober::new(&Check::new(CheckKind::Tcp), address, None).expect("it asks");
-    runtime.block_on(tcp.ask()).expect("it accepts");
+    runtime.block_on(tcp.probe()).expect("it accepts");
 }

@@ -39,7 +39,7 @@ fn listen(bed: &Bed, address: SocketAddr) -> Receiver<SocketAddr> {
 fn ask(bed: &Bed, kind: CheckKind, source: Source, real: SocketAddr) -> Result<(), CheckError> {
     let check = Check { source, connect_timeout_ms: 20_000, ..Check::new(kind) };
     let prober = Prober::new(&check, real, None).expect("it asks the network");
-    block_in_ns(&bed.director, move || async move { prober.ask().await })
+    block_in_ns(&bed.director, move || async move { prober.probe().await })
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
         let of = |kind| Prober::new(&Check::new(kind), real, None).expect("it asks the network");
         for (prober, times) in [(of(CheckKind::Tcp), 10_000), (of(http()), 1000)] {
             for _ in 0..times {
-                prober.ask().await.expect("the check passes");
+                prober.probe().await.expect("the check passes");
                 // Wait for the server after each probe, or its accept queue would overflow.
                 receiver.recv_timeout(PATIENT).expect("the server goes on");
             }

@@ -13,7 +13,7 @@ use leasehold_dataplane::ipvs::{Ipvs, key};
 use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
-use leasehold_dataplane::{Balancer, DesiredServices, Done, Journal, clear, returning};
+use leasehold_dataplane::{Balancer, DesiredServices, PassResult, ServiceRecord, clear, returning};
 use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
@@ -94,7 +94,7 @@ impl Pass {
         Pass { table: table(names), owned: BTreeSet::new(), sync: None, timeouts: None }
     }
 
-    fn put(&self, balancer: &mut Balancer) -> Result<Done> {
+    fn put(&self, balancer: &mut Balancer) -> Result<PassResult> {
         let desired = DesiredServices {
             table: &self.table,
             owned: &self.owned,
@@ -103,7 +103,7 @@ impl Pass {
             timeouts: self.timeouts,
             drain_for: Duration::ZERO,
         };
-        balancer.put(&desired, &mut Drains::default(), boot_now()).map_err(any)
+        balancer.apply(&desired, &mut Drains::default(), boot_now()).map_err(any)
     }
 }
 
@@ -161,10 +161,10 @@ fn an_nft_that_fails_does_not_stop_ipvs() -> Result<()> {
         assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        Journal::open(&path).and_then(|mut record| record.write(owned)).map_err(any)?;
+        ServiceRecord::open(&path).and_then(|mut record| record.write(owned)).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(listed()?.len(), 0);
-        assert_eq!(Journal::open(&path).map_err(any)?.keys().len(), 0);
+        assert_eq!(ServiceRecord::open(&path).map_err(any)?.keys().len(), 0);
         Ok(())
     })
 }
@@ -183,10 +183,10 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
             let daemon = SyncDaemon { maxlen: Some(length), group, ..sync_daemon("sync0") };
             let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
             pass.sync = Some(Sync { daemon, master: true, serves: true });
-            assert_eq!(pass.put(&mut balancer)?.unsynced, None);
+            assert_eq!(pass.put(&mut balancer)?.sync_error, None);
             let threads = sync_threads();
             assert_eq!(threads.len(), 2, "{threads:?}");
-            assert_eq!(pass.put(&mut balancer)?.unsynced, None);
+            assert_eq!(pass.put(&mut balancer)?.sync_error, None);
             let is = Ipvs::open().map_err(any)?.client().sync_daemons().map_err(any)?;
             assert_eq!(sync_threads(), threads, "{length} {group:?}: {is:?}");
         }
@@ -206,7 +206,7 @@ fn a_stale_service_is_deleted_even_if_it_was_not_listed() -> Result<()> {
         let mut sent = |pass: &Pass| -> Result<u64> {
             assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
             let before = messages(&mut balancer);
-            let failures = balancer.retire(&pass.table, &owned).map_err(any)?;
+            let failures = balancer.remove_stale(&pass.table, &owned).map_err(any)?;
             assert_eq!(failures.len(), 0, "{failures:?}");
             Ok(messages(&mut balancer) - before)
         };
@@ -231,25 +231,25 @@ fn a_dead_daemons_recorded_services_and_sync_daemon_are_cleared() -> Result<()> 
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
         let mut pass = Pass::new(&["-t 10.0.0.1:80", "-f 9"]);
         pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, serves: true });
-        assert_eq!(pass.put(&mut balancer)?.unsynced, None);
+        assert_eq!(pass.put(&mut balancer)?.sync_error, None);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        let mut record = Journal::open(&path).map_err(any)?;
+        let mut record = ServiceRecord::open(&path).map_err(any)?;
         record.write([named("-t 10.0.0.1:80"), named("-f 8")].into()).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(listed()?, BTreeSet::from([named("-f 9")]), "nobody noted this one");
         assert_eq!(sync_threads().len(), 2, "nobody noted these");
-        let mut record = Journal::open(&path).map_err(any)?;
+        let mut record = ServiceRecord::open(&path).map_err(any)?;
         record.note_sync(true).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(sync_threads(), Vec::<String>::new());
-        assert!(!Journal::open(&path).map_err(any)?.has_sync());
+        assert!(!ServiceRecord::open(&path).map_err(any)?.has_sync());
         Ok(())
     })
 }
 
 /// Starts a server that sends its own address to every client.
-fn greet(address: &'static str) -> Result<()> {
+fn serve_address(address: &'static str) -> Result<()> {
     let listener = TcpListener::bind((address, 80)).map_err(any)?;
     thread::spawn(move || {
         for stream in listener.incoming() {
@@ -259,7 +259,7 @@ fn greet(address: &'static str) -> Result<()> {
     Ok(())
 }
 
-fn greeting() -> Result<String> {
+fn chosen_server() -> Result<String> {
     let mut text = String::new();
     let mut stream = TcpStream::connect("10.0.0.1:80").map_err(any)?;
     stream.read_to_string(&mut text).map_err(any)?;
@@ -281,22 +281,22 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
         for address in ["10.0.0.1", "10.9.0.1", "10.9.0.2"] {
             ip(&format!("addr add {address}/32 dev lo"))?;
         }
-        greet("10.9.0.1")?;
-        greet("10.9.0.2")?;
+        serve_address("10.9.0.1")?;
+        serve_address("10.9.0.2")?;
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        let mut record = Journal::open(&path).map_err(any)?;
+        let mut record = ServiceRecord::open(&path).map_err(any)?;
         let others_persist = pass.put(&mut balancer)?.others_persist;
-        assert_eq!(returning::follow(&pass.table, others_persist, &mut record), None);
+        assert_eq!(returning::reconcile(&pass.table, others_persist, &mut record), None);
 
-        let first = greeting()?;
-        assert_eq!(greeting()?, first, "it comes back");
+        let first = chosen_server()?;
+        assert_eq!(chosen_server()?, first, "it comes back");
         let service = pass.table.values_mut().next().expect("one service");
         for server in &mut service.servers {
             server.weight = u32::from(server.address.ip().to_string() != first);
         }
         pass.put(&mut balancer)?;
-        assert_ne!(greeting()?, first);
+        assert_ne!(chosen_server()?, first);
 
         assert_eq!(is().map_err(any)?, "1");
         clear(&path).map_err(any)?;

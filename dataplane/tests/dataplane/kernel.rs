@@ -38,7 +38,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         assert_eq!(ours(&kernel).await, vips());
         for Zoned { address: vip, .. } in vips() {
-            assert!(!client.asks(vip, PATIENCE), "bound is not open");
+            assert!(!client.probe(vip, PATIENCE), "bound is not open");
         }
         let unsent = kernel.announce(&bindings()).await.unwrap_err();
         assert!(matches!(unsent, DataplaneError::Unsent { unsent: 2, wanted: 2, .. }), "{unsent}");
@@ -47,7 +47,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         gate.open_until(GROUP, ahead(LONG)).unwrap();
         kernel.announce(&bindings()).await.unwrap();
         for Zoned { address: vip, .. } in vips() {
-            assert!(client.hears(LONG, |frame| client.is_claim(frame, vip)).is_some(), "{vip}");
+            assert!(client.wait_for(LONG, |frame| client.is_claim(frame, vip)).is_some(), "{vip}");
         }
         for Zoned { address: vip, .. } in vips() {
             assert!(client.reaches(vip), "{vip}");
@@ -58,7 +58,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         assert_eq!(gate.deadline(GROUP).unwrap(), None);
         assert_eq!(ours(&kernel).await, BTreeSet::new());
         for Zoned { address: vip, .. } in vips() {
-            assert!(!client.asks(vip, PATIENCE));
+            assert!(!client.probe(vip, PATIENCE));
         }
     });
 }
@@ -81,7 +81,7 @@ fn nothing_is_bound_that_is_not_behind_the_fence() {
 }
 
 #[test]
-fn what_others_did_is_put_right_and_what_is_theirs_stays() {
+fn outside_changes_to_vips_are_repaired_and_other_addresses_stay() {
     let bed = Bed::new();
     let (director, pin_dir) = (bed.director.clone(), bed.pin_dir.clone());
     bed::block_in_ns(&bed.director, || async move {
@@ -208,7 +208,7 @@ fn strip_closes_and_unbinds_what_a_dead_daemon_left() {
 
         let stripped = strip(Some(&mut gate), &BTreeSet::new()).await.unwrap();
         assert_eq!(stripped, vips());
-        assert!(!client.asks(VIP.into(), PATIENCE));
+        assert!(!client.probe(VIP.into(), PATIENCE));
         let kernel = Kernel::open(None).unwrap();
         assert_eq!(ours(&kernel).await, BTreeSet::new());
         assert_eq!(gate.deadline(GROUP).unwrap(), None);

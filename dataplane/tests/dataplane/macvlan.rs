@@ -48,27 +48,27 @@ fn a_vip_replies_from_the_virtual_mac_only_while_the_fence_is_open() {
         kernel.reconcile(&group, &BTreeSet::new(), LIFETIME).await.unwrap();
         let vips: [IpAddr; 2] = [VIP.into(), VIP6.into()];
         for vip in vips {
-            assert!(!client.asks(vip, PATIENCE), "{vip} is bound, and not open");
+            assert!(!client.probe(vip, PATIENCE), "{vip} is bound, and not open");
         }
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();
         kernel.announce(&group).await.unwrap();
         for (vip, macvlan) in vips.into_iter().zip(&wanted) {
-            let claim = client.hears(LONG, |frame| client.is_claim(frame, vip)).unwrap();
+            let claim = client.wait_for(LONG, |frame| client.is_claim(frame, vip)).unwrap();
             assert_eq!(sender(&claim), macvlan.mac, "{vip} is announced from there");
         }
         for (vip, macvlan) in vips.into_iter().zip(&wanted) {
             assert!(client.reaches(vip), "{vip}");
             client.send(&match vip {
-                IpAddr::V4(vip) => client.arp_question(vip),
-                IpAddr::V6(vip) => client.nd_question(vip),
+                IpAddr::V4(vip) => client.arp_request(vip),
+                IpAddr::V6(vip) => client.solicitation(vip),
             });
             let answers = |frame: &[u8]| client.is_answer(frame, vip);
-            let answer = client.hears(LONG, answers).unwrap();
+            let answer = client.wait_for(LONG, answers).unwrap();
             assert_eq!(sender(&answer), macvlan.mac, "{vip}");
             // No other MAC address replies.
             let other =
-                client.hears(PATIENCE, |frame| answers(frame) && sender(frame) != macvlan.mac);
+                client.wait_for(PATIENCE, |frame| answers(frame) && sender(frame) != macvlan.mac);
             assert!(other.is_none(), "{vip}: {other:?}");
         }
     });

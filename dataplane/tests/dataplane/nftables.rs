@@ -101,8 +101,8 @@ fn put(balancer: &mut Balancer, table: &Table) -> Failures {
         timeouts: None,
         drain_for: Duration::ZERO,
     };
-    let done = balancer.put(&services, &mut Drains::default(), boot_now()).expect("nft");
-    balancer.retire(table, &owned).expect("nft");
+    let done = balancer.apply(&services, &mut Drains::default(), boot_now()).expect("nft");
+    balancer.remove_stale(table, &owned).expect("nft");
     done.failures
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use leasehold_dataplane::real::{Mode, Use};
+use leasehold_dataplane::real::{Mode, VipSetup};
 use leasehold_dataplane::realserver::RealServers;
 use leasehold_lab::until;
 use leasehold_lab::vm::with_module;
@@ -15,11 +15,11 @@ fn vip() -> IpAddr {
     "10.88.0.100".parse().expect("an address")
 }
 
-fn nat(gateway: &str) -> Use {
-    Use { mode: Mode::Nat, gateway: Some(gateway.parse().expect("an address")) }
+fn nat(gateway: &str) -> VipSetup {
+    VipSetup { mode: Mode::Nat, gateway: Some(gateway.parse().expect("an address")) }
 }
 
-const DR: Use = Use { mode: Mode::Dr, gateway: None };
+const DR: VipSetup = VipSetup { mode: Mode::Dr, gateway: None };
 
 fn ip(arguments: &str) -> String {
     let output = Command::new("ip").args(arguments.split_whitespace()).output().expect("ip");
@@ -72,7 +72,7 @@ fn a_route_that_cannot_be_restored_is_refused_before_any_change() {
     let why = refused.expect_err("a multipath route").to_string();
     assert!(why.contains("cannot be restored later"), "{why}");
     assert_eq!(routes(), before);
-    assert_eq!(open(state.path()).memory().done, []);
+    assert_eq!(open(state.path()).record().done, []);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn stricter_settings_stay_and_the_latest_outside_value_is_restored() {
     assert_eq!((read("all/arp_ignore"), read("lo/arp_announce")), ("8".into(), "0".into()));
 }
 
-const TUN: Use = Use { mode: Mode::Tun, gateway: None };
+const TUN: VipSetup = VipSetup { mode: Mode::Tun, gateway: None };
 
 #[test]
 fn a_tunnel_weakens_no_other_filter_and_may_vanish() -> leasehold_lab::Result<()> {
@@ -162,7 +162,7 @@ fn a_tunnel_weakens_no_other_filter_and_may_vanish() -> leasehold_lab::Result<()
         let unload = Command::new("modprobe").args(["-r", "ipip"]).status().expect("modprobe");
         assert!(unload.success() && !setting("tunl0/rp_filter").exists());
         servers.down(vip()).expect("what is gone is undone");
-        assert_eq!(servers.memory().done, []);
+        assert_eq!(servers.record().done, []);
         Ok(())
     })
 }

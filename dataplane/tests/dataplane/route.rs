@@ -51,7 +51,7 @@ fn rules() -> Vec<Rule> {
     ]
 }
 
-fn wishes(routes: Vec<Route>, rules: Vec<Rule>) -> Routing {
+fn desired_routing(routes: Vec<Route>, rules: Vec<Rule>) -> Routing {
     let instance =
         Instance { virtual_routes: routes, virtual_rules: rules, ..Instance::new(1, "eth0") };
     Routing::of(&instance, "d1")
@@ -71,7 +71,7 @@ fn every_kind_is_read_back_as_it_was_asked_for_and_removed() {
     bed::block_in_ns(&bed.director, || async move {
         let before = shown(&director);
         let routes = Routes::open().unwrap();
-        let desired = wishes(all_kinds(), rules());
+        let desired = desired_routing(all_kinds(), rules());
         let refused = routes.add(&ops(&routes, &desired).await.add).await.unwrap();
         assert!(refused.is_empty(), "{refused:?}");
         assert_eq!(ops(&routes, &desired).await, RoutingOps::default());
@@ -117,7 +117,7 @@ fn other_programs_routes_and_rules_are_not_replaced() {
         let free = Route { dev: dev(), ..to("10.3.0.0/16") };
         let nowhere = Route { dev: Some("none0".to_owned()), ..to("10.4.0.0/16") };
         let some = [taken.to_vec(), vec![nowhere, free]].concat();
-        let desired = wishes(some, rules()[..1].to_vec());
+        let desired = desired_routing(some, rules()[..1].to_vec());
         let refused = routes.add(&desired).await.unwrap();
         let messages: Vec<String> = refused.iter().map(ToString::to_string).collect();
         // Our rule is added alongside an identical foreign rule, so only the routes fail.
@@ -142,7 +142,7 @@ fn strip_removes_routes_and_rules() {
         let before = shown(&director);
         bed_bind(&director);
         let routes = Routes::open().unwrap();
-        routes.add(&wishes(all_kinds(), rules())).await.unwrap();
+        routes.add(&desired_routing(all_kinds(), rules())).await.unwrap();
         assert_ne!(shown(&director), before);
         strip(None, &[VIP.into(), VIP6.into()].into()).await.unwrap();
         assert_eq!(shown(&director), before);

@@ -42,8 +42,8 @@ fn main() -> Result<()> {
     let seen = observer.stop()?;
 
     let asked: usize = seen.records.values().map(|record| record.sent_ns.len()).sum();
-    let answered: usize = seen.records.values().map(|record| record.answers.len()).sum();
-    let late = vips.iter().map(|vip| seen.unasked_ns(*vip, began, began + wall)).max();
+    let answered: usize = seen.records.values().map(|record| record.replies.len()).sum();
+    let late = vips.iter().map(|vip| seen.probe_gap_ns(*vip, began, began + wall)).max();
     println!("addresses {count}, {seconds} s, IPv{family}");
     println!("probes {asked}, replies {answered}, frames lost {}", seen.frames_lost);
     println!("longest gap between probes {:.1} ms", late.unwrap_or(0) as f64 / 1e6);

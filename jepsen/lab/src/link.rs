@@ -11,12 +11,12 @@ use std::time::Duration;
 use crate::fault::{Cut, Loss, Traffic, ruleset};
 use crate::observer::{Observer, Settings};
 use crate::owner::next_number;
-use crate::relay::{Manners, Relay, Route};
+use crate::relay::{Impairments, Relay, Route};
 use crate::subnet::{Subnet4, Subnet6};
 use crate::{Host, LabError, Mac, Result, until};
 
 /// How many sender addresses the observer uses. At one probe per 2 ms, each is reused after 128 ms.
-const ASKERS: usize = 64;
+const SENDERS: usize = 64;
 
 /// A switched network.
 #[derive(Debug)]
@@ -166,8 +166,8 @@ impl Lan {
         delay: Duration,
     ) -> Result<Observer> {
         let usual = Settings::new(&self.port(host)?.interface, vips);
-        let interval = usual.interval.max(delay / ASKERS as u32);
-        Observer::start(host, Settings { askers: self.unused(ASKERS, vips), interval, ..usual })
+        let interval = usual.interval.max(delay / SENDERS as u32);
+        Observer::start(host, Settings { senders: self.unused(SENDERS, vips), interval, ..usual })
     }
 
     /// Pings `vips` from `host` every few milliseconds, to measure outages as a client sees them.
@@ -215,7 +215,7 @@ impl Lan {
     }
 
     /// Undoes one `cut`.
-    pub fn mend(&self, from: &[&Host], to: &[&Host], traffic: Traffic) -> Result<()> {
+    pub fn uncut(&self, from: &[&Host], to: &[&Host], traffic: Traffic) -> Result<()> {
         self.change_cuts(from, to, traffic, |cuts, cut| {
             cuts.remove(&cut);
         })
@@ -223,7 +223,7 @@ impl Lan {
 
     /// Atomically blocks the paths in `stop` and unblocks those in `pass`. A path is one direction,
     /// from the first host to the second.
-    pub fn change_ways(&self, stop: &[(&Host, &Host)], pass: &[(&Host, &Host)]) -> Result<()> {
+    pub fn change_paths(&self, stop: &[(&Host, &Host)], pass: &[(&Host, &Host)]) -> Result<()> {
         let mut wiring = self.wiring();
         for (from, to) in pass {
             for cut in wiring.pairs(&[*from], &[*to], Traffic::All)? {
@@ -280,7 +280,7 @@ impl Lan {
         &self,
         from: &Host,
         to: &[&Host],
-        impairments: Manners,
+        impairments: Impairments,
         seed: u64,
     ) -> Result<Relay> {
         let mut wiring = self.wiring();

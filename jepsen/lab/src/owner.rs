@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub(crate) const COOKIE: &str = "LEASEHOLD_LAB";
 
 /// The directory where each test process records its BPF pins.
-pub(crate) const NOTES: &str = "/run/leasehold-lab";
+pub(crate) const PIN_RECORDS: &str = "/run/leasehold-lab";
 
 /// A test process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +49,8 @@ impl Owner {
         start_time(self.pid) == Some(self.started)
     }
 
-    pub(crate) fn note_path(self) -> PathBuf {
-        PathBuf::from(NOTES).join(format!("{}.pins", self.tag()))
+    pub(crate) fn pin_record_path(self) -> PathBuf {
+        PathBuf::from(PIN_RECORDS).join(format!("{}.pins", self.tag()))
     }
 }
 
@@ -62,14 +62,14 @@ pub(crate) fn next_number() -> u32 {
 
 /// A process and its state, from `/proc/PID/stat`.
 #[derive(Clone, Debug)]
-pub(crate) struct Alive {
+pub(crate) struct ProcessState {
     pub(crate) pid: i32,
     /// The kernel's one-letter state: `T` is stopped, `Z` is a zombie.
     pub(crate) state: char,
 }
 
 /// Every live process whose cookie starts with `prefix`.
-pub(crate) fn marked(prefix: &str) -> Vec<Alive> {
+pub(crate) fn marked(prefix: &str) -> Vec<ProcessState> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries
         .flatten()
@@ -89,10 +89,10 @@ pub(crate) fn cookie(pid: i32) -> Option<String> {
     })
 }
 
-pub(crate) fn alive(pid: i32) -> Option<Alive> {
+pub(crate) fn alive(pid: i32) -> Option<ProcessState> {
     let fields = stat_fields(pid.try_into().ok()?)?;
     let state = fields.trim_start().chars().next()?;
-    Some(Alive { pid, state })
+    Some(ProcessState { pid, state })
 }
 
 fn start_time(pid: u32) -> Option<u64> {

@@ -17,8 +17,8 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::capture::Capture;
-use crate::owner::{Alive, COOKIE, Owner, alive, marked, next_number};
-use crate::wait::patience;
+use crate::owner::{COOKIE, Owner, ProcessState, alive, marked, next_number};
+use crate::wait::scaled_timeout;
 use crate::{Host, LabError, Result, until};
 
 /// How long a killed process may take to exit.
@@ -239,7 +239,7 @@ impl Process {
 
     /// Waits up to `limit` for the program to exit.
     pub fn wait(&self, limit: Duration) -> Result<ExitStatus> {
-        let limit = patience(limit);
+        let limit = scaled_timeout(limit);
         let deadline = Instant::now() + limit;
         let mut status = self.exit.status();
         loop {
@@ -278,7 +278,7 @@ impl Process {
 
     /// Waits for a line that contains `text` and was printed after `mark`.
     pub fn wait_for_line_after(&self, mark: usize, text: &str, limit: Duration) -> Result<String> {
-        let limit = patience(limit);
+        let limit = scaled_timeout(limit);
         self.output.wait(mark, limit, |line| line.contains(text)).ok_or_else(|| {
             let output = self.output();
             let last = output[output.len().saturating_sub(15)..].join("\n  ");
@@ -291,7 +291,7 @@ impl Process {
 /// Whether the process is stopped or dead. Uninterruptible sleep (`D`) counts as stopped, because
 /// SIGSTOP takes effect before the process runs its own code again. Waiting longer could hang: the
 /// vfork parent of a stopped child never leaves `D`.
-fn is_stopped(now: Alive) -> bool {
+fn is_stopped(now: ProcessState) -> bool {
     matches!(now.state, 'T' | 't' | 'D' | 'Z' | 'X')
 }
 

@@ -25,7 +25,7 @@ use crate::{Host, LabError, Mac, Result, now_ns};
 
 /// The impairments that a relay applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Manners {
+pub struct Impairments {
     /// The minimum delay.
     pub delay: Duration,
     /// The maximum extra delay, random per frame. Frames are reordered if this exceeds the time
@@ -41,7 +41,7 @@ pub struct Manners {
     pub burst_frames: u16,
 }
 
-impl fmt::Display for Manners {
+impl fmt::Display for Impairments {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (least, most) = (self.delay.as_millis(), (self.delay + self.jitter).as_millis());
         let mut parts = Vec::new();
@@ -65,7 +65,7 @@ impl fmt::Display for Manners {
 /// One direction of a simulated link, which computes each frame's arrival time.
 #[derive(Debug)]
 struct Line {
-    impairments: Manners,
+    impairments: Impairments,
     random: Random,
     /// When the last queued byte will have passed the rate limit.
     free_ns: u64,
@@ -73,7 +73,7 @@ struct Line {
 }
 
 impl Line {
-    fn new(impairments: Manners, seed: u64) -> Line {
+    fn new(impairments: Impairments, seed: u64) -> Line {
         Line { impairments, random: Random::new(seed), free_ns: 0, losing: false }
     }
 
@@ -165,7 +165,7 @@ impl Relay {
         from: String,
         to: Vec<Route>,
         cuts: Vec<Cut>,
-        impairments: Manners,
+        impairments: Impairments,
         seed: u64,
     ) -> Result<Relay> {
         let shared = Arc::new(Shared::default());
@@ -174,7 +174,7 @@ impl Relay {
         let thread = std::thread::spawn(move || {
             match host
                 .move_this_thread()
-                .and_then(|()| Passing::open(&from, &to, impairments, seed))
+                .and_then(|()| Forwarder::open(&from, &to, impairments, seed))
             {
                 Err(error) => {
                     let _ = ready.send(Err(error));
@@ -224,7 +224,7 @@ impl Drop for Relay {
 /// A queued frame: its send time, its sequence number, its output port's index, and its bytes.
 type Waiting = (u64, u64, usize, Vec<u8>);
 
-struct Passing {
+struct Forwarder {
     source: OwnedFd,
     targets: Vec<(Mac, OwnedFd)>,
     line: Line,
@@ -233,14 +233,14 @@ struct Passing {
     arrived: u64,
 }
 
-impl Passing {
+impl Forwarder {
     /// Opens sockets in the namespace of the calling thread.
-    fn open(from: &str, to: &[Route], impairments: Manners, seed: u64) -> Result<Passing> {
+    fn open(from: &str, to: &[Route], impairments: Impairments, seed: u64) -> Result<Forwarder> {
         let source = socket(from, ETHERTYPE_ALL)?;
         let target = |route: &Route| Ok((route.mac, socket(&route.port, 0)?));
         let targets = to.iter().map(target).collect::<Result<_>>()?;
         let line = Line::new(impairments, seed);
-        Ok(Passing { source, targets, line, waiting: BinaryHeap::new(), arrived: 0 })
+        Ok(Forwarder { source, targets, line, waiting: BinaryHeap::new(), arrived: 0 })
     }
 
     fn run(&mut self, shared: &Shared) {
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_rate_limit_is_enforced_and_queue_overflow_is_dropped() {
-        let mut line = Line::new(Manners { bytes_per_s: 10_000, ..Manners::default() }, 7);
+        let mut line = Line::new(Impairments { bytes_per_s: 10_000, ..Impairments::default() }, 7);
         // Send 100 frames of 1,000 bytes in one second, which is ten times the rate limit.
         let all = (0..100).map(|nth| line.pass(nth * SECOND_NS / 100, 1000));
         let passed: Vec<u64> = all.flatten().collect();
@@ -325,7 +325,8 @@ mod tests {
 
     #[test]
     fn loss_bursts_have_the_configured_mean_length() {
-        let impairments = Manners { burst_permille: 10, burst_frames: 20, ..Manners::default() };
+        let impairments =
+            Impairments { burst_permille: 10, burst_frames: 20, ..Impairments::default() };
         let mut line = Line::new(impairments, 7);
         let lost: Vec<bool> = (0..100_000).map(|now| line.pass(now, 60).is_none()).collect();
         let begun = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
@@ -337,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_line_without_impairments_changes_nothing() {
-        let mut line = Line::new(Manners::default(), 7);
+        let mut line = Line::new(Impairments::default(), 7);
         assert!((0..1000).all(|now| line.copies() == 1 && line.pass(now, 1500) == Some(now)));
     }
 }

@@ -11,7 +11,7 @@ use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 use nix::unistd::Pid;
 
 use crate::netns::{NAMES, PREFIX, remove_namespace};
-use crate::owner::{NOTES, Owner, cookie, marked};
+use crate::owner::{Owner, PIN_RECORDS, cookie, marked};
 use crate::{LabError, Result};
 
 /// The only place below which recorded pins are removed.
@@ -53,9 +53,9 @@ pub fn sweep() -> Swept {
             swept.namespaces.push(name);
         }
     }
-    for name in names(NOTES) {
+    for name in names(PIN_RECORDS) {
         if Owner::parse(&name).is_some_and(|(owner, _)| !owner.is_alive()) {
-            let note = Path::new(NOTES).join(&name);
+            let note = Path::new(PIN_RECORDS).join(&name);
             for line in fs::read_to_string(&note).unwrap_or_default().lines() {
                 if remove_pins(Path::new(line)) {
                     swept.pins.push(PathBuf::from(line));
@@ -98,8 +98,8 @@ impl PinDir {
         }
         let _guard = NOTE.lock();
         mount_bpffs()?;
-        let note = Owner::this().note_path();
-        let noted = fs::create_dir_all(NOTES).and_then(|()| {
+        let note = Owner::this().pin_record_path();
+        let noted = fs::create_dir_all(PIN_RECORDS).and_then(|()| {
             let mut file = fs::OpenOptions::new().create(true).append(true).open(&note)?;
             writeln!(file, "{}", path.display())
         });
@@ -117,7 +117,7 @@ impl Drop for PinDir {
     fn drop(&mut self) {
         remove_pins(&self.0);
         let _guard = NOTE.lock();
-        let note = Owner::this().note_path();
+        let note = Owner::this().pin_record_path();
         let line = self.0.display().to_string();
         let noted = fs::read_to_string(&note).unwrap_or_default();
         let kept: Vec<&str> = noted.lines().filter(|noted| *noted != line).collect();

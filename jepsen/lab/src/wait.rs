@@ -33,7 +33,7 @@ pub(crate) const INSIDE: &str = "LEASEHOLD_VM";
 const SLOWER_INSIDE: u32 = 5;
 
 /// The timeout `limit`, scaled up inside the virtual machine.
-pub(crate) fn patience(limit: Duration) -> Duration {
+pub(crate) fn scaled_timeout(limit: Duration) -> Duration {
     if std::env::var_os(INSIDE).is_some() { limit * SLOWER_INSIDE } else { limit }
 }
 
@@ -43,7 +43,7 @@ pub fn until<T>(
     limit: Duration,
     mut condition: impl FnMut() -> Option<T>,
 ) -> Result<T> {
-    let (start, limit) = (Instant::now(), patience(limit));
+    let (start, limit) = (Instant::now(), scaled_timeout(limit));
     loop {
         let polled = Instant::now();
         if let Some(found) = condition() {

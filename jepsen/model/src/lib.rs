@@ -31,7 +31,7 @@ use stateright::{Checker, CheckerBuilder, Expectation, Model, Property};
 
 pub use cluster::Cluster;
 use cluster::Item;
-pub use planted::{Found, REMOVED, Removed, look};
+pub use planted::{Found, REMOVED, Removed, find_counterexample};
 pub use scope::{Fault, Scope};
 pub use steps::Action;
 

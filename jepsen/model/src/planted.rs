@@ -47,7 +47,7 @@ pub struct Found {
 
 /// Searches for a counterexample breadth first, so that the result is close to the shortest.
 #[must_use]
-pub fn look(removed: Removed) -> Found {
+pub fn find_counterexample(removed: Removed) -> Found {
     let lease = Lease::new(removed.scope, removed.horizon, removed.fault);
     let report =
         run(lease, |checker| checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join());

@@ -77,7 +77,7 @@ impl Lease {
         match action {
             Action::Tick => {
                 cluster.time += 1;
-                self.forget_worthless(cluster);
+                self.drop_stale_messages(cluster);
             }
             Action::Timer(node) => self.holder(cluster, node, Holder::handle_timeout),
             Action::Deliver { message, to } => {
@@ -136,7 +136,7 @@ impl Lease {
     }
 
     /// Drops renewals and replies that are too old to extend a lease.
-    fn forget_worthless(&self, cluster: &mut Cluster) {
+    fn drop_stale_messages(&self, cluster: &mut Cluster) {
         if self.fault == Fault::DeadlineFromReceipt {
             return;
         }

@@ -23,7 +23,7 @@ struct Inner {
     /// What survives a power cut.
     durable: Content,
     /// For the planted bug: the most batches that are reported as synced without being durable.
-    pretends: Option<u64>,
+    skipped_syncs: Option<u64>,
     unsynced: u64,
     /// The minimum and maximum time to write one batch, in milliseconds.
     takes: (u64, u64),
@@ -44,7 +44,7 @@ impl Disk {
         Self(Arc::new(Mutex::new(Inner {
             written: Content::default(),
             durable: Content::default(),
-            pretends,
+            skipped_syncs: pretends,
             unsynced: 0,
             takes: QUICK,
             fails: false,
@@ -109,7 +109,7 @@ impl Content {
 impl Inner {
     fn sync(&mut self, batch: &[Op]) {
         self.unsynced += 1;
-        match self.pretends {
+        match self.skipped_syncs {
             None => self.durable.apply(batch),
             Some(batches) if self.unsynced > batches => {
                 self.durable = self.written.clone();

@@ -13,16 +13,16 @@ use tokio::sync::mpsc;
 use tonic::body::Body;
 use tower::Service;
 
-use crate::daemon::{self, Errand, Ledger, Parts, Services};
+use crate::daemon::{self, Ledger, OperatorRequest, Parts, Services};
 use crate::disk::Disk;
-use crate::network::{Answer, Call, Life, Network};
+use crate::network::{Answer, Call, DaemonRun, Network};
 use crate::plant::Plant;
 use crate::sys::set_now;
 use crate::world::Shared;
 
 /// How many times a daemon's tasks are scheduled per tick. Remaining work runs in the next tick.
 const TURNS: usize = 6;
-const ERRANDS: usize = 64;
+const REQUESTS_MAX: usize = 64;
 
 /// The settings and state that all hosts share.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(crate) struct Site {
 
 struct Daemon {
     runtime: Runtime,
-    errands: mpsc::Sender<Errand>,
+    requests: mpsc::Sender<OperatorRequest>,
     services: Arc<Mutex<Option<Services>>>,
     ended: Arc<Mutex<Option<String>>>,
 }
@@ -47,16 +47,16 @@ pub(crate) struct Host {
     site: Site,
     pub(crate) disk: Disk,
     dir: PathBuf,
-    lives: u64,
+    incarnation: u64,
     daemon: Option<Daemon>,
     /// The simulation time until which the host's processes are stopped.
     pub(crate) frozen_until: Option<u64>,
     /// The simulation time at which the daemon restarts.
     pub(crate) starts_at: Option<u64>,
     /// Whether the host is powered off. Calls are then dropped instead of refused.
-    pub(crate) dark: bool,
+    pub(crate) powered_off: bool,
     /// Received calls that are not served yet, for example because the daemon is stopped.
-    held_up: Vec<Call>,
+    queued_calls: Vec<Call>,
 }
 
 impl Host {
@@ -66,17 +66,17 @@ impl Host {
             site,
             disk,
             dir,
-            lives: 0,
+            incarnation: 0,
             daemon: None,
             frozen_until: None,
             starts_at: None,
-            dark: false,
-            held_up: Vec::new(),
+            powered_off: false,
+            queued_calls: Vec::new(),
         }
     }
 
-    pub(crate) fn life(&self) -> Life {
-        (self.index, self.lives)
+    pub(crate) fn life(&self) -> DaemonRun {
+        (self.index, self.incarnation)
     }
 
     pub(crate) fn runs(&self) -> bool {
@@ -89,18 +89,18 @@ impl Host {
     }
 
     /// Sets the thread's simulated clock to this host's time.
-    pub(crate) fn take_turn(&self) {
+    pub(crate) fn activate_clock(&self) {
         let world = self.site.world.lock();
         set_now(world.kernels[self.index].clock.at(world.now));
     }
 
     pub(crate) fn start(&mut self, node: NodeId) {
-        self.take_turn();
-        self.lives += 1;
-        let again = self.lives > 1;
-        (self.dark, self.starts_at, self.frozen_until) = (false, None, None);
+        self.activate_clock();
+        self.incarnation += 1;
+        let again = self.incarnation > 1;
+        (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
-        let (errands, queue) = mpsc::channel(ERRANDS);
+        let (errands, queue) = mpsc::channel(REQUESTS_MAX);
         let parts = Parts {
             life: self.life(),
             node,
@@ -118,21 +118,21 @@ impl Host {
         };
         {
             let mut world = self.site.world.lock();
-            world.note(self.index, "starts", &json!({"node": node, "life": self.lives}));
+            world.note(self.index, "starts", &json!({"node": node, "life": self.incarnation}));
             // A starting daemon first closes any fence left by its predecessor.
             world.close_all(self.index, "start");
         }
         let (services, ended) = (Arc::clone(&parts.services), Arc::clone(&parts.ended));
         runtime.spawn(daemon::run(parts, queue));
-        self.daemon = Some(Daemon { runtime, errands, services, ended });
+        self.daemon = Some(Daemon { runtime, requests: errands, services, ended });
     }
 
     /// Kills the daemon immediately, without letting its tasks finish.
     pub(crate) fn kill(&mut self) {
-        self.take_turn();
+        self.activate_clock();
         self.daemon = None;
         self.frozen_until = None;
-        self.held_up.clear();
+        self.queued_calls.clear();
         self.site.network.forget(self.life());
     }
 
@@ -141,14 +141,14 @@ impl Host {
     }
 
     /// Whether this host's daemon believes that it is the leader.
-    pub(crate) fn site_leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.site.world.lock().kernels[self.index].leads
     }
 
-    pub(crate) fn ask(&self, errand: Errand) {
+    pub(crate) fn submit(&self, errand: OperatorRequest) {
         if let Some(daemon) = &self.daemon {
             // Drop the request if the daemon's queue is full, as an operator would give up.
-            let _ = daemon.errands.try_send(errand);
+            let _ = daemon.requests.try_send(errand);
         }
     }
 
@@ -160,8 +160,8 @@ impl Host {
     /// Runs the daemon's ready tasks for the current tick.
     pub(crate) fn step(&mut self) {
         let Some(daemon) = &self.daemon else { return };
-        self.take_turn();
-        let held_up = std::mem::take(&mut self.held_up);
+        self.activate_clock();
+        let held_up = std::mem::take(&mut self.queued_calls);
         daemon.runtime.block_on(async {
             for call in held_up {
                 self.serve(daemon, call);
@@ -174,7 +174,7 @@ impl Host {
 
     /// Handles an incoming call: queues it, or refuses it if the daemon is down.
     pub(crate) fn receive(&mut self, call: Call) {
-        if self.dark {
+        if self.powered_off {
             return;
         }
         if self.daemon.is_none() {
@@ -182,7 +182,7 @@ impl Host {
             let answer = (refused.headers().clone(), prost::bytes::Bytes::new(), None);
             return self.site.network.answer(self.index, call.from, call.id, answer);
         }
-        self.held_up.push(call);
+        self.queued_calls.push(call);
     }
 
     fn serve(&self, daemon: &Daemon, call: Call) {

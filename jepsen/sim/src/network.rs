@@ -56,11 +56,11 @@ impl Default for Link {
 }
 
 /// One run of a host's daemon: the host's index and the daemon's incarnation.
-pub(crate) type Life = (usize, u64);
+pub(crate) type DaemonRun = (usize, u64);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    pub(crate) from: Life,
+    pub(crate) from: DaemonRun,
     pub(crate) to: usize,
     pub(crate) id: u64,
     pub(crate) path: String,
@@ -73,14 +73,14 @@ pub(crate) type Answer = (http::HeaderMap, Bytes, Option<http::HeaderMap>);
 #[derive(Clone, Debug)]
 pub(crate) enum Packet {
     Call(Call),
-    Answer { from: usize, to: Life, id: u64, answer: Answer },
+    Answer { from: usize, to: DaemonRun, id: u64, answer: Answer },
 }
 
 struct Inner {
     links: BTreeMap<(usize, usize), Link>,
     /// The packets in flight, ordered by arrival time and then by send order.
-    under_way: BTreeMap<(u64, u64), Packet>,
-    waiting: BTreeMap<u64, (Life, oneshot::Sender<Answer>)>,
+    in_flight: BTreeMap<(u64, u64), Packet>,
+    waiting: BTreeMap<u64, (DaemonRun, oneshot::Sender<Answer>)>,
     next: u64,
     random: Random,
     world: Shared,
@@ -93,7 +93,7 @@ impl Network {
     pub(crate) fn new(random: Random, world: Shared) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             links: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             waiting: BTreeMap::new(),
             next: 0,
             random,
@@ -114,11 +114,17 @@ impl Network {
     }
 
     /// Sends a call and ignores its reply.
-    pub(crate) fn tell(&self, from: Life, to: usize, path: &str, body: Bytes) {
+    pub(crate) fn notify(&self, from: DaemonRun, to: usize, path: &str, body: Bytes) {
         drop(self.call(from, to, path.to_owned(), body));
     }
 
-    fn call(&self, from: Life, to: usize, path: String, body: Bytes) -> oneshot::Receiver<Answer> {
+    fn call(
+        &self,
+        from: DaemonRun,
+        to: usize,
+        path: String,
+        body: Bytes,
+    ) -> oneshot::Receiver<Answer> {
         let (answer, answered) = oneshot::channel();
         let mut inner = self.lock();
         let id = inner.next;
@@ -127,19 +133,19 @@ impl Network {
         answered
     }
 
-    pub(crate) fn answer(&self, from: usize, to: Life, id: u64, answer: Answer) {
+    pub(crate) fn answer(&self, from: usize, to: DaemonRun, id: u64, answer: Answer) {
         self.lock().send(Packet::Answer { from, to, id, answer });
     }
 
     /// Removes and returns the packets that have arrived by `now`, in order.
     pub(crate) fn arrived(&self, now: u64) -> Vec<Packet> {
         let mut inner = self.lock();
-        let later = inner.under_way.split_off(&(now + 1, 0));
-        std::mem::replace(&mut inner.under_way, later).into_values().collect()
+        let later = inner.in_flight.split_off(&(now + 1, 0));
+        std::mem::replace(&mut inner.in_flight, later).into_values().collect()
     }
 
     /// The caller waiting for this reply, if that run of the daemon is still alive.
-    pub(crate) fn waiter(&self, to: Life, id: u64) -> Option<oneshot::Sender<Answer>> {
+    pub(crate) fn waiter(&self, to: DaemonRun, id: u64) -> Option<oneshot::Sender<Answer>> {
         let mut inner = self.lock();
         let (of, _) = inner.waiting.get(&id)?;
         if *of != to {
@@ -149,7 +155,7 @@ impl Network {
     }
 
     /// Drops the pending calls of a daemon run that has ended.
-    pub(crate) fn forget(&self, life: Life) {
+    pub(crate) fn forget(&self, life: DaemonRun) {
         self.lock().waiting.retain(|_, (of, _)| *of != life);
     }
 
@@ -181,7 +187,7 @@ impl Inner {
         let copies = if self.random.in_range(0, 1_000_000) < link.doubled { 2 } else { 1 };
         for _ in 0..copies {
             let late = self.random.in_range(link.delay.0, link.delay.1 + 1) * 1_000;
-            self.under_way.insert((now + late, self.next), packet.clone());
+            self.in_flight.insert((now + late, self.next), packet.clone());
             self.next += 1;
         }
     }
@@ -189,7 +195,7 @@ impl Inner {
 
 /// The outgoing transport of one run of a daemon.
 pub(crate) struct Wires {
-    pub(crate) life: Life,
+    pub(crate) life: DaemonRun,
     pub(crate) network: Network,
 }
 
@@ -219,7 +225,7 @@ impl Channels for Wires {
 
 #[derive(Clone)]
 struct Wire {
-    life: Life,
+    life: DaemonRun,
     to: Option<usize>,
     network: Network,
 }

@@ -14,7 +14,7 @@ use leasehold_random::Random;
 use serde_json::json;
 
 use crate::clock::Clock;
-use crate::daemon::Errand;
+use crate::daemon::OperatorRequest;
 use crate::disk::Disk;
 use crate::host::{Host, Site};
 use crate::nemesis::{Bounds, Fault};
@@ -31,7 +31,7 @@ const SECOND: u64 = 1_000_000_000;
 /// Long enough for a cluster to form.
 const FORMS_WITHIN: u64 = 60 * SECOND;
 /// The most batches that a disk loses with `Plant::FsyncDropped`.
-const PRETENDED: u64 = 40;
+const UNSYNCED_BATCHES_MAX: u64 = 40;
 
 /// The settings of one run.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ struct Simulation {
     later: Vec<(u64, Later)>,
     handicap: Option<Handicap>,
     /// The last time at which an address was down during a healing phase.
-    last_silence: u64,
+    last_outage: u64,
     addresses: Vec<IpAddr>,
     faults: u64,
     longest_heal: u64,
@@ -134,7 +134,7 @@ impl Simulation {
         let ledger = Arc::default();
         let plant = settings.plant;
         let site = Site { hosts, timing, plant, world, network, ledger };
-        let pretends = (plant == Some(Plant::FsyncDropped)).then_some(PRETENDED);
+        let pretends = (plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
         let hosts: Vec<Host> = (0..hosts)
             .map(|index| {
                 let disk = Disk::new(stream(100 + index as u64), pretends);
@@ -158,7 +158,7 @@ impl Simulation {
             phase: Phase::Forming,
             later: Vec::new(),
             handicap: None,
-            last_silence: 0,
+            last_outage: 0,
             addresses,
             faults: 0,
             longest_heal: 0,
@@ -182,7 +182,7 @@ impl Simulation {
                     host.step();
                 }
             }
-            self.bury();
+            self.handle_exits();
             if self.now.is_multiple_of(SECOND) {
                 self.site.network.sweep();
             }
@@ -202,7 +202,7 @@ impl Simulation {
                 }
                 Packet::Answer { to, id, answer, .. } => {
                     if let Some(waiter) = self.site.network.waiter(to, id) {
-                        self.hosts[to.0].take_turn();
+                        self.hosts[to.0].activate_clock();
                         // The caller may have given up.
                         drop(waiter.send(answer));
                     }
@@ -266,7 +266,7 @@ impl Simulation {
         let body = framed(&message);
         for to in (0..self.hosts.len()).filter(|to| *to != host) {
             let path = "/leasehold.peer.v1.Lease/DaemonDied";
-            self.site.network.tell(self.hosts[host].life(), to, path, body.clone());
+            self.site.network.notify(self.hosts[host].life(), to, path, body.clone());
         }
     }
 
@@ -285,9 +285,9 @@ impl Simulation {
     }
 
     /// Reports panics, and schedules the guard and a restart for each daemon that exited by itself.
-    fn bury(&mut self) {
+    fn handle_exits(&mut self) {
         if let Some(why) = panics::take() {
-            self.site.world.lock().accuse(format!("a daemon panicked: {why}"));
+            self.site.world.lock().report_violation(format!("a daemon panicked: {why}"));
         }
         for index in 0..self.hosts.len() {
             if self.hosts[index].ended().is_some() {
@@ -305,7 +305,7 @@ impl Simulation {
                 if formed {
                     self.phase = Phase::Healing { since: self.now, asked: 0 };
                 } else if self.now > FORMS_WITHIN {
-                    self.site.world.lock().accuse("the cluster did not form".to_owned());
+                    self.site.world.lock().report_violation("the cluster did not form".to_owned());
                 }
             }
             Phase::Chaos { until, next } => {
@@ -315,7 +315,7 @@ impl Simulation {
                     self.phase = Phase::Healing { since: self.now, asked: 0 };
                 } else if self.now >= next {
                     let fault = self.bounds.draw(&mut self.random);
-                    self.strike(fault);
+                    self.inject(fault);
                     let pause = self.random.in_range(20, 1_500) * TICK;
                     self.phase = Phase::Chaos { until, next: self.now + pause };
                 }
@@ -324,7 +324,7 @@ impl Simulation {
         }
     }
 
-    fn strike(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         self.faults += 1;
         self.site.world.lock().note(0, "fault", &json!(format!("{fault:?}")));
         let hosts = self.hosts.len();
@@ -376,24 +376,26 @@ impl Simulation {
             Fault::FailDisk { host } => self.hosts[host].disk.fail(),
             Fault::HealDisk { host } => self.hosts[host].disk.heal(),
             Fault::Transfer => self.hosts.iter().for_each(|host| {
-                if host.site_leads() {
-                    host.ask(Errand::Transfer);
+                if host.is_leader() {
+                    host.submit(OperatorRequest::Transfer);
                 }
             }),
-            Fault::Retime { host, profile } => self.hosts[host].ask(Errand::Retime(Some(profile))),
-            Fault::Configure { host } => self.hosts[host].ask(Errand::Configure),
+            Fault::Retime { host, profile } => {
+                self.hosts[host].submit(OperatorRequest::Retime(Some(profile)))
+            }
+            Fault::Configure { host } => self.hosts[host].submit(OperatorRequest::Configure),
             Fault::Drain { host, drained } => {
-                self.hosts[(host + 1) % hosts].ask(Errand::Drain(host, drained));
+                self.hosts[(host + 1) % hosts].submit(OperatorRequest::Drain(host, drained));
             }
             Fault::Pin { group, host } => {
-                self.hosts[(host + 1) % hosts].ask(Errand::Pin(group, host));
+                self.hosts[(host + 1) % hosts].submit(OperatorRequest::Pin(group, host));
             }
         }
     }
 
     fn cut_power(&mut self, host: usize, down: u64) {
         self.kill(host, down, false);
-        self.hosts[host].dark = true;
+        self.hosts[host].powered_off = true;
         self.hosts[host].starts_at = Some(self.now + down * TICK);
         self.hosts[host].disk.cut_power();
         self.later

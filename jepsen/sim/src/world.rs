@@ -96,7 +96,7 @@ impl World {
         self.trace.note(now, host, what, more);
     }
 
-    pub(crate) fn accuse(&mut self, what: String) {
+    pub(crate) fn report_violation(&mut self, what: String) {
         self.note(0, "violation", &json!(what));
         let at = self.now;
         self.violation.get_or_insert(Violation { at, what });
@@ -107,7 +107,7 @@ impl World {
         if self.kernels[host].vips != vips {
             self.note(host, "vips", &json!(vips));
             self.kernels[host].vips = vips;
-            self.judge();
+            self.check_invariants();
         }
     }
 
@@ -125,14 +125,14 @@ impl World {
         if until > now {
             let latest = self.opened.get(&group).copied();
             if latest.is_some_and(|(last, by)| epoch < last || (epoch == last && by != host)) {
-                self.accuse(format!(
+                self.report_violation(format!(
                     "host {host} opened the fence of group {group} with stale epoch {epoch}; \
                      latest (epoch, host): {latest:?}"
                 ));
             }
             self.opened.insert(group, (epoch, host));
         }
-        self.judge();
+        self.check_invariants();
     }
 
     pub(crate) fn close(&mut self, host: usize, group: GroupId, why: &str) {
@@ -150,7 +150,7 @@ impl World {
         if self.kernels[host].bound != bound {
             self.note(host, "bound", &json!(bound));
             self.kernels[host].bound = bound;
-            self.judge();
+            self.check_invariants();
         }
     }
 
@@ -194,7 +194,7 @@ impl World {
         (0..self.kernels.len()).filter(|host| self.answers(*host, address)).collect()
     }
 
-    fn judge(&mut self) {
+    fn check_invariants(&mut self) {
         self.events += 1;
         let bound: BTreeSet<IpAddr> =
             self.kernels.iter().flat_map(|kernel| kernel.bound.iter().copied()).collect();
@@ -202,7 +202,7 @@ impl World {
             let answerers = self.answerers(address);
             let unfenced = |host: &&usize| !self.kernels[**host].vips.contains_key(&address);
             if let Some(host) = answerers.iter().find(unfenced) {
-                self.accuse(format!(
+                self.report_violation(format!(
                     "host {host} has bound {address}, which its fence does not cover"
                 ));
             }
@@ -215,7 +215,9 @@ impl World {
             if answerers.len() > 1 && answerers.iter().all(shares) {
                 *self.tally.entry("shared").or_default() += 1;
             } else if answerers.len() > 1 {
-                self.accuse(format!("hosts {answerers:?} answer for {address} at the same time"));
+                self.report_violation(format!(
+                    "hosts {answerers:?} answer for {address} at the same time"
+                ));
             }
         }
     }

@@ -13,9 +13,9 @@ use leasehold_lab::{
 };
 
 use super::jitter::{Jitter, Router, Span};
-use super::pass;
-use super::renewals::{Counted, Renewals, shown};
+use super::renewals::{Histogram, Renewals, format_cell};
 use super::usage::{Meter, tree_rss_mib};
+use super::wait_out;
 
 const ADVERT_INT: Duration = Duration::from_secs(1);
 
@@ -63,7 +63,7 @@ impl Row {
     /// Whether the observer lost no frames, and only the holder sent adverts.
     #[must_use]
     pub fn is_good(&self) -> bool {
-        self.frames_lost == 0 && self.measured.jitter.strange == 0
+        self.frames_lost == 0 && self.measured.jitter.unexpected == 0
     }
 }
 
@@ -72,9 +72,8 @@ impl std::fmt::Display for Row {
         let Row { system, measured: Measured { cpu_percent, rss_mib, seconds, jitter }, .. } = self;
         let script = if self.script { "/bin/true, 1 s" } else { "none" };
         let rate = jitter.adverts as f64 / seconds;
-        let Jitter { p50_ms, p99_ms, max_ms, longest_gap_ms, lost, strange: unexpected, .. } =
-            jitter;
-        let late = shown(self.renewals);
+        let Jitter { p50_ms, p99_ms, max_ms, longest_gap_ms, lost, unexpected, .. } = jitter;
+        let late = format_cell(self.renewals);
         write!(
             f,
             "| {system} | {script} | {cpu_percent:.1} | {rss_mib:.0} | {rate:.1} | {p50_ms:.2} \
@@ -137,7 +136,7 @@ fn more_networks(instances: usize) -> Result<Vec<Lan>> {
 }
 
 /// Attaches a host to each of the extra networks.
-fn plug(more: &[Lan], host: &Host, nth: u16) -> Result<()> {
+fn attach_extra_networks(more: &[Lan], host: &Host, nth: u16) -> Result<()> {
     for (lan, interface) in more.iter().zip(1..) {
         lan.attach(host, &format!("eth{interface}"), nth)?;
     }
@@ -145,7 +144,7 @@ fn plug(more: &[Lan], host: &Host, nth: u16) -> Result<()> {
 }
 
 /// Starts capturing adverts on the client host, where nothing else runs.
-fn witness(client: &Host, instances: usize) -> Result<AdvertWatch> {
+fn capture_adverts(client: &Host, instances: usize) -> Result<AdvertWatch> {
     let names: Vec<String> = (0..interfaces(instances)).map(|nth| format!("eth{nth}")).collect();
     AdvertWatch::start(client, &names)
 }
@@ -156,14 +155,14 @@ fn keepalived(instances: usize, script: bool, span: Duration) -> Result<Row> {
     let (master, backup, client) = (Host::new("ka1")?, Host::new("ka2")?, Host::new("client")?);
     for (host, nth) in [(&master, 1), (&backup, 2), (&client, CLIENT)] {
         lan.attach(host, "eth0", nth)?;
-        plug(&more, host, nth)?;
+        attach_extra_networks(&more, host, nth)?;
     }
-    let watch = witness(&client, instances)?;
+    let watch = capture_adverts(&client, instances)?;
     let first = Keepalived::start(&master, &keepalived_config(instances, 200, script))?;
     // A host has a different MAC address on each network.
     let macs = macs(lan.port(&master)?.mac, &more, &master)?;
     // Start the backup later: on a busy machine each would otherwise be master of some instances.
-    all_heard(&watch, instances, &macs)?;
+    wait_for_all_adverts(&watch, instances, &macs)?;
     let _second = Keepalived::start(&backup, &keepalived_config(instances, 100, script))?;
     settle(&watch, instances, &macs)?;
     let measured = measure(&watch, instances, &macs, first.process(), span)?;
@@ -232,22 +231,22 @@ impl Leasehold {
         let cluster = Cluster::start(&plan)?;
         let more = more_networks(instances)?;
         for (node, nth) in cluster.nodes().iter().zip(1..) {
-            plug(&more, &node.host, nth)?;
+            attach_extra_networks(&more, &node.host, nth)?;
         }
-        plug(&more, &cluster.client, CLIENT)?;
+        attach_extra_networks(&more, &cluster.client, CLIENT)?;
         Ok(Leasehold { cluster, more, instances })
     }
 
     fn measure(&self, script: bool, span: Duration) -> Result<Row> {
-        let watch = witness(&self.cluster.client, self.instances)?;
+        let watch = capture_adverts(&self.cluster.client, self.instances)?;
         self.cluster.apply("toml", &leasehold_config(self.instances, script))?;
         let node = &self.cluster.nodes()[0];
         let macs = macs(node.port.mac, &self.more, &node.host)?;
         let daemon = self.cluster.daemon(0)?;
         settle(&watch, self.instances, &macs)?;
-        let before = self.counted()?;
+        let before = self.read_histogram()?;
         let measured = measure(&watch, self.instances, &macs, daemon, span)?;
-        let renewals = self.counted()?.since(&before);
+        let renewals = self.read_histogram()?.since(&before);
         let frames_lost = watch.stop()?.frames_lost;
         // Leading costs more, because the leader also confirms the other members' renewals.
         let system = match self.cluster.leader() {
@@ -258,8 +257,8 @@ impl Leasehold {
         Ok(Row { system, script, measured, frames_lost, renewals })
     }
 
-    fn counted(&self) -> Result<Counted> {
-        Counted::read(&self.cluster.status(0).unwrap_or_default())
+    fn read_histogram(&self) -> Result<Histogram> {
+        Histogram::read(&self.cluster.status(0).unwrap_or_default())
     }
 }
 
@@ -271,11 +270,11 @@ fn measure(
     span: Duration,
 ) -> Result<Measured> {
     let (meter, from_ns) = (Meter::start(process), now_ns());
-    pass(span)?;
+    wait_out(span)?;
     let until_ns = now_ns();
     // The capture collects the last adverts during the pause below.
     let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
-    pass(Duration::from_millis(100))?;
+    wait_out(Duration::from_millis(100))?;
     let routers: BTreeSet<Router> = (0..instances).map(router).collect();
     let advert_int_ns = ADVERT_INT.as_nanos() as u64;
     let span = Span { from_ns, until_ns, advert_int_ns };
@@ -285,12 +284,12 @@ fn measure(
 
 /// Waits until the holder has every instance, and the takeover announcements are over.
 fn settle(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
-    all_heard(watch, instances, macs)?;
-    pass(SETTLED)
+    wait_for_all_adverts(watch, instances, macs)?;
+    wait_out(SETTLED)
 }
 
 /// Waits until the last two intervals have adverts of every router, all sent by the holder.
-fn all_heard(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
+fn wait_for_all_adverts(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
     let mut progress = String::new();
     let lately = 2 * ADVERT_INT.as_nanos() as u64;
     until("the first director to advertise every instance", ALL_HELD, || {

@@ -45,27 +45,27 @@ pub enum Change {
 
 /// The results of the clients' requests and downloads.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
+pub struct LoadResults {
     pub requests: usize,
     /// Connection attempts that got no reply in time.
-    pub silent: usize,
+    pub timed_out: usize,
     /// Connection attempts that were refused or reset.
     pub refused: usize,
     /// Connections that ended before the page was complete.
-    pub cut: usize,
+    pub truncated: usize,
     /// The longest time between two successful requests, in milliseconds.
     pub longest_gap_ms: f64,
     pub downloads: usize,
     pub survived: usize,
 }
 
-impl Seen {
+impl LoadResults {
     /// Adds the results of another run to these.
-    pub fn add(&mut self, run: Seen) {
+    pub fn add(&mut self, run: LoadResults) {
         self.requests += run.requests;
-        self.silent += run.silent;
+        self.timed_out += run.timed_out;
         self.refused += run.refused;
-        self.cut += run.cut;
+        self.truncated += run.truncated;
         self.longest_gap_ms = self.longest_gap_ms.max(run.longest_gap_ms);
         self.downloads += run.downloads;
         self.survived += run.survived;
@@ -73,7 +73,7 @@ impl Seen {
 
     #[must_use]
     pub fn is_lossless(&self) -> bool {
-        self.silent + self.refused + self.cut == 0 && self.survived == self.downloads
+        self.timed_out + self.refused + self.truncated == 0 && self.survived == self.downloads
     }
 }
 
@@ -127,7 +127,7 @@ impl Site {
     }
 
     /// Puts the site under load, makes the change, and waits until every member is back.
-    pub fn suffer(&mut self, change: Change, per_second: usize) -> Result<Seen> {
+    pub fn measure_change(&mut self, change: Change, per_second: usize) -> Result<LoadResults> {
         let holder = self.cluster.wait_for_holder(INSTANCE)?;
         let client = self.cluster.client.clone();
         until("a reply from the VIP", LATER, || ask(&client, VIP))?;
@@ -167,7 +167,7 @@ impl Site {
                 });
             }
             wait_until(now_ns() + nanos(BEFORE));
-            let done = self.make(change, holder);
+            let done = self.apply_change(change, holder);
             wait_until(now_ns() + nanos(AFTER));
             stop.store(true, Ordering::Relaxed);
             done
@@ -178,11 +178,11 @@ impl Site {
         let failures = lock(&failures);
         let count = |kind| failures.iter().filter(|failure| **failure == kind).count();
         self.restore(change, holder)?;
-        Ok(Seen {
+        Ok(LoadResults {
             requests: answers.len() + failures.len(),
-            silent: count(Failure::Silent),
+            timed_out: count(Failure::TimedOut),
             refused: count(Failure::Refused),
-            cut: count(Failure::Cut),
+            truncated: count(Failure::Truncated),
             // The conversion to `f64` is exact, as the gap is far below 2^52 ns.
             longest_gap_ms: gap as f64 / 1e6,
             downloads: DOWNLOADS,
@@ -190,7 +190,7 @@ impl Site {
         })
     }
 
-    fn make(&mut self, change: Change, holder: usize) -> Result<()> {
+    fn apply_change(&mut self, change: Change, holder: usize) -> Result<()> {
         let nodes = self.cluster.nodes();
         match change {
             Change::Kill => self.cluster.daemon(holder)?.kill_tree(),
@@ -238,9 +238,9 @@ fn wait_until(due: u64) {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
-    Silent,
+    TimedOut,
     Refused,
-    Cut,
+    Truncated,
 }
 
 /// Requests a page, and fails unless the whole body arrives.
@@ -249,7 +249,7 @@ fn request(path: &str, within: Duration) -> std::result::Result<(), Failure> {
     let stream = TcpStream::connect_timeout(&address, CONNECT_WITHIN);
     let mut stream = stream.map_err(|error| {
         let refused = [ErrorKind::ConnectionRefused, ErrorKind::ConnectionReset];
-        if refused.contains(&error.kind()) { Failure::Refused } else { Failure::Silent }
+        if refused.contains(&error.kind()) { Failure::Refused } else { Failure::TimedOut }
     })?;
     let mut bytes = Vec::new();
     let read = stream
@@ -260,7 +260,7 @@ fn request(path: &str, within: Duration) -> std::result::Result<(), Failure> {
         .and_then(|()| stream.read_to_end(&mut bytes));
     match read {
         Ok(_) if complete(&bytes).is_some() => Ok(()),
-        Ok(_) | Err(_) => Err(Failure::Cut),
+        Ok(_) | Err(_) => Err(Failure::Truncated),
     }
 }
 

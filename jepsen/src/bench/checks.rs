@@ -15,9 +15,9 @@ use leasehold_lab::peers::many::{Many, Service};
 use leasehold_lab::{Host, LabError, Lan, Process, Result, SynWatch, now_ns, until};
 
 use super::lateness::{Lateness, Span};
-use super::pass;
-use super::renewals::{Counted, Renewals, shown};
+use super::renewals::{Histogram, Renewals, format_cell};
 use super::usage::{Meter, tree_descriptors, tree_rss_mib};
+use super::wait_out;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,7 +37,7 @@ const OTHER_VIP: [u8; 4] = [10, 90, 0, 101];
 const PORT: u16 = 80;
 
 /// Timeout for every real server to be probed regularly.
-const ALL_ASKED: Duration = Duration::from_secs(180);
+const ALL_PROBED: Duration = Duration::from_secs(180);
 
 /// How long to wait for start-up work to finish.
 const SETTLED: Duration = Duration::from_secs(5);
@@ -90,21 +90,14 @@ impl Row {
     /// Whether the observer lost no frames, and every real server was probed and is up.
     #[must_use]
     pub fn is_good(&self) -> bool {
-        self.frames_lost == 0 && self.lateness.silent == 0 && self.down == 0
+        self.frames_lost == 0 && self.lateness.never_probed == 0 && self.down == 0
     }
 }
 
 impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Lateness {
-            p50_ms,
-            p99_ms,
-            max_ms,
-            missed,
-            repeated: retransmitted,
-            silent: never_probed,
-            questions: probes,
-        } = &self.lateness;
+        let Lateness { p50_ms, p99_ms, max_ms, missed, retransmitted, never_probed, probes } =
+            &self.lateness;
         let kind = match self.kind {
             Kind::Tcp => "TCP",
             Kind::Http => "HTTP",
@@ -112,7 +105,7 @@ impl std::fmt::Display for Row {
         let rate = *probes as f64 / self.seconds;
         let each_us = self.cpu_percent / 100.0 * 1e6 / rate.max(1.0);
         let idle = self.idle_percent.map_or_else(|| "-".to_owned(), |idle| format!("{idle:.1}"));
-        let lease = shown(self.renewals);
+        let lease = format_cell(self.renewals);
         write!(
             f,
             "| {} | {} {kind} | {rate:.0} | {p50_ms:.2} / {p99_ms:.2} / {max_ms:.2} | {missed} \
@@ -213,18 +206,18 @@ impl Load {
         cluster.apply("toml", &lease)?;
         cluster.wait_for_holder("lease")?;
         // Wait out the takeover announcements, so that they do not count as idle cost.
-        pass(2 * SETTLED)?;
+        wait_out(2 * SETTLED)?;
         let meter = Meter::start(cluster.daemon(0)?);
-        pass(self.span)?;
+        wait_out(self.span)?;
         let idle = meter.cpu_percent(cluster.daemon(0)?);
         // No director has this interface, so no director holds this instance.
         let others = instance("web", 2, &[OTHER_VIP.into()]).replace("eth0", "absent0");
         let servers = self.leasehold_config(if self.held { "lease" } else { "web" });
         cluster.apply("toml", &(lease + &others + &servers))?;
         self.settle(&target, cluster.daemon(0)?)?;
-        let before = Counted::read(&status(&cluster)?)?;
+        let before = Histogram::read(&status(&cluster)?)?;
         let mut row = self.measure("leasehold", target, cluster.daemon(0)?)?;
-        row.renewals = Counted::read(&status(&cluster)?)?.since(&before);
+        row.renewals = Histogram::read(&status(&cluster)?)?.since(&before);
         row.idle_percent = Some(idle);
         row.down = down(&cluster)?;
         Ok(row)
@@ -233,7 +226,7 @@ impl Load {
     /// Waits until every real server is probed, and the start-up work is over.
     fn settle(self, target: &Target, process: &Process) -> Result<()> {
         let mut probed = 0;
-        until("every real server to be probed", ALL_ASKED, || {
+        until("every real server to be probed", ALL_PROBED, || {
             let lately = now_ns().saturating_sub(2 * INTERVAL.as_nanos() as u64);
             let all: BTreeSet<SocketAddrV4> =
                 target.watch.since(lately).iter().map(|probe| probe.to).collect();
@@ -243,12 +236,12 @@ impl Load {
         .map_err(|error| {
             LabError::Argument(format!("{error}: probed {probed} of {}", self.checks))
         })?;
-        self.confine(process)?;
-        pass(SETTLED)
+        self.pin_to_cpu(process)?;
+        wait_out(SETTLED)
     }
 
     /// With `one_core`, pins `process` to CPU 0. Children started later inherit the affinity.
-    fn confine(self, process: &Process) -> Result<()> {
+    fn pin_to_cpu(self, process: &Process) -> Result<()> {
         if !self.one_core {
             return Ok(());
         }
@@ -268,13 +261,13 @@ impl Load {
         let mut descriptors = 0;
         let until_ns = from_ns + self.span.as_nanos() as u64;
         while now_ns() < until_ns {
-            pass(Duration::from_millis(250))?;
+            wait_out(Duration::from_millis(250))?;
             descriptors = descriptors.max(tree_descriptors(process));
         }
         let until_ns = now_ns();
         let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
         // Let the capture collect the last probes.
-        pass(Duration::from_millis(100))?;
+        wait_out(Duration::from_millis(100))?;
         let captured = target.watch.stop()?;
         let span = Span { from_ns, until_ns, interval_ns: INTERVAL.as_nanos() as u64 };
         Ok(Row {
@@ -294,10 +287,10 @@ impl Load {
     }
 
     fn virtual_servers(self) -> impl Iterator<Item = (String, Vec<String>)> {
-        let servers: Vec<String> = (0..self.checks).map(|nth| spot(200, nth)).collect();
+        let servers: Vec<String> = (0..self.checks).map(|nth| nth_address(200, nth)).collect();
         let chunks: Vec<Vec<String>> =
             servers.chunks(PER_VIRTUAL_SERVER).map(<[String]>::to_vec).collect();
-        chunks.into_iter().enumerate().map(|(nth, real)| (spot(199, nth), real))
+        chunks.into_iter().enumerate().map(|(nth, real)| (nth_address(199, nth), real))
     }
 
     fn keepalived_config(self) -> String {
@@ -353,7 +346,7 @@ impl Load {
 }
 
 /// The `nth` address in 10.`network`.0.0/16.
-fn spot(network: u8, nth: usize) -> String {
+fn nth_address(network: u8, nth: usize) -> String {
     format!("10.{network}.{}.{}", nth / 250, nth % 250 + 1)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Lan, Result, Returns, now_ns};
 
-use super::{pass, spread};
+use super::{spread, wait_out};
 
 const WATCHED: &str = "VI_1";
 const SOON: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
     cluster.apply("toml", &(instance(WATCHED, 88, &[vip]) + &crowd))?;
     let mut holder = cluster.wait_for_holder(WATCHED)?;
     // Wait for the announcements of the first takeovers to finish.
-    pass(Duration::from_secs(8))?;
+    wait_out(Duration::from_secs(8))?;
     let (mut outages, mut duplicates) = (Vec::new(), 0);
     for _ in 0..moves {
         holder = (holder + 1) % cluster.nodes().len();
@@ -46,7 +46,7 @@ pub fn run(binary: PathBuf, instances: usize, moves: usize) -> Result<String> {
         let begun = now_ns();
         cluster.cli(0, &["move", WATCHED, "--to", &next.name])?;
         observer.wait_for(vip, Some(next.port.mac), SOON)?;
-        pass(PAUSE)?;
+        wait_out(PAUSE)?;
         let seen = observer.stop()?;
         outages.extend(seen.worst_outage(begun).map(|outage| outage.length_ns as f64 / 1e6));
         duplicates += seen.duplicates(vip, Returns::AtMost(0)).len();

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Fault, Plan, instance, try_fault};
+use leasehold_lab::cluster::{Cluster, Fault, Plan, instance, measure_fault};
 use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
 use leasehold_lab::{End, Host, LabError, Lan, Port, Result, Returns, Signal, now_ns};
 use leasehold_random::Random;
 
-use super::{pass, spread};
+use super::{spread, wait_out};
 
 const INSTANCE: &str = "VI_1";
 const VIP: &str = "192.168.1.100";
@@ -69,7 +69,7 @@ pub fn leasehold(
     for &fault in faults {
         let mut results = Runs::default();
         for _ in 0..runs {
-            let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+            let trial = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
             results.outages_ms.push(trial.outage_ms());
             results.duplicates.push(trial.duplicates);
         }
@@ -128,7 +128,7 @@ fn keepalived_once(
     let observer = lan.observe(&client, &vips)?;
     observer.wait_for(vip, Some(port.mac), SOON)?;
     let _second = Keepalived::start(&backup, &config(90))?;
-    pass(Duration::from_secs(2) + phase)?;
+    wait_out(Duration::from_secs(2) + phase)?;
     let fault_at = now_ns();
     match fault {
         Fault::KillAll => first.process().kill_tree()?,
@@ -152,7 +152,7 @@ fn keepalived_once(
             )));
         }
     }
-    pass(OBSERVED)?;
+    wait_out(OBSERVED)?;
     first.process().thaw_tree();
     let seen = observer.stop()?;
     let outage = seen.outage(vip, fault_at).map_or(0.0, |gap| gap.length_ns as f64 / 1e6);

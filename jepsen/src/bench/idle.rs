@@ -8,9 +8,9 @@ use leasehold_lab::cluster::{Cluster, SOON};
 use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
 use leasehold_lab::{Host, Lan, Process, Result};
 
-use super::pass;
-use super::steady::{Wire, addresses, held_by_first};
+use super::steady::{LinkCounters, addresses, held_by_first};
 use super::usage::{Meter, anonymous_mib, rss_mib};
+use super::wait_out;
 
 /// The wait after a takeover, long enough for the repeated gratuitous ARP to finish.
 const SETTLE: Duration = Duration::from_secs(8);
@@ -33,7 +33,7 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     let keepalived = Keepalived::start(&host, &vrrp.config())?;
     // Let keepalived finish first: its takeover of many addresses can stall the whole machine for
     // seconds.
-    pass(SETTLE * 3)?;
+    wait_out(SETTLE * 3)?;
     let cluster = held_by_first(binary, &addresses)?;
     let serves = |this: &Cluster| this.leader().filter(|index| *index != 0);
     let leader = cluster.wait_for("a leader other than the holder", serves)?;
@@ -45,15 +45,16 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
         subjects.push((who, cluster.daemon(index)?, &cluster.nodes()[index].host));
     }
     subjects.push(("keepalived", keepalived.process(), &host));
-    pass(SETTLE)?;
-    let start =
-        |(_, process, host): &(_, &Process, &Host)| Ok((Meter::start(process), Wire::of(host)?));
+    wait_out(SETTLE)?;
+    let start = |(_, process, host): &(_, &Process, &Host)| {
+        Ok((Meter::start(process), LinkCounters::of(host)?))
+    };
     let starts: Vec<_> = subjects.iter().map(start).collect::<Result<_>>()?;
-    pass(SPAN)?;
+    wait_out(SPAN)?;
     for ((who, process, host), (meter, wire)) in subjects.into_iter().zip(starts) {
         // Fails if the process has ended.
         rss_mib(process.pid())?;
-        let packets = (Wire::of(host)?.packets - wire.packets) as f64 / SPAN.as_secs_f64();
+        let packets = (LinkCounters::of(host)?.packets - wire.packets) as f64 / SPAN.as_secs_f64();
         let largest = |mib: fn(i32) -> Result<f64>| {
             process.tree().into_iter().filter_map(|pid| mib(pid).ok()).fold(0.0, f64::max)
         };

@@ -7,9 +7,9 @@ use std::time::Duration;
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Host, Result, now_ns};
 
-use super::pass;
 use super::steady::{addresses, held_by_first};
 use super::usage::{Meter, rss_mib};
+use super::wait_out;
 
 const SPAN: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ pub fn run(binary: PathBuf, veths: u16, mut row: impl FnMut(String)) -> Result<(
     for (phase, commands) in phases {
         let (begun, meter) = (now_ns(), Meter::start(daemon));
         holder.host.ip_batch(&commands)?;
-        pass(SPAN)?;
+        wait_out(SPAN)?;
         let (cpu, rss) = (meter.cpu_percent(daemon), rss_mib(daemon.pid())?);
         let pins = fs::read_dir(&links).map_or(0, Iterator::count);
         let outage_ms = observer.snapshot().outage(vips[0], begun);

@@ -16,7 +16,7 @@ pub(super) struct Jitter {
     /// Adverts that were due and did not come.
     pub(super) lost: u64,
     /// Unexpected adverts: those not sent by the holder, for an unknown router, or with priority 0.
-    pub(super) strange: usize,
+    pub(super) unexpected: usize,
 }
 
 /// A virtual router: its interface index and VRID.
@@ -49,7 +49,7 @@ impl Jitter {
                 holder.get(advert.interface) == Some(&advert.mac) && advert.priority > 0
             }) {
                 Some(times) => times.push(advert.received_ns),
-                None => jitter.strange += 1,
+                None => jitter.unexpected += 1,
             }
         }
         let (mut off, mut longest) = (Vec::new(), 0);
@@ -147,7 +147,7 @@ mod tests {
         all.push(Advert { mac: Mac([2, 0, 0, 0, 0, 2]), ..all[0] });
         all.push(Advert { priority: 0, ..all[0] });
         let jitter = figures(&all, &[1]);
-        assert_eq!((jitter.strange, jitter.adverts, jitter.lost), (3, 5, 0));
+        assert_eq!((jitter.unexpected, jitter.adverts, jitter.lost), (3, 5, 0));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::jitter::percentile;
 /// Statistics of the probes to many real servers in one span of time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Lateness {
-    pub(super) questions: usize,
+    pub(super) probes: usize,
     /// The gap between consecutive probes of one real server, minus the interval; 0 if early.
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
@@ -18,9 +18,9 @@ pub(super) struct Lateness {
     /// Probes that were due and did not come. A gap of nearly two intervals counts as one.
     pub(super) missed: u64,
     /// Retransmitted SYNs: the probe's first packet got no reply.
-    pub(super) repeated: usize,
+    pub(super) retransmitted: usize,
     /// Real servers that were never probed.
-    pub(super) silent: usize,
+    pub(super) never_probed: usize,
 }
 
 /// The span in which probes were counted, and the configured check interval.
@@ -40,15 +40,15 @@ impl Lateness {
             asked.entry(probe.to).or_default().push((probe.received_ns, probe.from_port));
         }
         let mut lateness =
-            Lateness { silent: servers.saturating_sub(asked.len()), ..Lateness::default() };
+            Lateness { never_probed: servers.saturating_sub(asked.len()), ..Lateness::default() };
         let mut late = Vec::new();
         for times in asked.values_mut() {
             times.sort_unstable();
             let all = times.len();
             // Consecutive SYNs from the same source port are retransmissions.
             times.dedup_by_key(|arrival| arrival.1);
-            lateness.repeated += all - times.len();
-            lateness.questions += times.len();
+            lateness.retransmitted += all - times.len();
+            lateness.probes += times.len();
             for pair in times.windows(2) {
                 let gap = pair[1].0 - pair[0].0;
                 late.push(gap.saturating_sub(interval_ns));
@@ -69,7 +69,7 @@ mod tests {
     const MS: u64 = 1_000_000;
     const SPAN: Span = Span { from_ns: 0, until_ns: 5000 * MS, interval_ns: 1000 * MS };
 
-    fn asked(server: u8, at_ms: &[u64]) -> Vec<Syn> {
+    fn probes_to(server: u8, at_ms: &[u64]) -> Vec<Syn> {
         let to = SocketAddrV4::new([10, 0, 0, server].into(), 80);
         let probe_at = |(nth, at): (usize, &u64)| Syn {
             to,
@@ -81,24 +81,24 @@ mod tests {
 
     #[test]
     fn lateness_is_the_excess_over_the_interval_per_server() {
-        let all = [asked(1, &[0, 1005, 1990]), asked(2, &[500, 1500, 2530])].concat();
+        let all = [probes_to(1, &[0, 1005, 1990]), probes_to(2, &[500, 1500, 2530])].concat();
         let found = Lateness::of(&all, 2, SPAN);
         assert_eq!((found.p50_ms, found.max_ms), (0.0, 30.0));
-        assert_eq!((found.questions, found.missed, found.silent), (6, 0, 0));
+        assert_eq!((found.probes, found.missed, found.never_probed), (6, 0, 0));
     }
 
     #[test]
     fn missed_probes_and_unprobed_servers_are_counted_within_the_span() {
-        let all = [asked(1, &[100, 3120]), asked(2, &[10, 1010, 6000])].concat();
+        let all = [probes_to(1, &[100, 3120]), probes_to(2, &[10, 1010, 6000])].concat();
         let found = Lateness::of(&all, 3, SPAN);
-        assert_eq!((found.missed, found.silent, found.questions), (2, 1, 4));
+        assert_eq!((found.missed, found.never_probed, found.probes), (2, 1, 4));
     }
 
     #[test]
     fn a_retransmitted_syn_is_not_a_new_probe() {
-        let mut all = asked(1, &[0, 1000]);
+        let mut all = probes_to(1, &[0, 1000]);
         all.push(Syn { received_ns: 1100 * MS, ..all[1] });
         let found = Lateness::of(&all, 1, SPAN);
-        assert_eq!((found.questions, found.repeated, found.max_ms), (2, 1, 0.0));
+        assert_eq!((found.probes, found.retransmitted, found.max_ms), (2, 1, 0.0));
     }
 }

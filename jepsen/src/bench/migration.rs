@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan};
-use leasehold_lab::observer::observation::Answer;
+use leasehold_lab::observer::observation::Reply;
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{
     Grant, Host, LabError, Mac, Observation, Observer, Port, Result, Returns, Signal, now_ns,
 };
 
-use super::{pass, spread};
+use super::{spread, wait_out};
 
 const VIP: &str = "192.168.1.100";
 const VRID: u8 = 51;
@@ -195,7 +195,7 @@ impl Site {
         self.master = Some(Keepalived::start(&self.hosts[0].0, &keepalived("MASTER", MASTER))?);
         self.backup = Some(Keepalived::start(&self.hosts[1].0, &keepalived("BACKUP", BACKUP))?);
         observer.wait_for(self.vip, Some(self.hosts[0].1.mac), SOON)?;
-        pass(AFTERMATH)
+        wait_out(AFTERMATH)
     }
 
     /// Removes the cluster's instance and the keepalived pair.
@@ -207,7 +207,7 @@ impl Site {
         for (host, _) in &self.hosts {
             host.ip(&format!("addr flush to {VIP}/32 dev eth0"))?;
         }
-        observer.wait_for_silence(self.vip, Duration::from_secs(1), SOON)
+        observer.wait_for_outage(self.vip, Duration::from_secs(1), SOON)
     }
 
     /// Does one step, and waits until it is over.
@@ -231,7 +231,7 @@ impl Site {
                 observer.wait_for(vip, Some(old), SOON)?;
             }
         }
-        pass(AFTERMATH)?;
+        wait_out(AFTERMATH)?;
         let seen = observer.stop()?;
         match step {
             Step::StopMaster => self.master = None,
@@ -246,7 +246,7 @@ impl Site {
         let (duplicates, moves) = within(seen, self.vip, &ours, &self.cluster.grants("VI_1")?);
         let mut result = Seen {
             outage_ms: outage.map_or(0.0, |gap| gap.length_ns as f64 / 1e6),
-            unasked_ms: outage.map_or(0.0, |gap| gap.unasked_ns as f64 / 1e6),
+            unasked_ms: outage.map_or(0.0, |gap| gap.probe_gap_ns as f64 / 1e6),
             duplicates,
             moves,
             ..Seen::default()
@@ -255,7 +255,7 @@ impl Site {
         match step {
             Step::Join | Step::StopBackup => {
                 let record = &seen.records[&self.vip];
-                result.intruders = record.answers.iter().filter(|reply| by(reply.mac)).count();
+                result.intruders = record.replies.iter().filter(|reply| by(reply.mac)).count();
             }
             Step::StopMaster | Step::Return => {
                 let ours_were_first = step == Step::Return;
@@ -292,20 +292,20 @@ fn within(
 ) -> (usize, usize) {
     let mut only = seen.clone();
     for record in only.records.values_mut() {
-        record.answers.retain(|reply| ours.contains(&reply.mac));
+        record.replies.retain(|reply| ours.contains(&reply.mac));
     }
     // A yielding cluster may move the VIP back and forth. That counts as moves, not as duplicates,
     // so check the replies against the grants.
     let duplicates = only.duplicates(vip, Returns::Granted(grants)).len();
-    (duplicates, only.reigns(vip).len().saturating_sub(1))
+    (duplicates, only.reply_runs(vip).len().saturating_sub(1))
 }
 
 /// Measures the handover from the MACs that `is_old` accepts to the others; `None` if none
 /// occurred.
 fn handover(seen: &Observation, vip: IpAddr, is_old: impl Fn(Mac) -> bool) -> Option<Handover> {
     let record = seen.records.get(&vip)?;
-    let (old, new): (Vec<&Answer>, Vec<&Answer>) =
-        record.answers.iter().partition(|reply| is_old(reply.mac));
+    let (old, new): (Vec<&Reply>, Vec<&Reply>) =
+        record.replies.iter().partition(|reply| is_old(reply.mac));
     let last = old.iter().map(|reply| reply.received_ns).max()?;
     let first = new.iter().map(|reply| reply.received_ns).min()?;
     let answered: BTreeSet<u64> = old.iter().map(|reply| reply.sent_ns).collect();
@@ -357,7 +357,7 @@ mod tests {
 
     fn seen(answers: &[(u64, Mac)], claims: &[(u64, Mac)]) -> (Observation, IpAddr) {
         let vip = IpAddr::from([10, 0, 0, 1]);
-        let answer = |&(at, mac): &(u64, Mac)| Answer {
+        let answer = |&(at, mac): &(u64, Mac)| Reply {
             sent_ns: at / 10 * 10 * MS,
             received_ns: at * MS,
             mac,
@@ -365,7 +365,7 @@ mod tests {
         let claim = |&(at, mac): &(u64, Mac)| Claim { received_ns: at * MS, mac };
         let record = Record {
             sent_ns: Vec::new(),
-            answers: answers.iter().map(answer).collect(),
+            replies: answers.iter().map(answer).collect(),
             claims: claims.iter().map(claim).collect(),
             frames: Vec::new(),
         };

@@ -26,7 +26,7 @@ use std::time::Duration;
 use leasehold_lab::{Result, nanos, now_ns, until};
 
 /// Waits for `span`.
-fn pass(span: Duration) -> Result<()> {
+fn wait_out(span: Duration) -> Result<()> {
     let end = now_ns() + nanos(span);
     until("time to pass", span * 2, || (now_ns() >= end).then_some(()))
 }

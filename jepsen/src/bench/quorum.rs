@@ -28,8 +28,8 @@ pub fn lose_and_regain(binary: PathBuf) -> Result<(f64, f64, usize)> {
     for index in &others {
         cluster.daemon(*index)?.kill_tree()?;
     }
-    observer.wait_for_silence(vip, Duration::from_millis(500), SOON)?;
-    let last = observer.snapshot().last_answer(vip).map_or(lost, |answer| answer.received_ns);
+    observer.wait_for_outage(vip, Duration::from_millis(500), SOON)?;
+    let last = observer.snapshot().last_reply(vip).map_or(lost, |answer| answer.received_ns);
     cluster.mark_down(others[0]);
     let back = now_ns();
     cluster.run(others[0])?;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// One reading of a director's histogram, which covers all wake-ups since it started.
 #[derive(Clone, Debug)]
-pub(super) struct Counted {
+pub(super) struct Histogram {
     max_ns: u64,
     count: u64,
     /// Cumulative buckets: an upper bound in microseconds, and the wake-ups at most that late.
@@ -24,14 +24,14 @@ pub(super) struct Renewals {
     at_most: bool,
 }
 
-impl Counted {
-    pub(super) fn read(status: &Value) -> Result<Counted> {
+impl Histogram {
+    pub(super) fn read(status: &Value) -> Result<Histogram> {
         let late = &status["node"]["lease_thread_late"];
         let read = || {
             let classes = late["up_to"].as_array()?.iter();
             let class =
                 |bucket: &Value| Some((bucket["le_us"].as_u64()?, bucket["count"].as_u64()?));
-            Some(Counted {
+            Some(Histogram {
                 max_ns: late["max_ns"].as_u64()?,
                 count: late["count"].as_u64()?,
                 up_to: classes.map(class).collect::<Option<_>>()?,
@@ -45,7 +45,7 @@ impl Counted {
     }
 
     /// The lateness of the wake-ups since `before`; `None` if there were none.
-    pub(super) fn since(&self, before: &Counted) -> Option<Renewals> {
+    pub(super) fn since(&self, before: &Histogram) -> Option<Renewals> {
         let all = self.count - before.count;
         let pairs = self.up_to.iter().zip(&before.up_to);
         let gained = pairs.map(|((end, after), (_, before))| (*end, after - before));
@@ -73,7 +73,7 @@ impl fmt::Display for Renewals {
 }
 
 /// Formats a table cell. keepalived has no such figure, and gets a dash.
-pub(super) fn shown(renewals: Option<Renewals>) -> String {
+pub(super) fn format_cell(renewals: Option<Renewals>) -> String {
     renewals.map_or_else(|| "-".to_owned(), |lateness| lateness.to_string())
 }
 
@@ -81,18 +81,18 @@ pub(super) fn shown(renewals: Option<Renewals>) -> String {
 mod tests {
     use super::*;
 
-    fn counted(max_ns: u64, counts: [u64; 3]) -> Counted {
+    fn histogram(max_ns: u64, counts: [u64; 3]) -> Histogram {
         let up_to = [10, 100, 1000].into_iter().zip(counts).collect();
-        Counted { max_ns, count: counts[2] + 1, up_to }
+        Histogram { max_ns, count: counts[2] + 1, up_to }
     }
 
     #[test]
     fn only_wake_ups_between_the_two_readings_count() {
-        let before = counted(5_000_000, [50, 60, 61]);
-        let after = counted(5_000_000, [140, 159, 161]);
+        let before = histogram(5_000_000, [50, 60, 61]);
+        let after = histogram(5_000_000, [140, 159, 161]);
         let late = after.since(&before).map(|lateness| lateness.to_string());
         assert_eq!(late.as_deref(), Some("<= 0.1 / <= 1.00"));
-        let worse = counted(7_000_000, [140, 159, 160]);
+        let worse = histogram(7_000_000, [140, 159, 160]);
         let late = worse.since(&before).map(|lateness| lateness.to_string());
         assert_eq!(late.as_deref(), Some("<= 0.1 / 7.00"));
         assert_eq!(after.since(&after), None);
@@ -100,6 +100,6 @@ mod tests {
 
     #[test]
     fn a_status_without_the_histogram_is_an_error() {
-        assert!(Counted::read(&serde_json::json!({ "node": { "id": 1 } })).is_err());
+        assert!(Histogram::read(&serde_json::json!({ "node": { "id": 1 } })).is_err());
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Plan, SOON};
 use leasehold_lab::{LabError, Result, Signal, now_ns, until};
 
-use super::pass;
+use super::wait_out;
 
 /// How long a member is observed after its upgrade. This covers several retransmissions on its old
 /// flows.
@@ -32,7 +32,7 @@ pub struct Row {
     member: String,
     /// The time from the old daemon's exit until the new daemon responds.
     down_ns: u64,
-    silence_ns: u64,
+    outage_ns: u64,
     frames: usize,
     duplicates: usize,
     /// The duplicates, by sender and kind.
@@ -52,8 +52,7 @@ impl Row {
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Row { ending, member, down_ns, silence_ns: outage_ns, frames, duplicates, summary } =
-            self;
+        let Row { ending, member, down_ns, outage_ns, frames, duplicates, summary } = self;
         let ending = match ending {
             Ending::Sigterm => "SIGTERM",
             Ending::DrainKill => "drain, SIGKILL",
@@ -105,7 +104,7 @@ fn upgrade(cluster: &mut Cluster, index: usize, new: &Path, ending: Ending) -> R
     cluster.wait_for_voters()?;
     // Observe before `undrain`, which may bring the VIPs back. Until then the member must send
     // nothing on its old flows.
-    pass(AFTERMATH)?;
+    wait_out(AFTERMATH)?;
     if ending == Ending::DrainKill {
         cluster.cli(index, &["undrain", &member])?;
     }
@@ -116,7 +115,7 @@ fn upgrade(cluster: &mut Cluster, index: usize, new: &Path, ending: Ending) -> R
         ending,
         member,
         down_ns,
-        silence_ns: seen.worst_outage(begun_ns).map_or(0, |outage| outage.length_ns),
+        outage_ns: seen.worst_outage(begun_ns).map_or(0, |outage| outage.length_ns),
         frames: seen.records.values().map(|record| record.frames.len()).sum(),
         duplicates: duplicates.len(),
         summary: cluster.summarize(&duplicates),

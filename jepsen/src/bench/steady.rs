@@ -7,8 +7,8 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Host, LabError, Result, now_ns};
 
-use super::pass;
 use super::usage::{rss_mib, ticks};
+use super::wait_out;
 
 /// How long the cost is measured.
 const SPAN: Duration = Duration::from_secs(10);
@@ -72,12 +72,12 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
     }
     observer.stop()?;
     let pid = cluster.daemon(holder)?.pid();
-    let wire = Wire::of(&cluster.nodes()[holder].host)?;
+    let wire = LinkCounters::of(&cluster.nodes()[holder].host)?;
     let (start, from) = (ticks(pid)?, now_ns());
-    pass(SPAN)?;
+    wait_out(SPAN)?;
     let used = (ticks(pid)? - start) as f64 / 100.0;
     let elapsed = (now_ns() - from) as f64 / 1e9;
-    let passed = Wire::of(&cluster.nodes()[holder].host)?;
+    let passed = LinkCounters::of(&cluster.nodes()[holder].host)?;
     let netlink = netlink_rate(&cluster, holder)?;
     let observer = cluster.lan.observe(&cluster.client, &probed)?;
     observer.wait_for_all(SOON)?;
@@ -103,13 +103,13 @@ pub fn cost(binary: PathBuf, vips: u16) -> Result<Cost> {
 }
 
 /// The traffic counters of a host's interface, summed over both directions.
-pub(super) struct Wire {
+pub(super) struct LinkCounters {
     pub(super) packets: u64,
     bytes: u64,
 }
 
-impl Wire {
-    pub(super) fn of(host: &Host) -> Result<Wire> {
+impl LinkCounters {
+    pub(super) fn of(host: &Host) -> Result<LinkCounters> {
         let text = host.ip("-s -j link show dev eth0")?;
         let all: serde_json::Value =
             serde_json::from_str(&text).map_err(|error| LabError::Argument(error.to_string()))?;
@@ -118,7 +118,7 @@ impl Wire {
             let of = |side: &str| counters[side][what].as_u64().unwrap_or(0);
             of("rx") + of("tx")
         };
-        Ok(Wire { packets: sum("packets"), bytes: sum("bytes") })
+        Ok(LinkCounters { packets: sum("packets"), bytes: sum("bytes") })
     }
 }
 

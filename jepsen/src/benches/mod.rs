@@ -5,7 +5,7 @@ mod args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_jepsen::bench::balancing::{Change, Seen as Served, Site};
+use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
@@ -24,7 +24,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Headline { runs } => print_headline(binary, runs),
         Bench::Failover { runs, profile, keepalived, fault } => {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
-            table(binary, profile.name(), faults, runs, keepalived)
+            print_failover(binary, profile.name(), faults, runs, keepalived)
         }
         Bench::Crowd { instances, moves } => {
             rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
@@ -32,10 +32,10 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Changes { services, changes: count } => {
             rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))
         }
-        Bench::Narrow(args) => cross_narrow_links(&binary, args),
+        Bench::Narrow(args) => print_narrow(&binary, args),
         Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
         Bench::RollingUpgrade { from, ending } => upgrade_under_flows(&from, &binary, &ending),
-        Bench::Quorum { runs } => lose_quorum(&binary, runs),
+        Bench::Quorum { runs } => print_quorum(&binary, runs),
         Bench::Durability { rounds, changes } => {
             let tally = durability::run(binary, rounds, changes, |round, so_far| {
                 println!("round {round}: {so_far:?}");
@@ -45,7 +45,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Writes { writers, seconds, bytes } => {
             let span = Duration::from_secs(seconds);
-            write_often(binary, &writes::Plan { writers, span, bytes })
+            print_writes(binary, &writes::Plan { writers, span, bytes })
         }
         Bench::Documents { services } => {
             println!("{}", writes::Document::HEAD);
@@ -53,15 +53,15 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
             Ok(true)
         }
         Bench::Adverts { instances, seconds } => {
-            evenness(binary, instances, Duration::from_secs(seconds))
+            print_adverts(binary, instances, Duration::from_secs(seconds))
         }
         Bench::Checks { checks, kind, seconds, one_core, held } => {
             let span = Duration::from_secs(seconds);
-            ask_often(binary, checks::Plan { kind, numbers: checks, span, one_core, held })
+            print_checks(binary, checks::Plan { kind, numbers: checks, span, one_core, held })
         }
-        Bench::Removal { checkers, rounds } => remove(binary, &checkers, rounds),
-        Bench::Migration { rounds, directors } => migrate(binary, directors, rounds),
-        Bench::Balancing(what) => under_load(&what),
+        Bench::Removal { checkers, rounds } => print_removal(binary, &checkers, rounds),
+        Bench::Migration { rounds, directors } => print_migration(binary, directors, rounds),
+        Bench::Balancing(what) => print_balancing(&what),
         Bench::Convergence { rounds } => {
             convergence::run(binary, rounds, |nth, round| println!("round {nth}: {round:?}"))?;
             println!(
@@ -70,8 +70,8 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
             );
             Ok(true)
         }
-        Bench::Steady => steadiness(&binary),
-        Bench::Idle => idleness(&binary),
+        Bench::Steady => print_steady(&binary),
+        Bench::Idle => print_idle(&binary),
         Bench::Interfaces { veths } => {
             interfaces::run(binary, veths, |line| println!("{line}")).map(|()| true)
         }
@@ -86,10 +86,10 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     println!();
     let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
     let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
-    Ok(ask_often(binary, plan)? && is_exclusive)
+    Ok(print_checks(binary, plan)? && is_exclusive)
 }
 
-fn lose_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
+fn print_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
     let (mut down, mut back, mut duplicates) = (Vec::new(), Vec::new(), 0);
     for _ in 0..runs {
         let (down_after, back_after, count) = quorum::lose_and_regain(binary.to_owned())?;
@@ -103,7 +103,7 @@ fn lose_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
     Ok(duplicates == 0)
 }
 
-fn cross_narrow_links(binary: &Path, args: Narrow) -> Result<bool, LabError> {
+fn print_narrow(binary: &Path, args: Narrow) -> Result<bool, LabError> {
     let Narrow { profile: profiles, up: ups, services, mbit, at_follower } = args;
     println!("{}", narrow::Row::HEAD);
     let mut good = true;
@@ -145,7 +145,7 @@ fn upgrade_under_flows(
     Ok(good)
 }
 
-fn steadiness(binary: &Path) -> Result<bool, LabError> {
+fn print_steady(binary: &Path) -> Result<bool, LabError> {
     println!(
         "| VIPs | CPU % | RSS MiB | packets/s | kB/s | netlink requests/s | takeover ms | \
          duplicates |\n| --- | --- | --- | --- | --- | --- | --- | --- |"
@@ -168,7 +168,7 @@ fn steadiness(binary: &Path) -> Result<bool, LabError> {
     Ok(good)
 }
 
-fn idleness(binary: &Path) -> Result<bool, LabError> {
+fn print_idle(binary: &Path) -> Result<bool, LabError> {
     println!("{}", idle::HEAD);
     for vips in [1, 1000] {
         idle::run(binary.to_owned(), vips, |row| println!("{row}"))?;
@@ -176,7 +176,7 @@ fn idleness(binary: &Path) -> Result<bool, LabError> {
     Ok(true)
 }
 
-fn evenness(binary: PathBuf, instances: usize, span: Duration) -> Result<bool, LabError> {
+fn print_adverts(binary: PathBuf, instances: usize, span: Duration) -> Result<bool, LabError> {
     println!("{}", adverts::Row::HEAD);
     let mut good = true;
     adverts::run(binary, instances, span, |row| {
@@ -186,7 +186,7 @@ fn evenness(binary: PathBuf, instances: usize, span: Duration) -> Result<bool, L
     Ok(good)
 }
 
-fn ask_often(binary: PathBuf, plan: checks::Plan) -> Result<bool, LabError> {
+fn print_checks(binary: PathBuf, plan: checks::Plan) -> Result<bool, LabError> {
     println!("{}", checks::Row::HEAD);
     let mut good = true;
     checks::run(binary, &plan, |row| {
@@ -196,7 +196,7 @@ fn ask_often(binary: PathBuf, plan: checks::Plan) -> Result<bool, LabError> {
     Ok(good)
 }
 
-fn write_often(binary: PathBuf, plan: &writes::Plan) -> Result<bool, LabError> {
+fn print_writes(binary: PathBuf, plan: &writes::Plan) -> Result<bool, LabError> {
     println!("{}", writes::Row::HEAD);
     let mut good = true;
     writes::run(binary, plan, |row| {
@@ -206,18 +206,22 @@ fn write_often(binary: PathBuf, plan: &writes::Plan) -> Result<bool, LabError> {
     Ok(good)
 }
 
-fn remove(binary: PathBuf, checkers: &[removal::Checker], rounds: usize) -> Result<bool, LabError> {
+fn print_removal(
+    binary: PathBuf,
+    checkers: &[removal::Checker],
+    rounds: usize,
+) -> Result<bool, LabError> {
     let report = removal::run(binary, checkers, rounds)?;
     println!("{}", removal::Row::HEAD);
     for row in &report.rows {
         println!("{row}");
     }
-    let [theirs, ours] = report.blind_ms;
+    let [theirs, ours] = report.poll_gap_ms;
     println!("longest time between two polls: keepalived {theirs:.0} ms, leasehold {ours:.0} ms");
     Ok(report.rows.iter().all(removal::Row::is_good))
 }
 
-fn migrate(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, LabError> {
+fn print_migration(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, LabError> {
     let all = migration::run(binary, directors, rounds, |round, step, seen| {
         println!("round {round}, {}: {seen:?}", step.name());
     })?;
@@ -229,7 +233,7 @@ fn migrate(binary: PathBuf, directors: usize, rounds: usize) -> Result<bool, Lab
 }
 
 /// False if a planned change with connection sync lost a request.
-fn under_load(what: &Balancing) -> Result<bool, LabError> {
+fn print_balancing(what: &Balancing) -> Result<bool, LabError> {
     println!(
         "| forwarding | sync | change | requests | timed out | refused | truncated | longest \
          gap ms | downloads that survived |\n\
@@ -242,15 +246,15 @@ fn under_load(what: &Balancing) -> Result<bool, LabError> {
             for &change in &what.change {
                 let mut seen = Served::default();
                 for _ in 0..what.runs {
-                    seen.add(site.suffer(change, what.rate)?);
+                    seen.add(site.measure_change(change, what.rate)?);
                 }
                 is_good &= seen.is_lossless() || !sync || change == Change::Kill;
                 println!(
                     "| {kind:?} | {sync} | {change:?} | {} | {} | {} | {} | {:.0} | {} of {} |",
                     seen.requests,
-                    seen.silent,
+                    seen.timed_out,
                     seen.refused,
-                    seen.cut,
+                    seen.truncated,
                     seen.longest_gap_ms,
                     seen.survived,
                     seen.downloads
@@ -261,7 +265,7 @@ fn under_load(what: &Balancing) -> Result<bool, LabError> {
     Ok(is_good)
 }
 
-fn table(
+fn print_failover(
     binary: PathBuf,
     profile: &'static str,
     faults: &[Fault],

@@ -30,7 +30,7 @@ pub struct Outage {
     pub event: Event,
     pub vip: IpAddr,
     /// The observer's name.
-    pub witness: String,
+    pub observer: String,
     /// The time of the last reply before the outage, or else of the event.
     pub from_ns: Nanos,
     /// The time of the first reply after the outage, or else of the next event or the end of the
@@ -103,7 +103,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         return Judged::nothing(
             "no event has an outage limit, or none was observed for longer than its limit",
         )
-        .noted(table);
+        .with_notes(table);
     }
     Judged::by(violations, &doubts, table)
 }
@@ -126,7 +126,7 @@ pub fn outages(run: &Run) -> Vec<Outage> {
                 found.extend(gap.map(|(from_ns, until_ns, ended)| Outage {
                     event: event.clone(),
                     vip: *vip,
-                    witness: observer.clone(),
+                    observer: observer.clone(),
                     from_ns,
                     until_ns,
                     ended,
@@ -167,8 +167,8 @@ fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, N
     if from_ns >= until_ns {
         return None;
     }
-    let first = record.answers.partition_point(|answer| answer.received_ns < from_ns);
-    let arrivals = record.answers[first..].iter().map(|answer| answer.received_ns);
+    let first = record.replies.partition_point(|answer| answer.received_ns < from_ns);
+    let arrivals = record.replies[first..].iter().map(|answer| answer.received_ns);
     let inside: Vec<Nanos> = arrivals.take_while(|at| *at < until_ns).collect();
     let starts = std::iter::once(from_ns).chain(inside.iter().copied());
     let ends = inside.iter().map(|at| (*at, true)).chain([(until_ns, false)]);
@@ -178,7 +178,7 @@ fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, N
 
 /// The time from the first to the last unanswered probe in a gap.
 fn proven(seen: &Observation, record: &Record, from_ns: Nanos, until_ns: Nanos) -> Nanos {
-    let ending = record.answers.iter().find(|answer| answer.received_ns == until_ns);
+    let ending = record.replies.iter().find(|answer| answer.received_ns == until_ns);
     // Leave out the probe whose reply ended the gap, and probes sent after the observation ended.
     let before_ns = ending.map_or(until_ns.min(seen.ended_ns), |answer| answer.sent_ns);
     let first = record.sent_ns.partition_point(|at| *at < from_ns);
@@ -209,7 +209,7 @@ fn table(outages: &[Outage]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
     use crate::history::{Effect, Fault};
@@ -217,7 +217,7 @@ mod tests {
     /// A run in which ds1 replies until 1,000 ms, and again from `back_ms` to 3,000 ms. The VIP is
     /// probed every 2 ms. A fault lasts from 1,000 to 1,500 ms.
     fn run_back_at(back_ms: Nanos) -> Run {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         let kill = Fault::new(1, "kill").with(Effect::down(&["ds1"]));
         builder.fault(&kill, 1_000 * MS, 1_500 * MS);
         let answers = [reign(1, 100 * MS, 1_000 * MS), reign(1, back_ms * MS, 3_000 * MS)].concat();
@@ -277,10 +277,10 @@ mod tests {
         let mut run = run_back_at(1_900);
         run.setup.limits.after_fault_ns = BTreeMap::from([("kill".to_owned(), 300 * MS)]);
         assert_eq!(violations(&judge(&run)).len(), 1);
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.fault(&Fault::new(1, "kill"), 1_000 * MS, 1_500 * MS);
         let mut ops = builder.history();
-        let mut other = Made::default();
+        let mut other = HistoryBuilder::default();
         other.at(900 * MS).invoke_start(&Fault::new(2, "loss"));
         ops.splice(0..0, other.history());
         run.history = ops;
@@ -293,7 +293,7 @@ mod tests {
     fn a_vip_without_any_reply_is_down_for_the_whole_window() {
         let mut run = run_back_at(1_900);
         let observer = run.observations.neighbours.get_mut("client").expect("the fixture has it");
-        observer.records.get_mut(&vip()).expect("the fixture has it").answers.clear();
+        observer.records.get_mut(&vip()).expect("the fixture has it").replies.clear();
         let judged = judge(&run);
         let [violation] = violations(&judged) else { panic!("expected one violation: {judged:?}") };
         assert!(violation.what.starts_with("1498.5 ms without a reply"), "{violation}");

@@ -99,12 +99,12 @@ pub fn calls(history: &[Op]) -> Result<Vec<Call<'_>>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::Made;
+    use super::super::fixtures::HistoryBuilder;
     use super::*;
 
     #[test]
     fn an_invocation_is_paired_with_the_completion_of_its_process() {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.invoke_read(0);
         builder.invoke_write(1, 5);
         builder.ok_read(0, 1, 0);
@@ -117,16 +117,16 @@ mod tests {
 
     #[test]
     fn a_malformed_history_is_rejected() {
-        let mut twice = Made::default();
+        let mut twice = HistoryBuilder::default();
         twice.invoke_read(0);
         twice.invoke_read(0);
         assert!(calls(&twice.history()).expect_err("two at once").contains("still in flight"));
-        let mut unasked = Made::default();
+        let mut unasked = HistoryBuilder::default();
         unasked.ok_read(0, 1, 0);
         assert!(
             calls(&unasked.history()).expect_err("no invocation").contains("without an invocation")
         );
-        let mut other = Made::default();
+        let mut other = HistoryBuilder::default();
         other.invoke_write(0, 1);
         other.ok_read(0, 1, 0);
         assert!(
@@ -134,7 +134,7 @@ mod tests {
                 .expect_err("a different operation")
                 .contains("completes a read")
         );
-        let mut ghost = Made::default();
+        let mut ghost = HistoryBuilder::default();
         ghost.invoke_write(0, 1);
         ghost.info_write(0, 1);
         ghost.invoke_read(0);

@@ -77,10 +77,10 @@ fn services(kernel: &Kernel, end: &Final, report: &mut impl FnMut(String)) {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
-    use crate::history::{Gate, Observations, Planned};
+    use crate::history::{FenceEntry, Observations, Planned};
 
     const LINE: &str = "TCP 192.0.2.1:80 wrr -> 10.0.0.1:80 masq 1";
 
@@ -91,7 +91,10 @@ mod tests {
         let kernel = |node: &str, gates: &[u64]| Kernel {
             node: node.to_owned(),
             taken_ns: 1_000,
-            gates: gates.iter().map(|deadline| (vip(), Gate { deadline_ns: *deadline })).collect(),
+            gates: gates
+                .iter()
+                .map(|deadline| (vip(), FenceEntry { deadline_ns: *deadline }))
+                .collect(),
             ..Kernel::default()
         };
         let mut holder = kernel("ds1", &[2_000]);
@@ -131,7 +134,10 @@ mod tests {
             (|end| end.kernels[2].addresses = BTreeSet::from([vip()]), "without a fence"),
             (|end| end.kernels[0].gates.clear(), "ds1: keeps the fence closed for 192.0.2.1"),
             (
-                |end| end.kernels[1].gates = BTreeMap::from([(vip(), Gate { deadline_ns: 1_001 })]),
+                |end| {
+                    end.kernels[1].gates =
+                        BTreeMap::from([(vip(), FenceEntry { deadline_ns: 1_001 })])
+                },
                 "ds2: keeps the fence open for 192.0.2.1",
             ),
             (|end| end.kernels[0].services.clear(), "ds1: lacks the IPVS entry `TCP"),

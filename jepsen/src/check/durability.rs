@@ -44,9 +44,9 @@ pub(super) fn judge(run: &Run) -> Judged {
                 format!(
                     "{} ends at {}, but {} ends at {}",
                     first.name,
-                    words(first.in_force),
+                    describe(first.in_force),
                     second.name,
-                    words(second.in_force)
+                    describe(second.in_force)
                 ),
             ));
         }
@@ -193,13 +193,13 @@ fn invented(
     }
 }
 
-fn words(version: Version) -> String {
+fn describe(version: Version) -> String {
     format!("revision {} with value {}", version.revision, version.value)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
     use crate::history::{Config, Final, Observations};
@@ -218,7 +218,7 @@ mod tests {
 
     /// Writes 10, 20 and 30 as revisions 1, 2 and 3; 40 is in doubt, 50 failed.
     fn judged(members: Vec<Member>) -> Judged {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         for nth in 1..=3 {
             builder.write(0, nth * 10, nth);
         }
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn a_revision_that_a_cas_revealed_must_not_be_lost() {
         for kind in [Kind::Fail, Kind::Ok] {
-            let mut builder = Made::default();
+            let mut builder = HistoryBuilder::default();
             // The `cas` either fails because revision 5 is current, or succeeds on revision 5.
             let (named, answer) = if kind == Kind::Fail { (1, 5) } else { (5, 6) };
             builder.invoke_write(1, 10);

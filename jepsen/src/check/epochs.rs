@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 
 use super::{Judged, Run, Violation, plural};
-use crate::history::{Source, Told, Word};
+use crate::history::{LeaseEvent, LeaseReport, Source};
 
 pub(super) fn judge(run: &Run) -> Judged {
-    let reports = &run.observations.told;
+    let reports = &run.observations.reports;
     if reports.is_empty() {
         return Judged::nothing("no member reported a grant");
     }
@@ -35,8 +35,8 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &[], vec![note])
 }
 
-fn holders(reports: &[Told], violations: &mut Vec<Violation>) {
-    let mut holders: BTreeMap<(&str, u64), &Told> = BTreeMap::new();
+fn holders(reports: &[LeaseReport], violations: &mut Vec<Violation>) {
+    let mut holders: BTreeMap<(&str, u64), &LeaseReport> = BTreeMap::new();
     for report in reports {
         let first = holders.entry((&report.group, report.epoch)).or_insert(report);
         if first.holder != report.holder {
@@ -54,7 +54,7 @@ fn holders(reports: &[Told], violations: &mut Vec<Violation>) {
     }
 }
 
-fn channels(reports: &[Told], violations: &mut Vec<Violation>) {
+fn channels(reports: &[LeaseReport], violations: &mut Vec<Violation>) {
     let mut last: BTreeMap<(&Source, &str), u64> = BTreeMap::new();
     let mut served: BTreeMap<(&Source, &str), u64> = BTreeMap::new();
     for report in reports {
@@ -71,8 +71,8 @@ fn channels(reports: &[Told], violations: &mut Vec<Violation>) {
         }
         *newest = report.epoch.max(*newest);
         let again = match report.word {
-            Word::Serves => served.insert(key, report.epoch) == Some(report.epoch),
-            Word::Holds | Word::Ended => false,
+            LeaseEvent::Serves => served.insert(key, report.epoch) == Some(report.epoch),
+            LeaseEvent::Holds | LeaseEvent::Ended => false,
         };
         if again {
             let what = format!(
@@ -86,11 +86,11 @@ fn channels(reports: &[Told], violations: &mut Vec<Violation>) {
     }
 }
 
-fn served(reports: &[Told], error_ns: u64, violations: &mut Vec<Violation>) {
-    let mut serves: Vec<&Told> =
-        reports.iter().filter(|report| report.word == Word::Serves).collect();
+fn served(reports: &[LeaseReport], error_ns: u64, violations: &mut Vec<Violation>) {
+    let mut serves: Vec<&LeaseReport> =
+        reports.iter().filter(|report| report.word == LeaseEvent::Serves).collect();
     serves.sort_by_key(|report| (report.seen_ns, report.epoch));
-    let mut newest: BTreeMap<&str, &Told> = BTreeMap::new();
+    let mut newest: BTreeMap<&str, &LeaseReport> = BTreeMap::new();
     for report in serves {
         let last = newest.entry(&report.group).or_insert(report);
         let apart_ns = report.seen_ns.saturating_sub(last.seen_ns);
@@ -113,22 +113,22 @@ fn name(source: &Source) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
     use crate::history::Observations;
 
-    fn judged(reports: Vec<Told>) -> Judged {
-        judge(&run(Vec::new(), Observations { told: reports, ..Observations::default() }))
+    fn judged(reports: Vec<LeaseReport>) -> Judged {
+        judge(&run(Vec::new(), Observations { reports, ..Observations::default() }))
     }
 
     #[test]
     fn a_member_that_lags_behind_another_is_valid() {
         let judged = judged(vec![
-            told(1, "ds1", Word::Holds, 5, "ds1"),
-            told(10 * MS, "ds2", Word::Serves, 8, "ds2"),
-            told(11 * MS, "ds1", Word::Holds, 5, "ds1"),
-            told(12 * MS, "ds1", Word::Holds, 8, "ds2"),
+            lease_report(1, "ds1", LeaseEvent::Holds, 5, "ds1"),
+            lease_report(10 * MS, "ds2", LeaseEvent::Serves, 8, "ds2"),
+            lease_report(11 * MS, "ds1", LeaseEvent::Holds, 5, "ds1"),
+            lease_report(12 * MS, "ds1", LeaseEvent::Holds, 8, "ds2"),
         ]);
         assert_eq!(judged.verdict, Verdict::Valid);
         assert_eq!(judged.notes, ["2 epochs of 1 group, in 4 reports"]);
@@ -136,8 +136,10 @@ mod tests {
 
     #[test]
     fn a_decreasing_epoch_is_a_violation_unless_the_daemon_restarted() {
-        let mut back =
-            vec![told(1, "ds1", Word::Holds, 8, "ds2"), told(2, "ds1", Word::Holds, 5, "ds1")];
+        let mut back = vec![
+            lease_report(1, "ds1", LeaseEvent::Holds, 8, "ds2"),
+            lease_report(2, "ds1", LeaseEvent::Holds, 5, "ds1"),
+        ];
         let judged_back = judged(back.clone());
         let [violation] = violations(&judged_back) else {
             panic!("expected one violation: {judged_back:?}")
@@ -150,8 +152,8 @@ mod tests {
     #[test]
     fn an_epoch_with_two_holders_is_found() {
         let judged = judged(vec![
-            told(1, "ds1", Word::Holds, 8, "ds1"),
-            told(2, "ds2", Word::Holds, 8, "ds2"),
+            lease_report(1, "ds1", LeaseEvent::Holds, 8, "ds1"),
+            lease_report(2, "ds2", LeaseEvent::Holds, 8, "ds2"),
         ]);
         assert!(violations(&judged)[0].what.contains("held by ds1"), "{judged:?}");
     }
@@ -160,8 +162,8 @@ mod tests {
     fn serving_out_of_order_is_a_violation_beyond_the_timestamp_error() {
         let of = |apart_ns| {
             judged(vec![
-                told(5 * MS, "ds2", Word::Serves, 8, "ds2"),
-                told(5 * MS + apart_ns, "ds1", Word::Serves, 5, "ds1"),
+                lease_report(5 * MS, "ds2", LeaseEvent::Serves, 8, "ds2"),
+                lease_report(5 * MS + apart_ns, "ds1", LeaseEvent::Serves, 5, "ds1"),
             ])
         };
         assert_eq!(of(MS).verdict, Verdict::Valid);
@@ -170,7 +172,7 @@ mod tests {
 
     #[test]
     fn an_epoch_served_twice_is_found() {
-        let twice = told(1, "ds1", Word::Serves, 5, "ds1");
+        let twice = lease_report(1, "ds1", LeaseEvent::Serves, 5, "ds1");
         assert!(violations(&judged(vec![twice.clone(), twice]))[0].what.contains("twice"));
         assert!(matches!(judged(vec![]).verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
     }

@@ -69,11 +69,11 @@ pub fn spans(history: &[Op]) -> Vec<Span> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::Made;
+    use super::super::fixtures::HistoryBuilder;
     use super::*;
     use crate::history::{Effect, Outcome};
 
-    fn one(builder: &Made) -> Span {
+    fn only_span(builder: &HistoryBuilder) -> Span {
         let spans = spans(&builder.history());
         let [span] = spans.as_slice() else { panic!("expected one span, not {spans:?}") };
         span.clone()
@@ -85,12 +85,12 @@ mod tests {
 
     #[test]
     fn a_fault_is_certain_from_its_confirmation_until_its_heal_begins() {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(10).invoke_start(&fault());
         builder.at(20).done_start(&fault(), Outcome::Installed);
         builder.at(30).invoke_stop(&fault());
         builder.at(40).done_stop(&fault(), Outcome::Installed);
-        let span = one(&builder);
+        let span = only_span(&builder);
         assert_eq!((span.certain, span.possible, span.healed_ns), (Some(20..30), 10..40, Some(40)));
     }
 
@@ -98,21 +98,24 @@ mod tests {
     fn a_skipped_fault_has_no_span_and_one_in_doubt_is_only_possible() {
         let skipped = || Outcome::Skipped { reason: "no such node".to_owned() };
         let doubt = || Outcome::Indeterminate { reason: "timeout".to_owned() };
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(10).invoke_start(&fault());
         builder.at(20).done_start(&fault(), skipped());
         builder.at(30).invoke_stop(&fault());
         assert_eq!(spans(&builder.history()), []);
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(10).invoke_start(&fault());
         builder.at(20).done_start(&fault(), doubt());
-        assert_eq!((one(&builder).certain, one(&builder).possible), (None, 10..Nanos::MAX));
-        let mut builder = Made::default();
+        assert_eq!(
+            (only_span(&builder).certain, only_span(&builder).possible),
+            (None, 10..Nanos::MAX)
+        );
+        let mut builder = HistoryBuilder::default();
         builder.at(10).invoke_start(&fault());
         builder.at(20).done_start(&fault(), Outcome::Installed);
         builder.at(30).invoke_stop(&fault());
         builder.at(40).done_stop(&fault(), doubt());
-        let span = one(&builder);
+        let span = only_span(&builder);
         let wanted = (Some(20..30), 10..Nanos::MAX, None);
         assert_eq!((span.certain, span.possible, span.healed_ns), wanted, "a heal in doubt");
     }

@@ -11,12 +11,12 @@ mod convergence;
 mod durability;
 mod epochs;
 mod faults;
-mod kept;
 #[cfg(test)]
-mod made;
+mod fixtures;
+mod linearizable;
 mod one_answerer;
 mod quorum;
-mod told;
+mod summary;
 mod versions;
 
 use std::fmt;
@@ -27,8 +27,8 @@ use crate::history::{Final, Folder, FolderError, Nanos, Observations, Op, Setup}
 pub use availability::{Event, Outage, outages};
 pub use calls::{Call, calls};
 pub use faults::{Span, spans};
-pub use one_answerer::{Doubled, doubled};
-pub use told::{Sum, sum, tell};
+pub use one_answerer::{Overlap, overlaps};
+pub use summary::{OverallVerdict, format_verdicts, sum};
 
 /// All the records of a run.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ pub struct Judged {
 pub struct Checker {
     pub name: &'static str,
     /// The guarantee that it checks.
-    pub promise: &'static str,
+    pub guarantee: &'static str,
     pub judge: fn(&Run) -> Judged,
 }
 
@@ -87,43 +87,43 @@ pub struct Checker {
 pub const CHECKERS: [Checker; 8] = [
     Checker {
         name: "one-answerer",
-        promise: "two directors never reply for one VIP at the same time",
+        guarantee: "two directors never reply for one VIP at the same time",
         judge: one_answerer::judge,
     },
     Checker {
         name: "quorum",
-        promise: "a director without a quorum stops replying when its leases expire",
+        guarantee: "a director without a quorum stops replying when its leases expire",
         judge: quorum::judge,
     },
     Checker {
         name: "availability",
-        promise: "every VIP replies in time after each heal, and while the leader is behind a \
+        guarantee: "every VIP replies in time after each heal, and while the leader is behind a \
              firewall",
         judge: availability::judge,
     },
     Checker {
         name: "versions",
-        promise: "the configuration is linearizable, checked by the order of revisions",
+        guarantee: "the configuration is linearizable, checked by the order of revisions",
         judge: versions::judge,
     },
     Checker {
         name: "linearizable",
-        promise: "the configuration is linearizable, checked in small windows by stateright",
-        judge: kept::judge,
+        guarantee: "the configuration is linearizable, checked in small windows by stateright",
+        judge: linearizable::judge,
     },
     Checker {
         name: "durability",
-        promise: "every acknowledged change is in every member's history",
+        guarantee: "every acknowledged change is in every member's history",
         judge: durability::judge,
     },
     Checker {
         name: "epochs",
-        promise: "a group's epochs strictly increase, and each epoch has one holder",
+        guarantee: "a group's epochs strictly increase, and each epoch has one holder",
         judge: epochs::judge,
     },
     Checker {
         name: "convergence",
-        promise: "each kernel ends with the expected addresses, fence and IPVS table",
+        guarantee: "each kernel ends with the expected addresses, fence and IPVS table",
         judge: convergence::judge,
     },
 ];
@@ -146,10 +146,10 @@ impl Run {
 /// Runs every checker on `run`.
 #[must_use]
 pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
-    CHECKERS.iter().map(|checker| (*checker, one(checker, run))).collect()
+    CHECKERS.iter().map(|checker| (*checker, run_checker(checker, run))).collect()
 }
 
-fn one(checker: &Checker, run: &Run) -> Judged {
+fn run_checker(checker: &Checker, run: &Run) -> Judged {
     // A checker that panics has no verdict, and must not count as valid.
     let mut judged = catch_unwind(AssertUnwindSafe(|| (checker.judge)(run)))
         .unwrap_or_else(|_| Judged::unclear("the checker panicked; see its message above"));
@@ -183,7 +183,7 @@ impl Judged {
         Judged { verdict, notes }
     }
 
-    fn noted(mut self, notes: impl IntoIterator<Item = String>) -> Judged {
+    fn with_notes(mut self, notes: impl IntoIterator<Item = String>) -> Judged {
         self.notes.extend(notes);
         self
     }

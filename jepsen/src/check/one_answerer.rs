@@ -15,7 +15,7 @@
 //! Proof 1 does not apply to a reply that a fault may have delayed, but proof 2 still does.
 
 mod frames;
-mod granted;
+mod grants;
 mod incident;
 mod returned;
 #[cfg(test)]
@@ -24,12 +24,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_lab::observer::observation::Answer as Dated;
+use leasehold_lab::observer::observation::Reply as Dated;
 use leasehold_lab::{Mac, Observation};
 
-use self::granted::Grants;
-pub use self::incident::Doubled;
+use self::grants::Grants;
 use self::incident::Incident;
+pub use self::incident::Overlap;
 use super::{Judged, Run, Span, Violation, ms, plural, spans};
 use crate::history::{Nanos, Setup};
 
@@ -62,7 +62,7 @@ pub(super) fn judge(run: &Run) -> Judged {
     let records = observers.values().flat_map(|seen| &seen.records);
     let known = records.filter(|(vip, _)| run.setup.vips.contains_key(vip));
     let (mut answers, mut shared, mut misdated) = (0_usize, 0_usize, 0_usize);
-    for answer in known.flat_map(|(_, record)| &record.answers) {
+    for answer in known.flat_map(|(_, record)| &record.replies) {
         answers += 1;
         misdated += usize::from(is_misdated(answer));
         shared += usize::from(is_shared(answer.mac));
@@ -92,7 +92,7 @@ pub(super) fn judge(run: &Run) -> Judged {
         plural(run.setup.vips.len(), "VIP"),
         ms(run.setup.error_bound_ns)
     ));
-    let resolutions = observers.iter().map(|(name, seen)| grain(name, seen));
+    let resolutions = observers.iter().map(|(name, seen)| probe_resolution(name, seen));
     let notes = notes.chain(resolutions).chain(frames::note(run, found.unfenced));
     Judged::by(found.violations, &found.doubts, notes.collect())
 }
@@ -101,7 +101,7 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
     let mut found = Found::default();
     let answers = answers_of(run, vip);
     for seen in run.observations.neighbours.values() {
-        let (incidents, held_back) = same_question(&run.setup, seen, vip, faults);
+        let (incidents, held_back) = same_probe(&run.setup, seen, vip, faults);
         found.violations.extend(incidents.into_iter().map(Violation::from));
         if held_back > 0 {
             found.doubts.push(format!(
@@ -110,7 +110,7 @@ fn one_vip(run: &Run, vip: IpAddr, group: &str, faults: &[Span]) -> Found {
             ));
         }
     }
-    let grants = Grants::of(&run.observations.told, group, run.setup.error_bound_ns);
+    let grants = Grants::of(&run.observations.reports, group, run.setup.error_bound_ns);
     if grants.is_empty() || !run.setup.grants_complete {
         returned::judge(vip, &answers, run.setup.quickest_return_ns, &mut found.violations);
     }
@@ -145,7 +145,7 @@ fn answers_of(run: &Run, vip: IpAddr) -> Vec<Answer> {
     let observers = run.observations.neighbours.values();
     let records = observers.filter_map(|seen| seen.records.get(&vip));
     let mut answers: Vec<Answer> = records
-        .flat_map(|record| &record.answers)
+        .flat_map(|record| &record.replies)
         .filter(|answer| !is_shared(answer.mac) && !is_misdated(answer))
         .map(|answer| Answer {
             sent_ns: answer.sent_ns,
@@ -159,7 +159,7 @@ fn answers_of(run: &Run, vip: IpAddr) -> Vec<Answer> {
 
 /// The periods in which two directors answered the same probes for a VIP (proof 1 only).
 #[must_use]
-pub fn doubled(run: &Run) -> Vec<Doubled> {
+pub fn overlaps(run: &Run) -> Vec<Overlap> {
     let faults = spans(&run.history);
     let mut found = Vec::new();
     for (vip, seen) in run
@@ -168,15 +168,15 @@ pub fn doubled(run: &Run) -> Vec<Doubled> {
         .keys()
         .flat_map(|vip| run.observations.neighbours.values().map(move |seen| (*vip, seen)))
     {
-        let (incidents, _) = same_question(&run.setup, seen, vip, &faults);
-        found.extend(incidents.iter().map(|incident| incident.in_figures(vip)));
+        let (incidents, _) = same_probe(&run.setup, seen, vip, &faults);
+        found.extend(incidents.iter().map(|incident| incident.to_overlap(vip)));
     }
     found
 }
 
 /// Proof 1, including two directors behind one virtual MAC, which show as a probe answered twice.
 /// Also returns how many double replies a delay fault may explain.
-fn same_question(
+fn same_probe(
     setup: &Setup,
     seen: &Observation,
     vip: IpAddr,
@@ -184,7 +184,7 @@ fn same_question(
 ) -> (Vec<Incident>, usize) {
     let Some(record) = seen.records.get(&vip) else { return (Vec::new(), 0) };
     let mut by_question: BTreeMap<Nanos, Vec<(Nanos, Mac)>> = BTreeMap::new();
-    for answer in &record.answers {
+    for answer in &record.replies {
         by_question.entry(answer.sent_ns).or_default().push((answer.received_ns, answer.mac));
     }
     let mut held_back = 0_usize;
@@ -241,13 +241,13 @@ fn is_shared(mac: Mac) -> bool {
 }
 
 /// Describes how often an observer probed, which limits the overlaps that it can detect.
-fn grain(name: &str, seen: &Observation) -> String {
+fn probe_resolution(name: &str, seen: &Observation) -> String {
     let asked = seen.records.iter().map(|(vip, record)| {
         let mut steps: Vec<Nanos> =
             record.sent_ns.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
         steps.sort_unstable();
         let median = steps.get(steps.len() / 2).copied().unwrap_or(0);
-        (median, seen.unasked_ns(*vip, seen.started_ns, seen.ended_ns))
+        (median, seen.probe_gap_ns(*vip, seen.started_ns, seen.ended_ns))
     });
     let (median, longest) = asked.fold((0, 0), |(a, b), (c, d)| (a.max(c), b.max(d)));
     format!(

@@ -16,7 +16,7 @@ pub(super) fn judge(run: &Run) -> Judged {
     let setup = &run.setup;
     let bound_ns = bound_ns(setup);
     let spans = spans(&run.history);
-    let electorates = electorates(setup, &run.history);
+    let electorates = voter_sets(setup, &run.history);
     let mut violations = Vec::new();
     let (mut times, mut asked, mut latest_ns) = (0_usize, 0_usize, 0);
     for director in &setup.directors {
@@ -31,7 +31,7 @@ pub(super) fn judge(run: &Run) -> Judged {
                     asked +=
                         record.sent_ns.iter().filter(|at| (from_ns..cut.end).contains(at)).count();
                     let own =
-                        record.answers.iter().filter(|reply| director.macs.contains(&reply.mac));
+                        record.replies.iter().filter(|reply| director.macs.contains(&reply.mac));
                     let inside: Vec<_> = own
                         .filter(|reply| reply.sent_ns >= cut.start)
                         .filter(|reply| reply.received_ns + setup.error_bound_ns < cut.end)
@@ -87,7 +87,7 @@ fn bound_ns(setup: &Setup) -> Nanos {
 
 /// For each change of membership: its time, and every set of voters that may be current from then
 /// on.
-fn electorates(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
+fn voter_sets(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
     let mut now = vec![setup.voters.clone()];
     let mut all = vec![(0, now.clone())];
     for op in history {
@@ -165,7 +165,7 @@ fn can_renew(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::*;
+    use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
     use crate::history::{Effect, Fault, Outcome};
@@ -181,13 +181,13 @@ mod tests {
     }
 
     fn judged(fault: &Fault, until_ns: Nanos) -> Judged {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.fault(fault, CUT, HEAL);
         judge_made(&builder, until_ns)
     }
 
     /// Checks a run in which ds1 replies until `until_ns`, and the probes continue after that.
-    fn judge_made(builder: &Made, until_ns: Nanos) -> Judged {
+    fn judge_made(builder: &HistoryBuilder, until_ns: Nanos) -> Judged {
         let mut observations = seen(&reign(1, 4_000 * MS, until_ns));
         let observed = observations.neighbours.get_mut("client").expect("the fixture has it");
         let record = observed.records.get_mut(&vip()).expect("the fixture has it");
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn two_faults_together_can_remove_the_quorum() {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         let cut = Fault::new(1, "cut").with(Effect::split(&["ds1"], &["ds2"]));
         let kill = Fault::new(2, "kill").with(Effect::down(&["ds3"]));
         builder.at(1_000 * MS).invoke_start(&cut);
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn unrelated_faults_do_not_split_a_period_without_quorum() {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(CUT).invoke_start(&isolated());
         builder.done_start(&isolated(), Outcome::Installed);
         for nth in 1..=20 {
@@ -258,12 +258,12 @@ mod tests {
 
     #[test]
     fn a_fault_in_doubt_or_an_answer_under_way_at_the_heal_proves_nothing() {
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(CUT).invoke_start(&isolated());
         builder.done_start(&isolated(), Outcome::Indeterminate { reason: "timeout".to_owned() });
         let judged = judge_made(&builder, HEAL);
         assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.fault(&isolated(), CUT, HEAL);
         for arrival_ns in [HEAL + MS, HEAL - 2 * MS] {
             let observations = seen(&[(HEAL - MS, arrival_ns, 1)]);
@@ -274,15 +274,15 @@ mod tests {
     #[test]
     fn while_voters_change_either_majority_will_do() {
         // ds1 may already be the only voter, and then needs no other member.
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.at(MS).voters(Kind::Invoke, &["ds1"]);
         builder.fault(&isolated(), CUT, HEAL);
-        let of = |builder: &Made| {
+        let of = |builder: &HistoryBuilder| {
             let observed = seen(&reign(1, 4_000 * MS, HEAL));
             judge(&run(builder.history(), observed))
         };
         assert!(matches!(of(&builder).verdict, Verdict::Unknown(_) | Verdict::Valid));
-        let mut changed = Made::default();
+        let mut changed = HistoryBuilder::default();
         changed.at(MS).voters(Kind::Invoke, &["ds2", "ds3", "w1"]);
         changed.at(2 * MS).voters(Kind::Ok, &["ds2", "ds3", "w1"]);
         let alone = Fault::new(1, "cut").with(Effect::split(&["ds1"], &["ds2", "ds3", "w1"]));

@@ -30,7 +30,7 @@ use crate::history::{Cas, F, Kind, Op, Read, Revision, Version};
 
 /// How a call relates to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum Relation {
     /// The call created the revision.
     Made,
     /// The call applied this revision's document, so it either created or found the revision.
@@ -45,7 +45,7 @@ enum Part {
 #[derive(Debug, Default)]
 struct Known<'a> {
     value: Option<(u64, &'a Op)>,
-    said: Vec<(Part, Call<'a>)>,
+    mentions: Vec<(Relation, Call<'a>)>,
     /// The revision named by the `cas` that created this one.
     predecessor: Option<Revision>,
 }
@@ -94,13 +94,13 @@ impl<'a> Order<'a> {
     fn note(&mut self, call: Call<'a>) {
         match (call.f(), call.kind()) {
             (F::Read(Read { local, found: Some(found) }), Kind::Ok) => {
-                let part = if local.is_some() { Part::SawLocally } else { Part::Saw };
-                self.say(found.revision, part, call);
+                let part = if local.is_some() { Relation::SawLocally } else { Relation::Saw };
+                self.add_mention(found.revision, part, call);
                 self.value(found.revision, found.value, call);
             }
             (F::Write(write), Kind::Ok) => {
                 let Some(revision) = write.revision else { return self.doubt(call) };
-                self.say(revision, Part::Applied, call);
+                self.add_mention(revision, Relation::Applied, call);
                 self.value(revision, write.value, call);
             }
             (F::Cas(cas), Kind::Ok) => {
@@ -109,12 +109,12 @@ impl<'a> Order<'a> {
             }
             (F::Cas(Cas { if_revision, revision: Some(found), .. }), Kind::Fail) => {
                 if found == if_revision {
-                    self.accuse(
+                    self.report(
                         call,
                         format!("was refused, although it named the current revision {found}"),
                     );
                 }
-                self.say(*found, Part::Saw, call);
+                self.add_mention(*found, Relation::Saw, call);
             }
             (F::Write(_) | F::Cas(_), Kind::Info | Kind::Invoke) => self.doubt(call),
             // The call had no effect, or reveals nothing about the configuration.
@@ -130,7 +130,7 @@ impl<'a> Order<'a> {
     }
 
     fn succeed(&mut self, call: Call<'a>, cas: &Cas, revision: Revision) {
-        self.say(cas.if_revision, Part::Saw, call);
+        self.add_mention(cas.if_revision, Relation::Saw, call);
         self.value(revision, cas.value, call);
         if revision == cas.if_revision {
             // Applying the current document again creates no new revision.
@@ -138,16 +138,16 @@ impl<'a> Order<'a> {
         }
         if revision < cas.if_revision {
             return self
-                .accuse(call, format!("succeeded, but created the older revision {revision}"));
+                .report(call, format!("succeeded, but created the older revision {revision}"));
         }
-        self.say(revision, Part::Made, call);
+        self.add_mention(revision, Relation::Made, call);
         let predecessor = &mut self.known.entry(revision).or_default().predecessor;
         predecessor.get_or_insert(cas.if_revision);
     }
 
-    fn say(&mut self, revision: Revision, part: Part, call: Call<'a>) {
+    fn add_mention(&mut self, revision: Revision, part: Relation, call: Call<'a>) {
         self.judged += 1;
-        self.known.entry(revision).or_default().said.push((part, call));
+        self.known.entry(revision).or_default().mentions.push((part, call));
     }
 
     fn value(&mut self, revision: Revision, value: u64, call: Call<'a>) {
@@ -165,7 +165,7 @@ impl<'a> Order<'a> {
             let what = format!(
                 "saw value {value} in revision {revision}, already seen with value {other}"
             );
-            self.accuse(call, what);
+            self.report(call, what);
         }
     }
 
@@ -173,7 +173,7 @@ impl<'a> Order<'a> {
         self.doubtful.extend(Doubtful::of(call));
     }
 
-    fn accuse(&mut self, call: Call<'a>, what: String) {
+    fn report(&mut self, call: Call<'a>, what: String) {
         let at_ns = call.completed.unwrap_or(call.invoked).time_ns;
         self.violations.push(Violation::new(at_ns, format!("{} {what}", describe(&call))));
     }
@@ -183,9 +183,9 @@ impl<'a> Order<'a> {
         let violations: Vec<(Call<'a>, String)> = makers::choose(self, &latest)
             .into_iter()
             .chain(self.out_of_order(&latest))
-            .chain(self.interlopers())
+            .chain(self.non_adjacent_cas())
             .collect();
-        violations.into_iter().for_each(|(call, what)| self.accuse(call, what));
+        violations.into_iter().for_each(|(call, what)| self.report(call, what));
     }
 
     /// For each revision except the first, finds the earliest-ending call that saw this revision or
@@ -195,7 +195,7 @@ impl<'a> Order<'a> {
         let mut latest = BTreeMap::new();
         let mut least: Option<(Call<'a>, Revision)> = None;
         for (revision, known) in self.known.iter().rev() {
-            let own = known.said.iter().map(|(_, call)| (*call, *revision));
+            let own = known.mentions.iter().map(|(_, call)| (*call, *revision));
             least = least.into_iter().chain(own).min_by_key(|(call, _)| call.before());
             if let Some(least) = least.filter(|_| *revision > self.first.revision) {
                 latest.insert(*revision, least);
@@ -214,10 +214,12 @@ impl<'a> Order<'a> {
         for (revision, known) in &self.known {
             while latest.next_if(|(newer, _)| *newer <= revision).is_some() {}
             let Some((_, (proof, newer))) = latest.peek() else { continue };
-            for (part, call) in &known.said {
+            for (part, call) in &known.mentions {
                 let behind = match part {
-                    Part::SawLocally => false,
-                    Part::Made | Part::Applied | Part::Saw => call.after() > proof.before(),
+                    Relation::SawLocally => false,
+                    Relation::Made | Relation::Applied | Relation::Saw => {
+                        call.after() > proof.before()
+                    }
                 };
                 if behind {
                     let what = format!(
@@ -233,7 +235,7 @@ impl<'a> Order<'a> {
     }
 
     /// Successful `cas` calls whose new revision does not directly follow the one that they named.
-    fn interlopers(&self) -> Vec<(Call<'a>, String)> {
+    fn non_adjacent_cas(&self) -> Vec<(Call<'a>, String)> {
         let mut found = Vec::new();
         let mut previous: Option<Revision> = None;
         for (revision, known) in &self.known {
@@ -242,7 +244,7 @@ impl<'a> Order<'a> {
             if between == Some(named) {
                 continue;
             }
-            let maker = known.said.iter().find(|(part, _)| *part == Part::Made);
+            let maker = known.mentions.iter().find(|(part, _)| *part == Relation::Made);
             found.extend(maker.map(|(_, call)| {
                 let between =
                     between.map_or_else(|| "none".to_owned(), |number| number.to_string());

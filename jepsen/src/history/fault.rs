@@ -87,7 +87,7 @@ impl Fault {
     }
 
     #[must_use]
-    pub fn told(mut self, outcome: Outcome) -> Fault {
+    pub fn with_outcome(mut self, outcome: Outcome) -> Fault {
         self.outcome = Some(outcome);
         self
     }

@@ -30,9 +30,9 @@ pub use edn::to_edn;
 pub use fault::{Direction, Effect, Fault, Outcome};
 pub use folder::{Folder, FolderError};
 pub use lines::{LineError, from_lines, to_lines};
-pub use observations::{Observations, Source, Told, Word};
-pub use recorder::{Recorder, Refused};
-pub use setup::{Config, Director, Final, Gate, Kernel, Limits, Member, Planned, Setup};
+pub use observations::{LeaseEvent, LeaseReport, Observations, Source};
+pub use recorder::{HistoryFull, Recorder};
+pub use setup::{Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Setup};
 
 /// Nanoseconds of CLOCK_BOOTTIME, as returned by `leasehold_lab::now_ns`.
 pub type Nanos = u64;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_lab::observer::observation::{Answer, Claim};
+use leasehold_lab::observer::observation::{Claim, Reply};
 use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
@@ -21,16 +21,16 @@ pub struct Observations {
     /// The results of echo probes, sent as a client would. Their replies identify no director.
     pub echoes: BTreeMap<String, Observation>,
     /// The members' lease reports, in the order in which they were read.
-    pub told: Vec<Told>,
+    pub reports: Vec<LeaseReport>,
 }
 
 /// A member's report about a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct LeaseReport {
     /// When the member made the report or, if that is unknown, when the report was read.
     pub seen_ns: Nanos,
     pub source: Source,
-    pub word: Word,
+    pub word: LeaseEvent,
     pub group: String,
     pub epoch: u64,
     pub holder: String,
@@ -50,7 +50,7 @@ pub struct Source {
 /// What a lease report states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Word {
+pub enum LeaseEvent {
     /// A member that has applied the grant reports it. May be repeated.
     Holds,
     /// The holder began to serve, at its first confirmed renewal. Reported once per epoch.
@@ -73,7 +73,7 @@ impl Observations {
                 }
             }
         }
-        for report in &self.told {
+        for report in &self.reports {
             push(&mut out, &Line::Told(report.clone()));
         }
         out
@@ -108,12 +108,12 @@ impl Observations {
                 self.seen(medium, by).records.entry(vip).or_default().sent_ns.extend(sent_ns);
             }
             Line::Answered { by, medium, vip, mac, times_ns } => {
-                let answers = times_ns.into_iter().map(|[sent_ns, received_ns]| Answer {
+                let answers = times_ns.into_iter().map(|[sent_ns, received_ns]| Reply {
                     sent_ns,
                     received_ns,
                     mac,
                 });
-                self.seen(medium, by).records.entry(vip).or_default().answers.extend(answers);
+                self.seen(medium, by).records.entry(vip).or_default().replies.extend(answers);
             }
             Line::Claimed { by, medium, vip, mac, times_ns } => {
                 let claims = times_ns.into_iter().map(|received_ns| Claim { received_ns, mac });
@@ -128,7 +128,7 @@ impl Observations {
                 });
                 self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
-            Line::Told(report) => self.told.push(report),
+            Line::Told(report) => self.reports.push(report),
         }
     }
 
@@ -191,7 +191,7 @@ enum Line {
         carried: Carried,
         times_ns: Vec<[Nanos; 2]>,
     },
-    Told(Told),
+    Told(LeaseReport),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -220,7 +220,7 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
             // An empty entry keeps a VIP that was never probed in the record.
             lines.push(Line::Asked { by: by(), medium, vip, sent_ns: Vec::new() });
         }
-        for run in record.answers.chunk_by(|previous, next| previous.mac == next.mac) {
+        for run in record.replies.chunk_by(|previous, next| previous.mac == next.mac) {
             lines.extend(run.chunks(INSTANTS_PER_LINE).map(|some| Line::Answered {
                 by: by(),
                 medium,

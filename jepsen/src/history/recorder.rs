@@ -10,11 +10,11 @@ use super::{F, Kind, Nanos, Op, Process};
 pub struct Recorder {
     limit: usize,
     clock: fn() -> Nanos,
-    book: Mutex<Book>,
+    state: Mutex<RecorderState>,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct RecorderState {
     ops: Vec<Op>,
     processes: u64,
     refused: u64,
@@ -23,7 +23,7 @@ struct Book {
 /// The history is full. The run must end, since unrecorded operations can't be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the history is full at {limit} entries; shorten the run, or raise the limit")]
-pub struct Refused {
+pub struct HistoryFull {
     pub limit: usize,
 }
 
@@ -31,13 +31,13 @@ impl Recorder {
     /// Records at most `limit` lines, timestamped by `clock`: `leasehold_lab::now_ns` in a run.
     #[must_use]
     pub fn new(limit: usize, clock: fn() -> Nanos) -> Recorder {
-        Recorder { limit, clock, book: Mutex::default() }
+        Recorder { limit, clock, state: Mutex::default() }
     }
 
     /// Allocates a process number for a new client, or for a client whose last operation ended in
     /// doubt.
     pub fn fresh_process(&self) -> Process {
-        let mut state = self.book();
+        let mut state = self.state();
         state.processes += 1;
         Process::Client(state.processes - 1)
     }
@@ -46,7 +46,7 @@ impl Recorder {
     ///
     /// # Errors
     /// If the history is full. The operation must not be started then.
-    pub fn invoke(&self, process: Process, f: F) -> Result<(), Refused> {
+    pub fn invoke(&self, process: Process, f: F) -> Result<(), HistoryFull> {
         self.write(process, Kind::Invoke, f, None)
     }
 
@@ -54,7 +54,7 @@ impl Recorder {
     ///
     /// # Errors
     /// If the history is full.
-    pub fn ok(&self, process: Process, f: F) -> Result<(), Refused> {
+    pub fn ok(&self, process: Process, f: F) -> Result<(), HistoryFull> {
         self.write(process, Kind::Ok, f, None)
     }
 
@@ -62,7 +62,7 @@ impl Recorder {
     ///
     /// # Errors
     /// If the history is full.
-    pub fn fail(&self, process: Process, f: F, why: &str) -> Result<(), Refused> {
+    pub fn fail(&self, process: Process, f: F, why: &str) -> Result<(), HistoryFull> {
         self.write(process, Kind::Fail, f, Some(why.to_owned()))
     }
 
@@ -71,7 +71,7 @@ impl Recorder {
     ///
     /// # Errors
     /// If the history is full.
-    pub fn info(&self, process: Process, f: F, why: &str) -> Result<(), Refused> {
+    pub fn info(&self, process: Process, f: F, why: &str) -> Result<(), HistoryFull> {
         self.write(process, Kind::Info, f, Some(why.to_owned()))
     }
 
@@ -79,21 +79,21 @@ impl Recorder {
     ///
     /// # Errors
     /// If the history is full.
-    pub fn done(&self, f: F) -> Result<(), Refused> {
+    pub fn done(&self, f: F) -> Result<(), HistoryFull> {
         self.write(Process::Nemesis, Kind::Info, f, None)
     }
 
     /// A copy of the history so far.
     #[must_use]
     pub fn history(&self) -> Vec<Op> {
-        self.book().ops.clone()
+        self.state().ops.clone()
     }
 
     /// How many entries were refused. Unless this is zero, the history is incomplete and proves
     /// nothing.
     #[must_use]
     pub fn refused(&self) -> u64 {
-        self.book().refused
+        self.state().refused
     }
 
     fn write(
@@ -102,19 +102,19 @@ impl Recorder {
         kind: Kind,
         f: F,
         error: Option<String>,
-    ) -> Result<(), Refused> {
-        let mut state = self.book();
+    ) -> Result<(), HistoryFull> {
+        let mut state = self.state();
         if state.ops.len() >= self.limit {
             state.refused += 1;
-            return Err(Refused { limit: self.limit });
+            return Err(HistoryFull { limit: self.limit });
         }
         let index = state.ops.len() as u64;
         state.ops.push(Op { index, time_ns: (self.clock)(), process, kind, f, error });
         Ok(())
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
+    fn state(&self) -> MutexGuard<'_, RecorderState> {
         // Poisoning is harmless: the push is the last step, so a panic leaves no partial entry.
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -102,12 +102,12 @@ pub struct Kernel {
     /// The lines of the IPVS table, in this form: `TCP 192.0.2.1:80 wrr -> 10.0.0.1:80 masq 1`.
     pub services: BTreeSet<String>,
     /// The fence's entry for each VIP.
-    pub gates: BTreeMap<IpAddr, Gate>,
+    pub gates: BTreeMap<IpAddr, FenceEntry>,
 }
 
 /// Whether the fence lets a VIP's traffic pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gate {
+pub struct FenceEntry {
     /// The fence lets the traffic pass until this instant.
     pub deadline_ns: Nanos,
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use leasehold_lab::observer::observation::{Answer, Claim, Record};
+use leasehold_lab::observer::observation::{Claim, Record, Reply};
 use leasehold_lab::{Carried, Frame, Mac, Observation};
 
 use super::*;
@@ -50,12 +50,12 @@ fn everything() -> Vec<Op> {
         let conflict = F::Cas(Cas { if_revision: 4, value: 14, revision: Some(6) });
         recorder.fail(client, conflict, "the configuration is at revision 6, not 4")?;
         recorder.invoke(Process::Nemesis, F::Start(fault()))?;
-        recorder.done(F::Start(fault().told(Outcome::Installed)))?;
+        recorder.done(F::Start(fault().with_outcome(Outcome::Installed)))?;
         recorder.invoke(client, F::Get(Get { vip, by: None }))?;
         recorder.info(client, F::Get(Get { vip, by: Some("rs1".to_owned()) }), "timeout")?;
         recorder.invoke(Process::Nemesis, F::Stop(Fault::new(7, "partition-halves")))?;
-        recorder.done(F::Stop(Fault::new(7, "partition-halves").told(skipped)))?;
-        recorder.done(F::Stop(Fault::new(7, "partition-halves").told(doubt)))?;
+        recorder.done(F::Stop(Fault::new(7, "partition-halves").with_outcome(skipped)))?;
+        recorder.done(F::Stop(Fault::new(7, "partition-halves").with_outcome(doubt)))?;
         let words = vec!["move".to_owned(), "VI_1".to_owned()];
         recorder.invoke(
             recorder.fresh_process(),
@@ -119,7 +119,7 @@ fn a_full_recorder_refuses_entries_and_counts_them() {
     let recorder = Recorder::new(1, ticking);
     let read = || F::Read(Read::default());
     assert_eq!(recorder.invoke(ONE, read()), Ok(()));
-    assert_eq!(recorder.ok(ONE, read()), Err(Refused { limit: 1 }));
+    assert_eq!(recorder.ok(ONE, read()), Err(HistoryFull { limit: 1 }));
     assert_eq!((recorder.refused(), recorder.history().len()), (1, 1));
 }
 
@@ -146,11 +146,11 @@ fn concurrent_threads_record_one_ordered_history() {
 #[test]
 fn observations_round_trip() {
     let mac = |last| Mac([2, 0, 0, 0, 0, last]);
-    let answer = |sent_ns, last| Answer { sent_ns, received_ns: sent_ns + 3, mac: mac(last) };
+    let answer = |sent_ns, last| Reply { sent_ns, received_ns: sent_ns + 3, mac: mac(last) };
     let many = (0..700).map(|at| answer(at * 10, 1));
     let record = Record {
         sent_ns: (0..900).map(|at| at * 10).collect(),
-        answers: many.chain([answer(7_000, 2), answer(7_010, 1)]).collect(),
+        replies: many.chain([answer(7_000, 2), answer(7_010, 1)]).collect(),
         claims: vec![
             Claim { received_ns: 6_999, mac: mac(2) },
             Claim { received_ns: 7_001, mac: mac(1) },
@@ -170,10 +170,10 @@ fn observations_round_trip() {
         BTreeMap::from([(vip("192.0.2.1"), record), (vip("2001:db8::1"), Record::default())]);
     let seen = Observation { started_ns: 1, ended_ns: 9_000, frames_lost: 2, records };
     let source = Source { node: "ds1".to_owned(), run: 3, channel: "status".to_owned() };
-    let report = Told {
+    let report = LeaseReport {
         seen_ns: 5,
         source,
-        word: Word::Serves,
+        word: LeaseEvent::Serves,
         group: "VI_1".to_owned(),
         epoch: 9,
         holder: "ds1".to_owned(),
@@ -181,7 +181,7 @@ fn observations_round_trip() {
     let all = Observations {
         neighbours: BTreeMap::from([("client".to_owned(), seen.clone())]),
         echoes: BTreeMap::from([("client".to_owned(), Observation { frames_lost: 0, ..seen })]),
-        told: vec![report],
+        reports: vec![report],
     };
     assert_eq!(Observations::from_lines(&all.to_lines()), Ok(all));
     let error = Observations::from_lines("{\"line\":\"x\"}").expect_err("no such line");
@@ -203,7 +203,7 @@ fn a_run_round_trips_through_its_folder() -> Result<(), Box<dyn std::error::Erro
     folder.write_observations(&Observations::default())?;
     assert_eq!(folder.end()?, None);
     let kernel = Kernel {
-        gates: BTreeMap::from([("192.0.2.1".parse()?, Gate { deadline_ns: 4 })]),
+        gates: BTreeMap::from([("192.0.2.1".parse()?, FenceEntry { deadline_ns: 4 })]),
         ..Kernel::default()
     };
     let end = Final { kernels: vec![kernel], ..Final::default() };

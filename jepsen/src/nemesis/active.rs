@@ -2,12 +2,12 @@
 
 use leasehold_lab::{LabError, nanos, now_ns};
 
-use super::{Broken, Kind, Package, Planned, World};
+use super::{InjectionResult, Injector, Kind, Planned, World};
 use crate::history::{F, Fault, Outcome, Process};
 
 /// A fault that was attempted, for the run's report.
 #[derive(Clone, Debug)]
-pub struct Noted {
+pub struct FaultRecord {
     pub id: u64,
     pub kind: Kind,
     pub legend: String,
@@ -21,17 +21,17 @@ pub struct Noted {
 /// The active faults, and a record of every fault attempted so far.
 #[derive(Debug, Default)]
 pub struct Active {
-    lasting: Vec<Lasting>,
-    pub noted: Vec<Noted>,
+    faults: Vec<ActiveFault>,
+    pub records: Vec<FaultRecord>,
     /// The worst wake-up delay of a normal-priority thread, in ns: the scheduling delay that the
     /// test machine itself imposed on clients and daemons.
     pub late_ns: u64,
 }
 
 #[derive(Debug)]
-struct Lasting {
+struct ActiveFault {
     fault: Fault,
-    package: Box<dyn Package>,
+    injector: Box<dyn Injector>,
     heal_ns: u64,
     tick_ns: Option<u64>,
 }
@@ -42,25 +42,25 @@ impl Active {
     /// # Errors
     /// If the history is full. A fault that was already injected stays active, and will be healed.
     pub fn inject(&mut self, planned: Planned, world: &mut World) -> Result<(), LabError> {
-        let Planned { kind, length, package: mut injector, .. } = planned;
-        let id = self.noted.len() as u64;
+        let Planned { kind, length, mut injector, .. } = planned;
+        let id = self.records.len() as u64;
         let mut fault = Fault::new(id, &kind.name());
         fault.detail = format!("{}, {} ms", injector.legend(), length.as_millis());
         let from_ns = now_ns();
         write(world.recorder.invoke(Process::Nemesis, F::Start(fault.clone())))?;
-        let injected = injector.inject(world).unwrap_or_else(Broken::from);
+        let injected = injector.inject(world).unwrap_or_else(InjectionResult::from);
         (fault.nodes, fault.effect) = (injected.nodes.clone(), injected.effect);
-        let completed = fault.clone().told(injected.outcome.clone());
+        let completed = fault.clone().with_outcome(injected.outcome.clone());
         let legend = fault.detail.clone();
         let (nodes, outcome) = (injected.nodes, injected.outcome);
-        let record = Noted { id, kind, legend, nodes, outcome, from_ns, until_ns: 0 };
+        let record = FaultRecord { id, kind, legend, nodes, outcome, from_ns, until_ns: 0 };
         if let Outcome::Skipped { .. } = record.outcome {
-            self.noted.push(Noted { until_ns: now_ns(), ..record });
+            self.records.push(FaultRecord { until_ns: now_ns(), ..record });
         } else {
-            self.noted.push(record);
+            self.records.push(record);
             let heal_ns = now_ns() + nanos(length);
             let tick_ns = injector.every().map(|wait| now_ns() + nanos(wait));
-            self.lasting.push(Lasting { fault, package: injector, heal_ns, tick_ns });
+            self.faults.push(ActiveFault { fault, injector, heal_ns, tick_ns });
         }
         write(world.recorder.done(F::Start(completed)))
     }
@@ -69,17 +69,17 @@ impl Active {
     ///
     /// # Errors
     /// If a fault can't be healed.
-    pub fn turn(&mut self, world: &mut World) -> Result<(), LabError> {
-        for place in (0..self.lasting.len()).rev() {
+    pub fn poll(&mut self, world: &mut World) -> Result<(), LabError> {
+        for place in (0..self.faults.len()).rev() {
             let now = now_ns();
-            if self.lasting[place].heal_ns <= now {
+            if self.faults[place].heal_ns <= now {
                 self.heal(place, world)?;
                 continue;
             }
-            let active = &mut self.lasting[place];
+            let active = &mut self.faults[place];
             if active.tick_ns.is_some_and(|at| at <= now) {
-                active.package.tick(world);
-                active.tick_ns = active.package.every().map(|wait| now_ns() + nanos(wait));
+                active.injector.tick(world);
+                active.tick_ns = active.injector.every().map(|wait| now_ns() + nanos(wait));
             }
         }
         Ok(())
@@ -87,23 +87,23 @@ impl Active {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.lasting.is_empty()
+        self.faults.is_empty()
     }
 
     /// Heals every fault, continuing after errors, and returns the errors.
     pub fn heal_all(&mut self, world: &mut World) -> Vec<LabError> {
         let mut failed = Vec::new();
-        while let Some(last) = self.lasting.len().checked_sub(1) {
+        while let Some(last) = self.faults.len().checked_sub(1) {
             failed.extend(self.heal(last, world).err());
         }
         failed
     }
 
     fn heal(&mut self, place: usize, world: &mut World) -> Result<(), LabError> {
-        let mut active = self.lasting.remove(place);
+        let mut active = self.faults.remove(place);
         active.fault.effect = crate::history::Effect::default();
         let begun = world.recorder.invoke(Process::Nemesis, F::Stop(active.fault.clone()));
-        let healed = active.package.heal(world);
+        let healed = active.injector.heal(world);
         // The history records whether the heal worked; the report, whether the fault took effect.
         let (stopped, outcome) = match &healed {
             Ok(outcome) => (Outcome::Installed, outcome.clone()),
@@ -112,7 +112,7 @@ impl Active {
                 (doubt.clone(), doubt)
             }
         };
-        if let Some(record) = self.noted.iter_mut().find(|record| record.id == active.fault.id) {
+        if let Some(record) = self.records.iter_mut().find(|record| record.id == active.fault.id) {
             record.until_ns = now_ns();
             // For some faults, only the heal reveals whether they took effect.
             if record.outcome == Outcome::Installed && outcome != Outcome::Installed {
@@ -120,11 +120,11 @@ impl Active {
             }
         }
         write(begun)?;
-        write(world.recorder.done(F::Stop(active.fault.told(stopped))))?;
+        write(world.recorder.done(F::Stop(active.fault.with_outcome(stopped))))?;
         healed.map(drop)
     }
 }
 
-fn write(written: Result<(), crate::history::Refused>) -> Result<(), LabError> {
+fn write(written: Result<(), crate::history::HistoryFull>) -> Result<(), LabError> {
     written.map_err(|refused| LabError::Argument(refused.to_string()))
 }

@@ -6,48 +6,53 @@ use leasehold_lab::LabError;
 use leasehold_lab::disk::{Disk, Syncs, Unsynced};
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn full(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    faulty_disk(Ill::Full, random, site)
+pub(super) fn full(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    faulty_disk(DiskFault::Full, random, site)
 }
 
-pub(super) fn stall(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    faulty_disk(Ill::Stalled, random, site)
+pub(super) fn stall(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    faulty_disk(DiskFault::Stalled, random, site)
 }
 
-pub(super) fn slow(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn slow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let take = random.between(site.ttl / 50, site.ttl);
-    faulty_disk(Ill::SlowSyncs(take), random, site)
+    faulty_disk(DiskFault::SlowSyncs(take), random, site)
 }
 
-pub(super) fn failing(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let syncs = if random.chance(50) { Syncs::Fail } else { Syncs::FailForGood };
-    faulty_disk(Ill::FailingSyncs(syncs), random, site)
+pub(super) fn failing(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let syncs = if random.chance(50) { Syncs::Fail } else { Syncs::FailPermanently };
+    faulty_disk(DiskFault::FailingSyncs(syncs), random, site)
 }
 
-pub(super) fn unreadable(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    faulty_disk(Ill::FailingReads, random, site)
+pub(super) fn unreadable(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    faulty_disk(DiskFault::FailingReads, random, site)
 }
 
-pub(super) fn torn(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn torn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let unsynced = Unsynced::Torn(random.word());
-    Box::new(Cut { unsynced, machine: false, target: Target::draw(random, site), member: None })
+    Box::new(PowerCut {
+        unsynced,
+        machine: false,
+        target: Target::draw(random, site),
+        member: None,
+    })
 }
 
-pub(super) fn reboot(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn reboot(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let torn = random.chance(50).then(|| random.word());
     let unsynced = torn.map_or(Unsynced::Lost, Unsynced::Torn);
-    Box::new(Cut { unsynced, machine: true, target: Target::draw(random, site), member: None })
+    Box::new(PowerCut { unsynced, machine: true, target: Target::draw(random, site), member: None })
 }
 
-fn faulty_disk(fault: Ill, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    Box::new(IllDisk { ill: fault, target: Target::draw(random, site), member: None, failed: 0 })
+fn faulty_disk(fault: DiskFault, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    Box::new(FaultyDisk { fault, target: Target::draw(random, site), member: None, failed: 0 })
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Ill {
+enum DiskFault {
     Full,
     /// Writes and syncs block.
     Stalled,
@@ -56,79 +61,79 @@ enum Ill {
     FailingReads,
 }
 
-impl Ill {
+impl DiskFault {
     /// Injects the disk fault. For failing syncs, returns the count of failed syncs so far.
-    fn befall(self, disk: &Disk) -> Result<u64, LabError> {
+    fn inject(self, disk: &Disk) -> Result<u64, LabError> {
         match self {
-            Ill::Full => disk.fill()?,
-            Ill::Stalled => disk.stall()?,
-            Ill::SlowSyncs(take) => disk.slow_syncs(take)?,
-            Ill::FailingSyncs(syncs) => return disk.fail_syncs(syncs),
-            Ill::FailingReads => disk.fail_reads(true)?,
+            DiskFault::Full => disk.fill()?,
+            DiskFault::Stalled => disk.stall()?,
+            DiskFault::SlowSyncs(take) => disk.slow_syncs(take)?,
+            DiskFault::FailingSyncs(syncs) => return disk.fail_syncs(syncs),
+            DiskFault::FailingReads => disk.fail_reads(true)?,
         }
         Ok(0)
     }
 
     /// Clears the disk fault. For failing syncs, returns the count of failed syncs so far.
-    fn leave(self, disk: &Disk) -> Result<u64, LabError> {
+    fn clear(self, disk: &Disk) -> Result<u64, LabError> {
         match self {
-            Ill::Full => disk.free()?,
-            Ill::Stalled => disk.thaw()?,
-            Ill::SlowSyncs(_) => disk.slow_syncs(Duration::ZERO)?,
-            Ill::FailingSyncs(_) => return disk.fail_syncs(Syncs::Work),
-            Ill::FailingReads => disk.fail_reads(false)?,
+            DiskFault::Full => disk.free()?,
+            DiskFault::Stalled => disk.thaw()?,
+            DiskFault::SlowSyncs(_) => disk.slow_syncs(Duration::ZERO)?,
+            DiskFault::FailingSyncs(_) => return disk.fail_syncs(Syncs::Work),
+            DiskFault::FailingReads => disk.fail_reads(false)?,
         }
         Ok(0)
     }
 
     fn needs_a_layer(self) -> bool {
         match self {
-            Ill::Full | Ill::Stalled => false,
-            Ill::SlowSyncs(_) | Ill::FailingSyncs(_) | Ill::FailingReads => true,
+            DiskFault::Full | DiskFault::Stalled => false,
+            DiskFault::SlowSyncs(_) | DiskFault::FailingSyncs(_) | DiskFault::FailingReads => true,
         }
     }
 }
 
 /// A fault of the disk that holds a member's data directory.
 #[derive(Debug)]
-struct IllDisk {
-    ill: Ill,
+struct FaultyDisk {
+    fault: DiskFault,
     target: Target,
     member: Option<usize>,
     /// The count of failed syncs before the injection.
     failed: u64,
 }
 
-impl Package for IllDisk {
+impl Injector for FaultyDisk {
     fn legend(&self) -> String {
-        format!("{:?}, {:?}", self.ill, self.target).to_lowercase()
+        format!("{:?}, {:?}", self.fault, self.target).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
-        let disk = disk(world, member, self.ill.needs_a_layer())?;
+        let disk = disk(world, member, self.fault.needs_a_layer())?;
         self.member = Some(member);
-        let done = self.ill.befall(disk).map(|failed| self.failed = failed);
-        Ok(Broken::by(done, vec![world.name(member)]))
+        let done = self.fault.inject(disk).map(|failed| self.failed = failed);
+        Ok(InjectionResult::by(done, vec![world.name(member)]))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         let Some(member) = self.member.take() else { return Ok(Outcome::Installed) };
         let mut failed = 0;
         if let Some(disk) = world.cluster.nodes()[member].disk() {
-            failed = self.ill.leave(disk)?;
+            failed = self.fault.clear(disk)?;
         }
         // A daemon exits if it can't write its log, so restart it if needed.
-        world.revive(member)?;
-        Ok(match self.ill {
-            Ill::FailingSyncs(_) if failed == self.failed => {
+        world.restart_if_down(member)?;
+        Ok(match self.fault {
+            DiskFault::FailingSyncs(_) if failed == self.failed => {
                 Outcome::Indeterminate { reason: "nothing was synced meanwhile".to_owned() }
             }
-            Ill::FailingSyncs(_)
-            | Ill::Full
-            | Ill::Stalled
-            | Ill::SlowSyncs(_)
-            | Ill::FailingReads => Outcome::Installed,
+            DiskFault::FailingSyncs(_)
+            | DiskFault::Full
+            | DiskFault::Stalled
+            | DiskFault::SlowSyncs(_)
+            | DiskFault::FailingReads => Outcome::Installed,
         })
     }
 }
@@ -136,14 +141,14 @@ impl Package for IllDisk {
 /// Kills all of a member's processes during a sync, so that unsynced data is lost or torn. With
 /// `machine` set, it simulates a power loss: the kernel also loses its addresses and the fence.
 #[derive(Debug)]
-struct Cut {
+struct PowerCut {
     unsynced: Unsynced,
     machine: bool,
     target: Target,
     member: Option<usize>,
 }
 
-impl Package for Cut {
+impl Injector for PowerCut {
     fn legend(&self) -> String {
         let what = match self.unsynced {
             Unsynced::Lost => "lost",
@@ -152,7 +157,7 @@ impl Package for Cut {
         format!("what was not synced is {what}, {:?}", self.target).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         disk(world, member, true)?;
         if !world.cluster.is_up(member) {
@@ -166,7 +171,7 @@ impl Package for Cut {
             world.cluster.crash_disk(member, self.unsynced)
         };
         let names = vec![world.name(member)];
-        let mut injected = Broken::by(cut.map(drop), names.clone());
+        let mut injected = InjectionResult::by(cut.map(drop), names.clone());
         if injected.outcome == Outcome::Installed {
             injected.effect = Effect { down: names, ..Effect::default() };
         }
@@ -178,7 +183,7 @@ impl Package for Cut {
         if self.machine {
             world.cluster.power_on(member)?;
         }
-        world.let_go(member)?;
+        world.release(member)?;
         Ok(Outcome::Installed)
     }
 }

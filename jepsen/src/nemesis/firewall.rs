@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use leasehold_lab::{LabError, until};
 
-use super::operator::{say, undrain};
-use super::{Broken, Package, Skipped, Target, World};
+use super::operator::{run_recorded, undrain};
+use super::{InjectionResult, Injector, Skipped, Target, World};
 use crate::history::Outcome;
 use crate::workload::document::Change;
 
@@ -27,11 +27,11 @@ const STEP_WITHIN: Duration = Duration::from_secs(8);
 /// How long a VIP may be down under the firewall. It allows one ttl each to detect the fault, to
 /// elect another leader and to wait out the old leases, plus a second for a busy machine.
 #[must_use]
-pub fn firewall_silence_max(ttl: Duration) -> Duration {
+pub fn firewall_outage_max(ttl: Duration) -> Duration {
     ttl * 3 + Duration::from_secs(1)
 }
 
-pub(super) fn at_leader() -> Box<dyn Package> {
+pub(super) fn at_leader() -> Box<dyn Injector> {
     Box::new(Firewall { member: None })
 }
 
@@ -40,26 +40,26 @@ struct Firewall {
     member: Option<usize>,
 }
 
-impl Package for Firewall {
+impl Injector for Firewall {
     fn legend(&self) -> String {
         "the leader is drained and admits only ssh".to_owned()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        wait_until_whole(world)?;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        wait_until_healthy(world)?;
         let leader = world.resolve(Target::Leader)?;
         let name = world.name(leader);
         if leader < world.site.directors {
-            let desk = world.cluster.desk(leader);
-            let drain = say(&desk, &world.recorder, name.clone(), &["drain", &name]);
-            let drained = matches!(drain.answer(STEP_WITHIN), Some(Ok(_)));
+            let desk = world.cluster.member_cli(leader);
+            let drain = run_recorded(&desk, &world.recorder, name.clone(), &["drain", &name]);
+            let drained = matches!(drain.result(STEP_WITHIN), Some(Ok(_)));
             if !drained || world.resolve(Target::Leader) != Ok(leader) {
                 undrain(world, leader, 0, drained);
                 return Err(Skipped::because("the drain failed, or the leader changed meanwhile"));
             }
         }
         self.member = Some(leader);
-        Ok(Broken::by(world.host(leader).run("nft", &[RULES]).map(drop), vec![name]))
+        Ok(InjectionResult::by(world.host(leader).run("nft", &[RULES]).map(drop), vec![name]))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
@@ -74,8 +74,8 @@ impl Package for Firewall {
 
 /// Waits until every VIP is configured and every member is up. Otherwise an outage left by an
 /// earlier fault would be blamed on the firewall.
-fn wait_until_whole(world: &World) -> Result<(), Skipped> {
-    let order = world.orders.as_ref().and_then(|all| all.place(Change::Wander { to: Some(0) }));
+fn wait_until_healthy(world: &World) -> Result<(), Skipped> {
+    let order = world.orders.as_ref().and_then(|all| all.push(Change::Wander { to: Some(0) }));
     let order = order.ok_or_else(|| Skipped::because("the configuration can't be changed"))?;
     let whole = until("every VIP to be configured and every member to be up", STEP_WITHIN, || {
         // Only the leader knows which members are up.

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use leasehold_lab::LabError;
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn address_removed(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn address_removed(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(AddressRemoved { instance: random.below(site.instances) })
 }
 
-pub(super) fn fence_detached(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn fence_detached(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(FenceDetached { target: Target::director(random, site) })
 }
 
@@ -23,17 +23,17 @@ struct AddressRemoved {
     instance: usize,
 }
 
-impl Package for AddressRemoved {
+impl Injector for AddressRemoved {
     fn legend(&self) -> String {
         format!("ip addr del of the VIP of instance {}", self.instance + 1)
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let holder = world.resolve(Target::Holder(self.instance))?;
         let vip = world.subjects[self.instance].vip;
         let done = world.host(holder).ip(&format!("addr del {vip}/24 dev eth0"));
         done.map_err(|error| Skipped::because(error.to_string()))?;
-        Ok(Broken::installed(vec![world.name(holder)], Effect::default()))
+        Ok(InjectionResult::installed(vec![world.name(holder)], Effect::default()))
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {
@@ -48,12 +48,12 @@ struct FenceDetached {
     target: Target,
 }
 
-impl Package for FenceDetached {
+impl Injector for FenceDetached {
     fn legend(&self) -> String {
         format!("bpftool link detach, {:?}", self.target).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         let Ok(pins) = world.cluster.pin_dir(member) else {
             return Err(Skipped::because("it has no data directory"));
@@ -74,10 +74,10 @@ impl Package for FenceDetached {
                 Err(error) if error.to_string().contains("failed to execute bpftool") => {
                     return Err(Skipped::because("bpftool is not installed"));
                 }
-                Err(error) => return Ok(Broken::in_doubt(names, &error).unfenced()),
+                Err(error) => return Ok(InjectionResult::in_doubt(names, &error).unfenced()),
             }
         }
-        Ok(Broken::installed(names, Effect::default()).unfenced())
+        Ok(InjectionResult::installed(names, Effect::default()).unfenced())
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {

@@ -7,21 +7,25 @@ use std::time::Duration;
 use leasehold_lab::{LabError, Process};
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn cpu_starved(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn cpu_starved(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let percent = 3 + random.below(22);
-    Box::new(Scarce { what: What::Cpu { percent }, target: Target::draw(random, site), cage: None })
+    Box::new(ResourceLimit {
+        resource: Resource::Cpu { percent },
+        target: Target::draw(random, site),
+        cgroup: None,
+    })
 }
 
-pub(super) fn memory_pressure(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn memory_pressure(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let mib = 1 + random.below(16);
     let target = Target::draw(random, site);
-    Box::new(Scarce { what: What::Memory { mib }, target, cage: None })
+    Box::new(ResourceLimit { resource: Resource::Memory { mib }, target, cgroup: None })
 }
 
-pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     // The largest jump imitates an NTP step, a wrong time zone or an empty clock battery.
     let longest = random.pick(&[10, 12 * 3600, 400 * 24 * 3600]);
     let by = random.between(Duration::from_millis(100), Duration::from_secs(longest));
@@ -31,29 +35,29 @@ pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Package> {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum What {
+enum Resource {
     /// The share of one CPU, enforced in periods of 100 ms.
     Cpu { percent: usize },
     /// A limit on further allocations; exceeding it gets a process killed.
     Memory { mib: usize },
 }
 
-impl What {
+impl Resource {
     fn controller(self) -> &'static str {
         match self {
-            What::Cpu { .. } => "cpu",
-            What::Memory { .. } => "memory",
+            Resource::Cpu { .. } => "cpu",
+            Resource::Memory { .. } => "memory",
         }
     }
 
     /// The file and value that set the limit: for cgroup v1, then for cgroup v2.
     fn limits(self) -> [(&'static str, String); 2] {
         match self {
-            What::Cpu { percent } => [
+            Resource::Cpu { percent } => [
                 ("cpu.cfs_quota_us", format!("{}", percent * 1000)),
                 ("cpu.max", format!("{} 100000", percent * 1000)),
             ],
-            What::Memory { mib } => [
+            Resource::Memory { mib } => [
                 ("memory.limit_in_bytes", format!("{}", mib << 20)),
                 ("memory.max", format!("{}", mib << 20)),
             ],
@@ -63,42 +67,45 @@ impl What {
 
 /// Puts all of a member's processes under a CPU or memory limit.
 #[derive(Debug)]
-struct Scarce {
-    what: What,
+struct ResourceLimit {
+    resource: Resource,
     target: Target,
-    cage: Option<(usize, Cage)>,
+    cgroup: Option<(usize, Cgroup)>,
 }
 
-impl Package for Scarce {
+impl Injector for ResourceLimit {
     fn legend(&self) -> String {
-        match self.what {
-            What::Cpu { percent } => format!("{percent} % of a processor, {:?}", self.target),
-            What::Memory { mib } => format!("{mib} MiB more at most, {:?}", self.target),
+        match self.resource {
+            Resource::Cpu { percent } => format!("{percent} % of a processor, {:?}", self.target),
+            Resource::Memory { mib } => format!("{mib} MiB more at most, {:?}", self.target),
         }
         .to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         let Ok(daemon) = world.cluster.daemon(member) else {
             return Err(Skipped::because("nothing of it runs"));
         };
         let name = format!("leasehold-jepsen-{}-{}", std::process::id(), daemon.pid());
-        let cgroup = Cage::make(self.what, &name)?;
+        let cgroup = Cgroup::make(self.resource, &name)?;
         let caught = daemon.tree().iter().filter(|pid| cgroup.take(**pid)).count();
-        self.cage = Some((member, cgroup));
+        self.cgroup = Some((member, cgroup));
         let names = vec![world.name(member)];
         if caught == 0 {
-            return Ok(Broken::in_doubt(names, &"no process could be put under the limit"));
+            return Ok(InjectionResult::in_doubt(
+                names,
+                &"no process could be put under the limit",
+            ));
         }
-        Ok(Broken::installed(names, Effect::default()))
+        Ok(InjectionResult::installed(names, Effect::default()))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
-        if let Some((member, cgroup)) = self.cage.take() {
+        if let Some((member, cgroup)) = self.cgroup.take() {
             drop(cgroup);
             // The OOM killer may have killed the daemon.
-            world.revive(member)?;
+            world.restart_if_down(member)?;
         }
         Ok(Outcome::Installed)
     }
@@ -106,13 +113,13 @@ impl Package for Scarce {
 
 /// A cgroup with a limit. On drop, its processes are moved back out.
 #[derive(Debug)]
-struct Cage {
+struct Cgroup {
     outside: PathBuf,
     inside: PathBuf,
 }
 
-impl Cage {
-    fn make(resource: What, name: &str) -> Result<Cage, String> {
+impl Cgroup {
+    fn make(resource: Resource, name: &str) -> Result<Cgroup, String> {
         let [first, second] = resource.limits();
         let mut why = "no cgroup of this controller can be written".to_owned();
         for (root, (file, limit)) in [
@@ -127,7 +134,7 @@ impl Cage {
                 why = format!("{}: {error}", inside.display());
                 continue;
             }
-            let cgroup = Cage { outside: root, inside };
+            let cgroup = Cgroup { outside: root, inside };
             match fs::write(cgroup.inside.join(file), limit) {
                 Ok(()) => return Ok(cgroup),
                 Err(error) => why = format!("{}: {error}", cgroup.inside.join(file).display()),
@@ -141,7 +148,7 @@ impl Cage {
     }
 }
 
-impl Drop for Cage {
+impl Drop for Cgroup {
     fn drop(&mut self) {
         let inside = fs::read_to_string(self.inside.join("cgroup.procs")).unwrap_or_default();
         for pid in inside.lines() {
@@ -164,7 +171,7 @@ struct ClockJump {
     shifted: Vec<(usize, i64)>,
 }
 
-impl Package for ClockJump {
+impl Injector for ClockJump {
     fn legend(&self) -> String {
         let sign = if self.backwards { "-" } else { "+" };
         let whose = self.target.map_or_else(|| "all".to_owned(), |member| format!("{member:?}"));
@@ -172,7 +179,7 @@ impl Package for ClockJump {
         format!("time of day of {whose} by {sign}{by} ms and back").to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let members = match self.target {
             Some(target) => vec![world.resolve(target)?],
             None => (0..world.site.members).collect(),
@@ -185,7 +192,7 @@ impl Package for ClockJump {
             };
             let daemon = world.cluster.daemon(*member).ok().map(Process::pid);
             // A daemon that is down gets the shifted clock when it starts.
-            if daemon.is_some_and(|pid| world.cluster.is_up(*member) && !clock.is_of(pid)) {
+            if daemon.is_some_and(|pid| world.cluster.is_up(*member) && !clock.is_loaded_by(pid)) {
                 return Err(Skipped::because("a daemon does not load the library of its clock"));
             }
         }
@@ -197,7 +204,7 @@ impl Package for ClockJump {
             }
         }
         let members: Vec<usize> = self.shifted.iter().map(|(member, _)| *member).collect();
-        Ok(Broken::by(done, world.names(&members)))
+        Ok(InjectionResult::by(done, world.names(&members)))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {

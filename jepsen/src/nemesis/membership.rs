@@ -3,17 +3,17 @@
 use leasehold_lab::LabError;
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Effect, F, Outcome, Process, Voters};
 
 /// The maximum number of attempts to rejoin or promote a member.
 const TRIES_MAX: usize = 5;
 
-pub(super) fn rejoin(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn rejoin(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Member { removed: true, target: Target::draw(random, site), gone: None })
 }
 
-pub(super) fn demote(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn demote(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Member { removed: false, target: Target::draw(random, site), gone: None })
 }
 
@@ -26,13 +26,13 @@ struct Member {
     gone: Option<usize>,
 }
 
-impl Package for Member {
+impl Injector for Member {
     fn legend(&self) -> String {
         let what = if self.removed { "removed, joins anew" } else { "vote taken, given back" };
         format!("{what}, {:?}", self.target).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         if let Err(error) = world.cluster.wait_for_voters() {
             let why = error.to_string();
             return Err(Skipped::because(format!("not all are well: {}", first_line(&why))));
@@ -50,9 +50,11 @@ impl Package for Member {
         match world.cluster.cli(others[0], &["member", word, &name]) {
             Ok(_) => {
                 voters(world, &others, true);
-                Ok(Broken::installed(vec![name], Effect::default()))
+                Ok(InjectionResult::installed(vec![name], Effect::default()))
             }
-            Err(error) => Ok(Broken::in_doubt(vec![name], &first_line(&error.to_string()))),
+            Err(error) => {
+                Ok(InjectionResult::in_doubt(vec![name], &first_line(&error.to_string())))
+            }
         }
     }
 
@@ -87,7 +89,7 @@ impl Package for Member {
             }
         }
         if self.removed {
-            world.let_go(member)?;
+            world.release(member)?;
         }
         if let Some(error) = last {
             return Err(error);

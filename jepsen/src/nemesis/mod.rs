@@ -5,17 +5,17 @@
 //! end of a run.
 
 mod active;
+mod address_moved;
 mod disk;
-mod displaced;
 mod firewall;
 mod kernel;
-mod late;
+mod late_answers;
 mod machine;
 mod membership;
-mod moved;
 mod network;
 mod operator;
 mod process;
+mod program_ahead;
 mod schedule;
 mod world;
 
@@ -29,8 +29,8 @@ use leasehold_random::Random;
 use crate::history::{Effect, Outcome};
 
 use self::process::Part;
-pub use active::{Active, Noted};
-pub use firewall::firewall_silence_max;
+pub use active::{Active, FaultRecord};
+pub use firewall::firewall_outage_max;
 pub use schedule::{Generator, Planned, Step};
 pub use world::{Subject, Target, World};
 
@@ -108,7 +108,7 @@ impl Kind {
     /// - An address moves between groups in time only if the cluster is healthy.
     /// - The outage under a firewall is judged only while no other fault could explain it.
     #[must_use]
-    pub fn stands_alone(self) -> bool {
+    pub fn is_exclusive(self) -> bool {
         match self {
             Kind::Rejoin
             | Kind::Demote
@@ -186,7 +186,7 @@ impl Kind {
             // Longer than the allowed outage. Otherwise the heal would hide an outage that never
             // ends.
             Kind::FirewallLeader => {
-                let allowed = firewall_silence_max(ttl);
+                let allowed = firewall_outage_max(ttl);
                 (allowed + ttl * 3, allowed + ttl * 4)
             }
             // Allow extra time for two configuration changes.
@@ -219,7 +219,7 @@ impl Kind {
     }
 
     /// Creates the fault, making all its random choices.
-    fn draw(self, random: &mut Random, site: &Site) -> Box<dyn Package> {
+    fn draw(self, random: &mut Random, site: &Site) -> Box<dyn Injector> {
         match self {
             Kind::KillDaemon => process::kill(Part::Daemon, random, site),
             Kind::KillGuard => process::kill(Part::Guard, random, site),
@@ -243,13 +243,13 @@ impl Kind {
             Kind::Loss => network::loss(random, site),
             Kind::Delay => network::slow(0, random, site),
             Kind::Duplication => network::slow(20, random, site),
-            Kind::LateAnswers => late::answers(random, site),
+            Kind::LateAnswers => late_answers::answers(random, site),
             Kind::RateLimit => network::narrow(random, site),
             Kind::LossBursts => network::bursts(random, site),
             Kind::LinkFlap => network::link_flap(random, site),
             Kind::AddressRemoved => kernel::address_removed(random, site),
             Kind::FenceDetached => kernel::fence_detached(random, site),
-            Kind::ProgramAhead => displaced::program_ahead(random, site),
+            Kind::ProgramAhead => program_ahead::program_ahead(random, site),
             Kind::DiskFull => disk::full(random, site),
             Kind::DiskStall => disk::stall(random, site),
             Kind::FsyncSlow => disk::slow(random, site),
@@ -265,7 +265,7 @@ impl Kind {
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),
-            Kind::AddressMoved => moved::address(random, site),
+            Kind::AddressMoved => address_moved::address(random, site),
         }
     }
 }
@@ -283,7 +283,7 @@ pub struct Site {
 
 /// The result of an attempt to inject a fault.
 #[derive(Clone, Debug)]
-pub struct Broken {
+pub struct InjectionResult {
     pub outcome: Outcome,
     /// The affected nodes.
     pub nodes: Vec<String>,
@@ -291,28 +291,28 @@ pub struct Broken {
     pub effect: Effect,
 }
 
-impl Broken {
-    fn installed(nodes: Vec<String>, effect: Effect) -> Broken {
-        Broken { outcome: Outcome::Installed, nodes, effect }
+impl InjectionResult {
+    fn installed(nodes: Vec<String>, effect: Effect) -> InjectionResult {
+        InjectionResult { outcome: Outcome::Installed, nodes, effect }
     }
 
     /// Installed if the injection succeeded; in doubt if it failed partway.
-    fn by(done: Result<(), impl ToString>, nodes: Vec<String>) -> Broken {
+    fn by(done: Result<(), impl ToString>, nodes: Vec<String>) -> InjectionResult {
         match done {
-            Ok(()) => Broken::installed(nodes, Effect::default()),
-            Err(why) => Broken::in_doubt(nodes, &why),
+            Ok(()) => InjectionResult::installed(nodes, Effect::default()),
+            Err(why) => InjectionResult::in_doubt(nodes, &why),
         }
     }
 
     /// Records that the fence of the affected nodes is disabled until their daemons restore it.
-    fn unfenced(mut self) -> Broken {
+    fn unfenced(mut self) -> InjectionResult {
         self.effect.unfenced_ns = nanos(FENCE_RESTORED_WITHIN);
         self
     }
 
-    fn in_doubt(nodes: Vec<String>, why: &impl ToString) -> Broken {
+    fn in_doubt(nodes: Vec<String>, why: &impl ToString) -> InjectionResult {
         let outcome = Outcome::Indeterminate { reason: why.to_string() };
-        Broken { outcome, nodes, effect: Effect::default() }
+        InjectionResult { outcome, nodes, effect: Effect::default() }
     }
 }
 
@@ -332,15 +332,15 @@ impl From<String> for Skipped {
     }
 }
 
-impl From<Skipped> for Broken {
-    fn from(Skipped(reason): Skipped) -> Broken {
+impl From<Skipped> for InjectionResult {
+    fn from(Skipped(reason): Skipped) -> InjectionResult {
         let outcome = Outcome::Skipped { reason };
-        Broken { outcome, nodes: Vec::new(), effect: Effect::default() }
+        InjectionResult { outcome, nodes: Vec::new(), effect: Effect::default() }
     }
 }
 
 /// A fault whose random choices are made, ready to be injected and healed.
-pub trait Package: Debug {
+pub trait Injector: Debug {
     /// Describes the fault's parameters for the timeline.
     fn legend(&self) -> String;
 
@@ -348,7 +348,7 @@ pub trait Package: Debug {
     ///
     /// # Errors
     /// If the fault has no target, or a tool that it needs is missing. Nothing was changed then.
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped>;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped>;
 
     /// How often `tick` is called while the fault is active; `None` for never.
     fn every(&self) -> Option<Duration> {

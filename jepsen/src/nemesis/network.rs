@@ -2,88 +2,88 @@
 
 use std::time::Duration;
 
-use leasehold_lab::relay::{Manners, Relay};
+use leasehold_lab::relay::{Impairments, Relay};
 use leasehold_lab::{End, Host, LabError};
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Direction, Effect, Outcome};
 
-pub(super) fn link_flap(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn link_flap(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let end = if random.chance(50) { End::Bridge } else { End::Host };
     let target = Target::director(random, site);
     let every = random.between(site.ttl / 10, site.ttl);
     Box::new(LinkFlap { target, end, every, member: None, is_down: false })
 }
 
-pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let percent = u8::try_from(5 + random.below(60)).unwrap_or(30);
     Box::new(Loss { target: Target::draw(random, site), percent, member: None })
 }
 
 /// A rate-limited link, which drops the frames that overflow its queue.
-pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     // The lowest rate is saturated by heartbeats alone, and the highest only by a large
     // configuration.
     let bytes_per_s = 4_000 << random.below(8);
-    relayed(Manners { bytes_per_s, ..Manners::default() }, random, site)
+    relayed(Impairments { bytes_per_s, ..Impairments::default() }, random, site)
 }
 
 /// Bursts of frame loss between long lossless periods.
-pub(super) fn bursts(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn bursts(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let burst_permille = u16::try_from(1 + random.below(60)).unwrap_or(30);
     let burst_frames = u16::try_from(2 + random.below(100)).unwrap_or(30);
-    relayed(Manners { burst_permille, burst_frames, ..Manners::default() }, random, site)
+    relayed(Impairments { burst_permille, burst_frames, ..Impairments::default() }, random, site)
 }
 
-fn relayed(manners: Manners, random: &mut Random, site: &Site) -> Box<dyn Package> {
+fn relayed(manners: Impairments, random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let target = Target::draw(random, site);
     Box::new(Slow { target, manners, seed: random.word(), relays: Vec::new() })
 }
 
 /// Delays and reorders frames, and duplicates `repeated_percent` of them.
-pub(super) fn slow(repeated_percent: u8, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let manners = Manners {
+pub(super) fn slow(repeated_percent: u8, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let manners = Impairments {
         delay: random.between(Duration::ZERO, site.ttl / 8),
         jitter: random.between(Duration::from_millis(1), site.ttl / 4),
         repeated_percent,
-        ..Manners::default()
+        ..Impairments::default()
     };
     relayed(manners, random, site)
 }
 
-pub(super) fn halves(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn halves(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     partition(Shape::Halves(order(random, site)), None)
 }
 
-pub(super) fn bridge(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn bridge(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     partition(Shape::Bridge(order(random, site)), None)
 }
 
-pub(super) fn one_way_out(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn one_way_out(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     partition(Shape::Out(Target::draw(random, site)), None)
 }
 
-pub(super) fn one_way_in(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn one_way_in(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     partition(Shape::In(Target::draw(random, site)), None)
 }
 
-pub(super) fn isolate(target: Target) -> Box<dyn Package> {
+pub(super) fn isolate(target: Target) -> Box<dyn Injector> {
     partition(Shape::Alone(target), None)
 }
 
-pub(super) fn flapping(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn flapping(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let every = random.between(site.ttl / 10, site.ttl);
     partition(Shape::Alone(Target::draw(random, site)), Some(every))
 }
 
-fn partition(shape: Shape, flaps: Option<Duration>) -> Box<dyn Package> {
-    Box::new(Partition { shape, flaps, ways: Vec::new(), is_cut: false })
+fn partition(shape: Shape, flaps: Option<Duration>) -> Box<dyn Injector> {
+    Box::new(Partition { shape, flaps, paths: Vec::new(), is_cut: false })
 }
 
 /// All directed paths between the target and its peers.
-pub(super) fn ways_of(target: Target, world: &World) -> Result<Vec<(usize, usize)>, String> {
-    Shape::Alone(target).ways(world)
+pub(super) fn paths_of(target: Target, world: &World) -> Result<Vec<(usize, usize)>, String> {
+    Shape::Alone(target).paths(world)
 }
 
 fn order(random: &mut Random, site: &Site) -> Vec<usize> {
@@ -107,7 +107,7 @@ enum Shape {
 }
 
 impl Shape {
-    fn ways(&self, world: &World) -> Result<Vec<(usize, usize)>, String> {
+    fn paths(&self, world: &World) -> Result<Vec<(usize, usize)>, String> {
         let both = |left: &[usize], right: &[usize]| {
             let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b)));
             pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect::<Vec<_>>()
@@ -143,11 +143,11 @@ struct Partition {
     shape: Shape,
     /// The interval at which the partition toggles.
     flaps: Option<Duration>,
-    ways: Vec<(usize, usize)>,
+    paths: Vec<(usize, usize)>,
     is_cut: bool,
 }
 
-impl Package for Partition {
+impl Injector for Partition {
     fn legend(&self) -> String {
         match self.flaps {
             None => format!("{:?}", self.shape).to_lowercase(),
@@ -156,21 +156,21 @@ impl Package for Partition {
         }
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        self.ways = self.shape.ways(world)?;
-        let mut members: Vec<usize> = self.ways.iter().map(|(from, _)| *from).collect();
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        self.paths = self.shape.paths(world)?;
+        let mut members: Vec<usize> = self.paths.iter().map(|(from, _)| *from).collect();
         members.sort_unstable();
         members.dedup();
         let names = world.names(&members);
         self.is_cut = true;
-        if let Err(error) = world.cut(&self.ways) {
-            return Ok(Broken::in_doubt(names, &error));
+        if let Err(error) = world.cut(&self.paths) {
+            return Ok(InjectionResult::in_doubt(names, &error));
         }
         let effect = match self.flaps {
             Some(_) => Effect::default(),
-            None => cut(world, &self.ways),
+            None => cut(world, &self.paths),
         };
-        Ok(Broken::installed(names, effect))
+        Ok(InjectionResult::installed(names, effect))
     }
 
     fn every(&self) -> Option<Duration> {
@@ -180,16 +180,16 @@ impl Package for Partition {
     fn tick(&mut self, world: &mut World) {
         // Errors are ignored here; a lasting one shows at the heal.
         if self.is_cut {
-            let _ = world.mend(&self.ways);
+            let _ = world.restore_paths(&self.paths);
         } else {
-            let _ = world.cut(&self.ways);
+            let _ = world.cut(&self.paths);
         }
         self.is_cut = !self.is_cut;
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         if std::mem::take(&mut self.is_cut) {
-            world.mend(&self.ways)?;
+            world.restore_paths(&self.paths)?;
         }
         Ok(Outcome::Installed)
     }
@@ -219,15 +219,15 @@ impl Loss {
     }
 }
 
-impl Package for Loss {
+impl Injector for Loss {
     fn legend(&self) -> String {
         format!("{} % of what {:?} sends and gets", self.percent, self.target)
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         self.member = Some(member);
-        Ok(Broken::by(self.set(world, member, self.percent), vec![world.name(member)]))
+        Ok(InjectionResult::by(self.set(world, member, self.percent), vec![world.name(member)]))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
@@ -242,17 +242,17 @@ impl Package for Loss {
 #[derive(Debug)]
 struct Slow {
     target: Target,
-    manners: Manners,
+    manners: Impairments,
     seed: u64,
     relays: Vec<Relay>,
 }
 
-impl Package for Slow {
+impl Injector for Slow {
     fn legend(&self) -> String {
         format!("{}, {:?}", self.manners, self.target)
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         let others = world.others(member);
         let lan = &world.cluster.lan;
@@ -264,11 +264,11 @@ impl Package for Slow {
         for (nth, (from, to)) in (0_u64..).zip(paths) {
             match lan.relay(from, &to, self.manners, self.seed.wrapping_add(nth)) {
                 Ok(relay) => self.relays.push(relay),
-                Err(error) => return Ok(Broken::in_doubt(names, &error)),
+                Err(error) => return Ok(InjectionResult::in_doubt(names, &error)),
             }
         }
         // Only traffic between members is affected, not that of clients.
-        Ok(Broken::installed(names, Effect::default()))
+        Ok(InjectionResult::installed(names, Effect::default()))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
@@ -307,15 +307,15 @@ impl LinkFlap {
     }
 }
 
-impl Package for LinkFlap {
+impl Injector for LinkFlap {
     fn legend(&self) -> String {
         format!("{:?}'s end, {:?}, every {} ms", self.end, self.target, self.every.as_millis())
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         self.member = Some(member);
-        Ok(Broken::by(self.set(world, true), vec![world.name(member)]))
+        Ok(InjectionResult::by(self.set(world, true), vec![world.name(member)]))
     }
 
     fn every(&self) -> Option<Duration> {

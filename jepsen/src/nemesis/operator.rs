@@ -4,27 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_lab::LabError;
-use leasehold_lab::cluster::{Desk, Errand};
+use leasehold_lab::cluster::{BackgroundCommand, MemberCli};
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Command, Effect, F, Outcome, Recorder};
-use crate::workload::document::{Change, Order};
+use crate::workload::document::{Change, QueuedChange};
 
 /// Timeout for `undrain`. After a timeout, the command is repeated at the end of the run.
 const UNDRAIN_WITHIN: Duration = Duration::from_secs(8);
 
-pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let (instance, to) = (random.below(site.instances), random.below(site.directors));
-    Box::new(Move { instance, to, word: random.word(), errand: None })
+    Box::new(Move { instance, to, choice: random.word(), errand: None })
 }
 
-pub(super) fn drain(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn drain(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let target = Target::director(random, site);
-    Box::new(Drain { target, word: random.word(), errand: None, drained: None })
+    Box::new(Drain { target, choice: random.word(), errand: None, drained: None })
 }
 
-pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Package> {
+pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let (first, then) = match random.below(3) {
         0 => {
             let instance = random.below(site.instances);
@@ -45,11 +45,16 @@ pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Package> {
 
 /// Runs a command in the background, and records it in the history. An error is recorded as in
 /// doubt.
-pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[&str]) -> Errand {
+pub(super) fn run_recorded(
+    desk: &MemberCli,
+    recorder: &Arc<Recorder>,
+    node: String,
+    words: &[&str],
+) -> BackgroundCommand {
     let recorder = Arc::clone(recorder);
     let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
     let what = words.join(" ");
-    desk.errand(&what, move |desk| {
+    desk.spawn(&what, move |desk| {
         let me = recorder.fresh_process();
         let command = || F::Command(Command { words: words.clone(), node: Some(node.clone()) });
         // Ignore the error: a full history ends the run elsewhere.
@@ -64,8 +69,8 @@ pub(super) fn say(desk: &Desk, recorder: &Arc<Recorder>, node: String, words: &[
 }
 
 /// The outcome of a background command, without waiting any longer for it.
-fn outcome(errand: Option<Errand>) -> Outcome {
-    let reason = match errand.map(|errand| errand.answer(Duration::ZERO)) {
+fn outcome(errand: Option<BackgroundCommand>) -> Outcome {
+    let reason = match errand.map(|errand| errand.result(Duration::ZERO)) {
         Some(Some(Ok(_))) => return Outcome::Installed,
         Some(Some(Err(error))) => error.to_string(),
         Some(None) => "not answered in time".to_owned(),
@@ -79,21 +84,21 @@ fn outcome(errand: Option<Errand>) -> Outcome {
 struct Move {
     instance: usize,
     to: usize,
-    word: u64,
-    errand: Option<Errand>,
+    choice: u64,
+    errand: Option<BackgroundCommand>,
 }
 
-impl Package for Move {
+impl Injector for Move {
     fn legend(&self) -> String {
         format!("move of instance {} to director {}", self.instance + 1, self.to + 1)
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        let (member, desk) = world.desk(self.word)?;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        let (member, desk) = world.desk(self.choice)?;
         let (instance, to) = (world.subjects[self.instance].name.clone(), world.name(self.to));
         let words = ["move", &instance, "--to", &to];
-        self.errand = Some(say(&desk, &world.recorder, world.name(member), &words));
-        Ok(Broken::installed(vec![to], Effect::default()))
+        self.errand = Some(run_recorded(&desk, &world.recorder, world.name(member), &words));
+        Ok(InjectionResult::installed(vec![to], Effect::default()))
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {
@@ -105,29 +110,30 @@ impl Package for Move {
 #[derive(Debug)]
 struct Drain {
     target: Target,
-    word: u64,
-    errand: Option<Errand>,
+    choice: u64,
+    errand: Option<BackgroundCommand>,
     drained: Option<usize>,
 }
 
-impl Package for Drain {
+impl Injector for Drain {
     fn legend(&self) -> String {
         format!("drain of {:?}", self.target).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let director = world.resolve(self.target)?;
-        let (member, desk) = world.desk(self.word)?;
+        let (member, desk) = world.desk(self.choice)?;
         let name = world.name(director);
         self.drained = Some(director);
-        self.errand = Some(say(&desk, &world.recorder, world.name(member), &["drain", &name]));
-        Ok(Broken::installed(vec![name], Effect::default()))
+        self.errand =
+            Some(run_recorded(&desk, &world.recorder, world.name(member), &["drain", &name]));
+        Ok(InjectionResult::installed(vec![name], Effect::default()))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         let done = outcome(self.errand.take());
         let Some(director) = self.drained.take() else { return Ok(done) };
-        undrain(world, director, self.word, done == Outcome::Installed);
+        undrain(world, director, self.choice, done == Outcome::Installed);
         Ok(done)
     }
 }
@@ -137,11 +143,11 @@ impl Package for Drain {
 pub(super) fn undrain(world: &mut World, director: usize, choice: u64, drain_answered: bool) {
     let words = ["undrain".to_owned(), world.name(director)];
     let asked = world.desk(choice).ok().map(|(member, desk)| {
-        say(&desk, &world.recorder, world.name(member), &[&words[0], &words[1]])
+        run_recorded(&desk, &world.recorder, world.name(member), &[&words[0], &words[1]])
     });
-    let undone = matches!(asked.and_then(|errand| errand.answer(UNDRAIN_WITHIN)), Some(Ok(_)));
+    let undone = matches!(asked.and_then(|errand| errand.result(UNDRAIN_WITHIN)), Some(Ok(_)));
     if !undone || !drain_answered {
-        world.debts.push(words.to_vec());
+        world.pending_commands.push(words.to_vec());
     }
 }
 
@@ -150,10 +156,10 @@ pub(super) fn undrain(world: &mut World, director: usize, choice: u64, drain_ans
 struct Churn {
     first: Change,
     then: Option<Change>,
-    orders: Vec<Order>,
+    orders: Vec<QueuedChange>,
 }
 
-impl Package for Churn {
+impl Injector for Churn {
     fn legend(&self) -> String {
         match &self.then {
             None => format!("{:?}", self.first),
@@ -162,21 +168,21 @@ impl Package for Churn {
         .to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let Some(orders) = &world.orders else { return Err(Skipped::because("nobody changes it")) };
-        match orders.place(self.first.clone()) {
+        match orders.push(self.first.clone()) {
             Some(order) => self.orders.push(order),
             None => return Err(Skipped::because("too many changes wait already")),
         }
-        Ok(Broken::installed(Vec::new(), Effect::default()))
+        Ok(InjectionResult::installed(Vec::new(), Effect::default()))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         if let (Some(orders), Some(then)) = (&world.orders, self.then.take()) {
             // If the queue is full, the address is put back at the end of the run.
-            self.orders.extend(orders.place(then));
+            self.orders.extend(orders.push(then));
         }
-        let done = self.orders.first().is_some_and(Order::is_done);
+        let done = self.orders.first().is_some_and(QueuedChange::is_done);
         Ok(if done {
             Outcome::Installed
         } else {

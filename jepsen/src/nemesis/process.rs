@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lab::{LabError, Process, Signal};
 use leasehold_random::Random;
 
-use super::{Broken, Package, Site, Skipped, Target, World};
+use super::{InjectionResult, Injector, Site, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
 /// How long to wait for a daemon to exit after SIGTERM.
@@ -41,51 +41,51 @@ impl Part {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Whom {
+enum Targets {
     One(Target),
     Everyone,
 }
 
-impl Whom {
+impl Targets {
     fn resolve(self, world: &World) -> Result<Vec<usize>, String> {
         match self {
-            Whom::One(target) => world.resolve(target).map(|member| vec![member]),
-            Whom::Everyone => Ok((0..world.site.members).collect()),
+            Targets::One(target) => world.resolve(target).map(|member| vec![member]),
+            Targets::Everyone => Ok((0..world.site.members).collect()),
         }
     }
 }
 
-pub(super) fn kill(part: Part, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let targets = Whom::One(Target::draw(random, site));
-    Box::new(Kill { part, whom: targets, down: Vec::new() })
+pub(super) fn kill(part: Part, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let targets = Targets::One(Target::draw(random, site));
+    Box::new(Kill { part, targets, down: Vec::new() })
 }
 
-pub(super) fn kill_all() -> Box<dyn Package> {
-    Box::new(Kill { part: Part::Both, whom: Whom::Everyone, down: Vec::new() })
+pub(super) fn kill_all() -> Box<dyn Injector> {
+    Box::new(Kill { part: Part::Both, targets: Targets::Everyone, down: Vec::new() })
 }
 
-pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let targets = Whom::One(Target::draw(random, site));
-    Box::new(Stop { part, whom: targets, stopped: Vec::new() })
+pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let targets = Targets::One(Target::draw(random, site));
+    Box::new(Stop { part, targets, stopped: Vec::new() })
 }
 
 /// Freezes every member, as when the host of their virtual machines pauses.
-pub(super) fn stop_all() -> Box<dyn Package> {
-    Box::new(Stop { part: Part::Both, whom: Whom::Everyone, stopped: Vec::new() })
+pub(super) fn stop_all() -> Box<dyn Injector> {
+    Box::new(Stop { part: Part::Both, targets: Targets::Everyone, stopped: Vec::new() })
 }
 
-pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let targets = Whom::One(Target::draw(random, site));
-    Box::new(Restart { whom: targets, down: Vec::new() })
+pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let targets = Targets::One(Target::draw(random, site));
+    Box::new(Restart { targets, down: Vec::new() })
 }
 
 /// Stops a holder with SIGTERM, so that its open flows reach a host without a daemon.
-pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Package> {
-    let targets = Whom::One(Target::Holder(random.below(site.instances)));
-    Box::new(Restart { whom: targets, down: Vec::new() })
+pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let targets = Targets::One(Target::Holder(random.below(site.instances)));
+    Box::new(Restart { targets, down: Vec::new() })
 }
 
-pub(super) fn rolling() -> Box<dyn Package> {
+pub(super) fn rolling() -> Box<dyn Injector> {
     Box::new(Rolling { next: 0, waiting: 0, down: None })
 }
 
@@ -93,18 +93,18 @@ pub(super) fn rolling() -> Box<dyn Package> {
 #[derive(Debug)]
 struct Kill {
     part: Part,
-    whom: Whom,
+    targets: Targets,
     /// The members that are kept down until the heal.
     down: Vec<usize>,
 }
 
-impl Package for Kill {
+impl Injector for Kill {
     fn legend(&self) -> String {
-        format!("kill -9 of {:?}, {:?}", self.part, self.whom).to_lowercase()
+        format!("kill -9 of {:?}, {:?}", self.part, self.targets).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        let members = self.whom.resolve(world)?;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        let members = self.targets.resolve(world)?;
         let (mut killed, mut doubt) = (Vec::new(), None);
         for member in &members {
             let Ok(daemon) = world.cluster.daemon(*member) else { continue };
@@ -127,8 +127,8 @@ impl Package for Kill {
         }
         let names = world.names(&killed);
         Ok(match doubt {
-            Some(error) => Broken::in_doubt(names, &error),
-            None => Broken::installed(names, down(&world.names(&self.down))),
+            Some(error) => InjectionResult::in_doubt(names, &error),
+            None => InjectionResult::installed(names, down(&world.names(&self.down))),
         })
     }
 
@@ -141,17 +141,17 @@ impl Package for Kill {
 #[derive(Debug)]
 struct Stop {
     part: Part,
-    whom: Whom,
+    targets: Targets,
     stopped: Vec<(usize, Vec<i32>)>,
 }
 
-impl Package for Stop {
+impl Injector for Stop {
     fn legend(&self) -> String {
-        format!("SIGSTOP of {:?}, {:?}", self.part, self.whom).to_lowercase()
+        format!("SIGSTOP of {:?}, {:?}", self.part, self.targets).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        let members = self.whom.resolve(world)?;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        let members = self.targets.resolve(world)?;
         let (mut names, mut doubt) = (Vec::new(), None);
         for member in members {
             let Ok(daemon) = world.cluster.daemon(member) else { continue };
@@ -170,10 +170,12 @@ impl Package for Stop {
             }
         }
         match doubt {
-            Some(error) => Ok(Broken::in_doubt(names, &error)),
+            Some(error) => Ok(InjectionResult::in_doubt(names, &error)),
             None if names.is_empty() => Err(Skipped::because("nothing of it runs")),
-            None if self.part.has_daemon() => Ok(Broken::installed(names.clone(), down(&names))),
-            None => Ok(Broken::installed(names, Effect::default())),
+            None if self.part.has_daemon() => {
+                Ok(InjectionResult::installed(names.clone(), down(&names)))
+            }
+            None => Ok(InjectionResult::installed(names, Effect::default())),
         }
     }
 
@@ -196,17 +198,17 @@ impl Package for Stop {
 /// starts it again.
 #[derive(Debug)]
 struct Restart {
-    whom: Whom,
+    targets: Targets,
     down: Vec<usize>,
 }
 
-impl Package for Restart {
+impl Injector for Restart {
     fn legend(&self) -> String {
-        format!("SIGTERM, {:?}", self.whom).to_lowercase()
+        format!("SIGTERM, {:?}", self.targets).to_lowercase()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
-        let members = self.whom.resolve(world)?;
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        let members = self.targets.resolve(world)?;
         for member in members {
             let signalled =
                 world.cluster.daemon(member).and_then(|daemon| daemon.kill(Signal::SIGTERM));
@@ -219,7 +221,7 @@ impl Package for Restart {
             return Err(Skipped::because("nothing of it runs"));
         }
         // The shutdown takes an unknown time, so no effect is certain.
-        Ok(Broken::installed(world.names(&self.down), Effect::default()))
+        Ok(InjectionResult::installed(world.names(&self.down), Effect::default()))
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
@@ -247,24 +249,24 @@ struct Rolling {
 }
 
 impl Rolling {
-    const LOOK_EVERY: Duration = Duration::from_millis(100);
+    const POLL_EVERY: Duration = Duration::from_millis(100);
     /// After this many polls, the next member is restarted anyway. A real operator would stop
     /// instead.
-    const LOOKS_MAX: usize = 80;
+    const POLLS_MAX: usize = 80;
 }
 
-impl Package for Rolling {
+impl Injector for Rolling {
     fn legend(&self) -> String {
         "SIGTERM and start, one member after the other".to_owned()
     }
 
-    fn inject(&mut self, world: &mut World) -> Result<Broken, Skipped> {
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let all: Vec<usize> = (0..world.site.members).collect();
-        Ok(Broken::installed(world.names(&all), Effect::default()))
+        Ok(InjectionResult::installed(world.names(&all), Effect::default()))
     }
 
     fn every(&self) -> Option<Duration> {
-        Some(Self::LOOK_EVERY)
+        Some(Self::POLL_EVERY)
     }
 
     fn tick(&mut self, world: &mut World) {
@@ -278,13 +280,13 @@ impl Package for Rolling {
                     let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
                     nodes.iter().any(|node| node["name"] == *name && node["state"] == "up")
                 });
-                if voting || self.waiting > Self::LOOKS_MAX {
+                if voting || self.waiting > Self::POLLS_MAX {
                     self.down = None;
                 }
             }
             Some(member) => {
                 // A failure shows as a member that stays down.
-                let _ = world.revive(member);
+                let _ = world.restart_if_down(member);
             }
             None if self.next < world.site.members => {
                 let member = self.next;
@@ -301,7 +303,7 @@ impl Package for Rolling {
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
-        (0..world.site.members).try_for_each(|member| world.revive(member))?;
+        (0..world.site.members).try_for_each(|member| world.restart_if_down(member))?;
         let left = world.site.members - self.next;
         Ok(if left == 0 {
             Outcome::Installed
@@ -313,7 +315,7 @@ impl Package for Rolling {
 
 fn start_again(members: Vec<usize>, world: &mut World) -> Result<Outcome, LabError> {
     for member in members {
-        world.let_go(member)?;
+        world.release(member)?;
     }
     Ok(Outcome::Installed)
 }

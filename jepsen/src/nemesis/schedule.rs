@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_random::Random;
 
-use super::{Kind, Package, Site};
+use super::{Injector, Kind, Site};
 
 /// A set of overlapping faults, and the pause before them.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Planned {
     /// The delay from the start of the step.
     pub after: Duration,
     pub length: Duration,
-    pub package: Box<dyn Package>,
+    pub injector: Box<dyn Injector>,
 }
 
 /// Gives the same steps for the same seed, kinds and site.
@@ -47,7 +47,7 @@ impl Generator {
     pub fn step(&mut self) -> Step {
         let first = self.next_kind();
         let mut kinds = vec![first];
-        if !first.stands_alone() {
+        if !first.is_exclusive() {
             // Half of the steps have one fault, 40 % have two, and 10 % have three.
             let extra_faults = match self.random.below(10) {
                 0..=4 => 0,
@@ -55,7 +55,7 @@ impl Generator {
                 _ => 2,
             };
             let combinable: Vec<Kind> =
-                self.kinds.iter().copied().filter(|kind| !kind.stands_alone()).collect();
+                self.kinds.iter().copied().filter(|kind| !kind.is_exclusive()).collect();
             kinds.extend((0..extra_faults).map(|_| self.random.pick(&combinable)));
         }
         let faults = (0..).zip(kinds).map(|(nth, kind)| self.plan(nth, kind)).collect();
@@ -77,7 +77,7 @@ impl Generator {
         };
         let length = kind.length(&mut self.random, &self.site);
         let injector = kind.draw(&mut self.random, &self.site);
-        Planned { kind, after, length, package: injector }
+        Planned { kind, after, length, injector }
     }
 
     fn next_kind(&mut self) -> Kind {
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn an_exclusive_fault_is_never_combined() {
         for step in steps(5, 300) {
-            let alone = step.faults.iter().any(|fault| fault.kind.stands_alone());
+            let alone = step.faults.iter().any(|fault| fault.kind.is_exclusive());
             assert!(!alone || step.faults.len() == 1, "{step:?}");
         }
     }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Desk};
+use leasehold_lab::cluster::{Cluster, MemberCli};
 use leasehold_lab::{Host, LabError, until};
 use leasehold_random::Random;
 use serde_json::Value;
 
 use super::Site;
 use crate::history::Recorder;
-use crate::workload::document::Orders;
+use crate::workload::document::ChangeQueue;
 
 /// Timeout for a member's status. After it, the next member is tried.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
@@ -67,9 +67,9 @@ pub struct World {
     /// How often each member's daemon was started.
     pub runs: Arc<Vec<AtomicU64>>,
     /// Commands, such as `undrain`, that must still be run at the end to restore the cluster.
-    pub debts: Vec<Vec<String>>,
+    pub pending_commands: Vec<Vec<String>>,
     /// The queue of configuration changes for the clients.
-    pub orders: Option<Orders>,
+    pub orders: Option<ChangeQueue>,
     /// For each member, how many faults keep its daemon from running.
     held: BTreeMap<usize, usize>,
     /// For each directed path, how many faults cut it.
@@ -91,7 +91,7 @@ impl World {
             site,
             recorder,
             runs: Arc::new(runs),
-            debts: Vec::new(),
+            pending_commands: Vec::new(),
             orders: None,
             held: BTreeMap::new(),
             cuts: BTreeMap::new(),
@@ -127,8 +127,8 @@ impl World {
             return Some(seen);
         }
         self.answering().into_iter().find_map(|member| {
-            let errand = self.cluster.desk(member).send(&["status", "--json"]);
-            let text = errand.answer(ANSWER_WITHIN)?.ok()?;
+            let errand = self.cluster.member_cli(member).run_in_background(&["status", "--json"]);
+            let text = errand.result(ANSWER_WITHIN)?.ok()?;
             serde_json::from_str(&text).ok()
         })
     }
@@ -158,11 +158,11 @@ impl World {
     }
 
     /// Picks a running member to send a command to, by the random number `choice`.
-    pub(super) fn desk(&self, choice: u64) -> Result<(usize, Desk), String> {
+    pub(super) fn desk(&self, choice: u64) -> Result<(usize, MemberCli), String> {
         let up = self.answering();
         let picked = up.get(usize::try_from(choice).unwrap_or(0) % up.len().max(1));
         let member = picked.ok_or_else(|| "no member runs".to_owned())?;
-        Ok((*member, self.cluster.desk(*member)))
+        Ok((*member, self.cluster.member_cli(*member)))
     }
 
     /// Marks a member as held down by a fault, so that it is not restarted until it is released.
@@ -171,13 +171,13 @@ impl World {
     }
 
     /// Releases one hold on a member, and restarts it if it is down and no other fault holds it.
-    pub(super) fn let_go(&mut self, member: usize) -> Result<(), LabError> {
+    pub(super) fn release(&mut self, member: usize) -> Result<(), LabError> {
         let held = self.held.entry(member).or_default();
         *held = held.saturating_sub(1);
         if *held == 0 {
             self.held.remove(&member);
         }
-        self.revive(member)
+        self.restart_if_down(member)
     }
 
     pub(super) fn is_held(&self, member: usize) -> bool {
@@ -185,7 +185,7 @@ impl World {
     }
 
     /// Restarts a daemon that is down, unless a fault holds it down.
-    pub fn revive(&mut self, member: usize) -> Result<(), LabError> {
+    pub fn restart_if_down(&mut self, member: usize) -> Result<(), LabError> {
         if self.cluster.is_up(member) || self.is_held(member) {
             return Ok(());
         }
@@ -210,11 +210,11 @@ impl World {
         for path in paths {
             *self.cuts.entry(*path).or_default() += 1;
         }
-        self.cluster.lan.change_ways(&self.ends(paths), &[])
+        self.cluster.lan.change_paths(&self.ends(paths), &[])
     }
 
     /// Restores these paths, except those that another fault still cuts.
-    pub(super) fn mend(&mut self, paths: &[(usize, usize)]) -> Result<(), LabError> {
+    pub(super) fn restore_paths(&mut self, paths: &[(usize, usize)]) -> Result<(), LabError> {
         let mut free = Vec::new();
         for path in paths {
             let count = self.cuts.entry(*path).or_default();
@@ -224,7 +224,7 @@ impl World {
                 free.push(*path);
             }
         }
-        self.cluster.lan.change_ways(&[], &self.ends(&free))
+        self.cluster.lan.change_paths(&[], &self.ends(&free))
     }
 
     fn ends(&self, paths: &[(usize, usize)]) -> Vec<(&Host, &Host)> {

@@ -38,7 +38,7 @@ pub fn page(run: &Run, judged: &[(Checker, Judged)]) -> String {
     out.push_str("<h2>Timeline</h2>\n");
     out.push_str(&legend(run));
     out.push_str(&format!("<div class=\"wide\">{}</div>\n", timeline(run, judged)));
-    silences(&mut out, outages(run));
+    outage_table(&mut out, outages(run));
     out.push_str("</body></html>\n");
     out
 }
@@ -58,7 +58,7 @@ fn verdicts(out: &mut String, judged: &[(Checker, Judged)]) {
         out.push_str(&format!(
             "<tr class=\"{class}\"><td>{}</td><td>{}</td><td>{}</td><td>{}</td></tr>\n",
             escape(checker.name),
-            escape(checker.promise),
+            escape(checker.guarantee),
             escape(&judged.verdict.to_string()),
             notes.join("<br>")
         ));
@@ -93,7 +93,7 @@ fn legend(run: &Run) -> String {
     )
 }
 
-fn silences(out: &mut String, mut outages: Vec<Outage>) {
+fn outage_table(out: &mut String, mut outages: Vec<Outage>) {
     if outages.is_empty() {
         return;
     }
@@ -115,7 +115,7 @@ fn silences(out: &mut String, mut outages: Vec<Outage>) {
              <td>{}</td></tr>\n",
             escape(&event.kind),
             outage.vip,
-            escape(&outage.witness),
+            escape(&outage.observer),
             outage.length_ns() as f64 / 1e6,
             outage.proven_ns as f64 / 1e6,
             if outage.ended { "a reply" } else { "the next event, or the end of the run" }

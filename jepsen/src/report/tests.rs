@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_lab::observer::observation::{Answer, Record};
+use leasehold_lab::observer::observation::{Record, Reply};
 use leasehold_lab::{Mac, Observation};
 
 use super::*;
@@ -19,7 +19,7 @@ fn run() -> Run {
     let write = || F::Write(Write { value: 1, revision: None });
     let steps = [
         (Process::Nemesis, Kind::Invoke, F::Start(fault.clone())),
-        (Process::Nemesis, Kind::Info, F::Start(fault.told(doubt))),
+        (Process::Nemesis, Kind::Info, F::Start(fault.with_outcome(doubt))),
         (Process::Client(0), Kind::Invoke, write()),
         (Process::Client(0), Kind::Info, write()),
         (Process::Client(1), Kind::Invoke, write()),
@@ -35,10 +35,10 @@ fn run() -> Run {
     });
     let mac = |last| Mac([2, 0, 0, 0, 0, last]);
     let vip = "192.0.2.1".parse().expect("an address");
-    let answer = |by| Answer { sent_ns: 1_001_000_000, received_ns: 1_002_000_000, mac: mac(by) };
+    let answer = |by| Reply { sent_ns: 1_001_000_000, received_ns: 1_002_000_000, mac: mac(by) };
     let record = Record {
         sent_ns: vec![1_001_000_000],
-        answers: vec![answer(1), answer(2)],
+        replies: vec![answer(1), answer(2)],
         claims: vec![],
         frames: vec![],
     };

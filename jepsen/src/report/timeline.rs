@@ -102,7 +102,7 @@ fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
         for vip in vips {
             svg.text(4.0, y + BAR, "", &format!("{vip} by {observer}"));
             svg.rect(scale.bar(seen.started_ns, seen.ended_ns, y), "silent", "no reply");
-            for reign in seen.reigns(*vip) {
+            for reign in seen.reply_runs(*vip) {
                 let director =
                     run.setup.directors.iter().position(|entry| entry.macs.contains(&reign.mac));
                 let class =
@@ -111,7 +111,7 @@ fn answerers(svg: &mut Svg, run: &Run, scale: &Scale, mut y: f64) -> f64 {
                     || reign.mac.to_string(),
                     |nth| run.setup.directors[nth].name.clone(),
                 );
-                let title = format!("{name}: {}", plural(reign.answers, "reply"));
+                let title = format!("{name}: {}", plural(reign.replies, "reply"));
                 svg.rect(scale.bar(reign.first_ns, reign.last_ns, y), &class, &title);
             }
             y += ROW;

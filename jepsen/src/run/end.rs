@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use leasehold_lab::cluster::Desk;
+use leasehold_lab::cluster::MemberCli;
 use leasehold_lab::{LabError, Observation, now_ns, until};
 use serde_json::Value;
 
-use super::setting::{Seen, Stage};
+use super::testbed::{Collected, Testbed};
 use super::{Report, Settings, fence};
 use crate::check::{self, Judged, Run, Verdict};
 use crate::history::{
@@ -28,15 +28,15 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long the cluster took to recover after the last heal, or why it did not recover.
-pub(super) struct Rest(pub(super) Result<Duration, String>);
+pub(super) struct Recovery(pub(super) Result<Duration, String>);
 
 /// Waits until every member runs and votes, every instance has a holder, and every VIP replies.
-pub(super) fn come_to_rest(world: &mut World, testbed: &Stage) -> Rest {
+pub(super) fn wait_for_recovery(world: &mut World, testbed: &Testbed) -> Recovery {
     let begun = Instant::now();
-    Rest(rest(world, testbed).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
+    Recovery(rest(world, testbed).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
 }
 
-fn rest(world: &mut World, testbed: &Stage) -> Result<(), LabError> {
+fn rest(world: &mut World, testbed: &Testbed) -> Result<(), LabError> {
     world.cluster.lan.heal_all()?;
     let deadline = Instant::now() + REST_WITHIN;
     let mut last = LabError::Argument("recovery timed out before the first attempt".to_owned());
@@ -50,27 +50,27 @@ fn rest(world: &mut World, testbed: &Stage) -> Result<(), LabError> {
 }
 
 /// Makes one attempt to bring the cluster back to normal. Each wait in it has its own timeout.
-fn settle(world: &mut World, testbed: &Stage) -> Result<(), LabError> {
-    (0..world.site.members).try_for_each(|member| world.revive(member))?;
+fn settle(world: &mut World, testbed: &Testbed) -> Result<(), LabError> {
+    (0..world.site.members).try_for_each(|member| world.restart_if_down(member))?;
     world.cluster.wait_for_voters()?;
-    while let Some(words) = world.debts.pop() {
+    while let Some(words) = world.pending_commands.pop() {
         let args: Vec<&str> = words.iter().map(String::as_str).collect();
         if let Err(error) = world.cluster.cli(world.cluster.any_up()?, &args) {
-            world.debts.push(words);
+            world.pending_commands.push(words);
             return Err(error);
         }
     }
     for subject in &world.subjects {
         world.cluster.wait_for_holder(&subject.name)?;
     }
-    bring_home(world)?;
+    restore_wanderer(world)?;
     testbed.observer().map_or(Ok(()), |observer| observer.wait_for_all(ANSWER_WITHIN))
 }
 
 /// Puts the wandering VIP into the first instance, so that a director must answer for it.
-fn bring_home(world: &World) -> Result<(), LabError> {
+fn restore_wanderer(world: &World) -> Result<(), LabError> {
     let Some(orders) = &world.orders else { return Ok(()) };
-    let order = orders.place(Change::Wander { to: Some(0) });
+    let order = orders.push(Change::Wander { to: Some(0) });
     let order = order.ok_or_else(|| {
         LabError::Argument("the queue of configuration changes is full".to_owned())
     })?;
@@ -78,11 +78,11 @@ fn bring_home(world: &World) -> Result<(), LabError> {
 }
 
 /// Exports the cluster's configuration or, with `local`, the one that this member has applied.
-pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabError> {
+pub(super) fn export(desk: &MemberCli, local: bool) -> Result<(u64, Document), LabError> {
     let words: &[&str] =
         if local { &["export", "--json", "--local"] } else { &["export", "--json"] };
-    let errand = desk.send(words);
-    let text = errand.answer(ANSWER_WITHIN).ok_or_else(|| LabError::Timeout {
+    let errand = desk.run_in_background(words);
+    let text = errand.result(ANSWER_WITHIN).ok_or_else(|| LabError::Timeout {
         what: "the output of `export`".to_owned(),
         limit: ANSWER_WITHIN,
     })??;
@@ -93,13 +93,13 @@ pub(super) fn export(desk: &Desk, local: bool) -> Result<(u64, Document), LabErr
 
 /// Reads every member's applied state and every director's kernel. Call this after the workload has
 /// stopped.
-pub(super) fn look(
+pub(super) fn read_final_state(
     world: &World,
-    testbed: &Stage,
+    testbed: &Testbed,
     failures: &mut Vec<LabError>,
 ) -> Result<Final, LabError> {
     let members = 0..world.site.members;
-    let desks: Vec<Desk> = members.map(|member| world.cluster.desk(member)).collect();
+    let desks: Vec<MemberCli> = members.map(|member| world.cluster.member_cli(member)).collect();
     // Try every member, so that one unresponsive member does not prevent the final reads.
     let (newest, _) = until("a member to export the current configuration", REST_WITHIN, || {
         desks.iter().find_map(|desk| export(desk, false).ok())
@@ -116,7 +116,7 @@ pub(super) fn look(
     for (desk, node) in desks.iter().zip(world.cluster.nodes()) {
         let what = format!("the final state of {}", node.name);
         let (revision, document) = until(&what, SETTLED_WITHIN, || export(desk, true).ok())?;
-        let (history, dropped_up_to) = until(&what, SETTLED_WITHIN, || kept(desk).ok())?;
+        let (history, dropped_up_to) = until(&what, SETTLED_WITHIN, || read_history(desk).ok())?;
         end.members.push(Member {
             name: node.name.clone(),
             in_force: Version { revision, value: document.value() },
@@ -144,7 +144,7 @@ pub(super) fn look(
 
 /// Reads the expected state from the cluster's status, and the actual state of each director's
 /// kernel.
-fn kernels(world: &World, testbed: &Stage) -> Result<(Planned, Vec<Kernel>), LabError> {
+fn kernels(world: &World, testbed: &Testbed) -> Result<(Planned, Vec<Kernel>), LabError> {
     let plan = planned(world, &testbed.vips)?;
     let mut kernels = Vec::new();
     for (nth, node) in world.cluster.nodes()[..world.site.directors].iter().enumerate() {
@@ -164,7 +164,7 @@ fn kernels(world: &World, testbed: &Stage) -> Result<(Planned, Vec<Kernel>), Lab
     Ok((plan, kernels))
 }
 
-fn kept(desk: &Desk) -> Result<(Vec<Config>, u64), LabError> {
+fn read_history(desk: &MemberCli) -> Result<(Vec<Config>, u64), LabError> {
     let json = parsed(&desk.cli(&["history", "--json", "--local"])?)?;
     let parse_entry = |entry: &Value| {
         let value = entry["message"].as_str().and_then(|text| text.parse().ok());
@@ -199,27 +199,28 @@ fn parsed(text: &str) -> Result<Value, LabError> {
 /// Runs the checkers, writes the run's folder, and returns the report.
 pub(super) fn judge(
     settings: &Settings,
-    testbed: &Stage,
+    testbed: &Testbed,
     active: &Active,
-    seen: Seen,
-    rest: Rest,
+    seen: Collected,
+    rest: Recovery,
     last: Result<Final, LabError>,
 ) -> Result<Report, LabError> {
     let history = testbed.recorder.history();
     let mut report = Report::new(settings, &testbed.folder, active, &history, rest.0);
     report.failures.extend(seen.failures.iter().map(ToString::to_string));
     let end = last.map_err(|error| report.failures.push(error.to_string())).ok();
-    report.weigh(&seen.observation);
-    let (still, wandering) = apart(seen.observation, testbed.wanderer());
+    report.add_outages(&seen.observation);
+    let (still, wandering) = split_off_wanderer(seen.observation, testbed.wanderer());
     let neighbours = BTreeMap::from([("client".to_owned(), still)]);
-    let observations = Observations { neighbours, told: seen.told, ..Observations::default() };
+    let observations =
+        Observations { neighbours, reports: seen.reports, ..Observations::default() };
     let run = Run { setup: testbed.setup.clone(), history, observations, end };
     report.judged = check::all(&run);
     let wanderer = Observations {
         neighbours: BTreeMap::from([("client".to_owned(), wandering.clone())]),
         ..Observations::default()
     };
-    report.wanderer = Some(alone(&run, testbed.wanderer(), wandering));
+    report.wanderer = Some(check_wanderer(&run, testbed.wanderer(), wandering));
     let written = Folder::new(&testbed.folder).write("wanderer.jsonl", &wanderer.to_lines());
     written
         .and_then(|()| write(&testbed.folder, &run, &report))
@@ -228,14 +229,14 @@ pub(super) fn judge(
 }
 
 /// Splits off the wandering VIP's record, since the checkers assume that a VIP has one group.
-fn apart(mut seen: Observation, wanderer: IpAddr) -> (Observation, Observation) {
+fn split_off_wanderer(mut seen: Observation, wanderer: IpAddr) -> (Observation, Observation) {
     let mut wandering = Observation { records: BTreeMap::new(), ..seen.clone() };
     wandering.records.extend(seen.records.remove_entry(&wanderer));
     (seen, wandering)
 }
 
 /// Checks, from the observed replies alone, whether two directors answered for the wandering VIP.
-fn alone(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
+fn check_wanderer(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     let neighbours = BTreeMap::from([("client".to_owned(), seen)]);
     let vips = BTreeMap::from([(wanderer, "no fixed group".to_owned())]);
     // Grants name groups, not addresses, so none can be used for this VIP.

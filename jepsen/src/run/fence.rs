@@ -7,7 +7,7 @@ use std::path::Path;
 use leasehold_lab::{Host, LabError};
 use serde_json::Value;
 
-use crate::history::Gate;
+use crate::history::FenceEntry;
 
 /// The subdirectory of a node's pin directory that holds the maps.
 const LAYOUT: &str = "layout1";
@@ -16,7 +16,7 @@ const LAYOUT: &str = "layout1";
 ///
 /// # Errors
 /// If bpftool or a map is missing.
-pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, Gate>, LabError> {
+pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, FenceEntry>, LabError> {
     let dump = |map: &str| {
         let path = pins.join(LAYOUT).join(map).display().to_string();
         let text = host.run("bpftool", &["-j", "map", "dump", "pinned", &path])?;
@@ -30,7 +30,7 @@ pub(super) fn gates(host: &Host, pins: &Path) -> Result<BTreeMap<IpAddr, Gate>, 
         let Ok(octets) = <[u8; 16]>::try_from(vip) else { continue };
         let deadline = deadlines.get(&slot).and_then(|bytes| bytes.as_slice().try_into().ok());
         let deadline_ns = deadline.map_or(0, u64::from_ne_bytes);
-        gates.insert(Ipv6Addr::from(octets).to_canonical(), Gate { deadline_ns });
+        gates.insert(Ipv6Addr::from(octets).to_canonical(), FenceEntry { deadline_ns });
     }
     Ok(gates)
 }

@@ -1,13 +1,13 @@
 //! A chaos run. It starts a cluster of real processes, injects faults drawn from a seed, records
 //! what the clients do, and checks the record.
 
-mod beside;
+mod comparison;
 mod end;
 mod fence;
-mod granted;
+mod grant_log;
 mod pair;
 mod report;
-mod setting;
+mod testbed;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use leasehold_lab::{LabError, nanos, now_ns};
 use crate::history::Recorder;
 use crate::nemesis::{Active, Generator, Kind, Planned, World};
 
-pub use beside::Row;
-pub use pair::{OF_A_PAIR, Peer, run_pair};
+pub use comparison::Row;
+pub use pair::{KEEPALIVED_KINDS, Peer, run_pair};
 pub use report::Report;
-pub use setting::{DiskKind, Profile};
+pub use testbed::{DiskKind, Profile};
 
-use setting::Stage;
+use testbed::Testbed;
 
 /// The maximum number of entries in a history. It is enough for a run of several hours.
 const HISTORY_MAX: usize = 4_000_000;
 
 /// How often the run checks for faults to inject or heal.
-const TURN_EVERY: Duration = Duration::from_millis(5);
+const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
@@ -89,12 +89,12 @@ pub fn run(
     mut progress: impl FnMut(&str),
 ) -> Result<Report, LabError> {
     let recorder = Arc::new(Recorder::new(HISTORY_MAX, now_ns));
-    let mut testbed = Stage::build(settings, &recorder)?;
+    let mut testbed = Testbed::build(settings, &recorder)?;
     let mut world = testbed.world(settings, &recorder)?;
     testbed.open(settings, &mut world)?;
     progress(&format!("the cluster is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
-    let mut unhealed = break_things(settings, &mut world, &mut active, stop, &mut progress);
+    let mut unhealed = inject_faults(settings, &mut world, &mut active, stop, &mut progress);
     // Heal every remaining fault, even after an error.
     unhealed.extend(active.heal_all(&mut world));
     progress("all faults are healed; waiting for the cluster to recover");
@@ -102,7 +102,7 @@ pub fn run(
 }
 
 /// Injects and heals faults until the time is up or the history is full. Returns the errors.
-fn break_things(
+fn inject_faults(
     settings: &Settings,
     world: &mut World,
     active: &mut Active,
@@ -126,21 +126,23 @@ fn break_things(
                     failed.push(full);
                     return failed;
                 }
-                if let Some(record) = active.noted.last() {
+                if let Some(record) = active.records.last() {
                     progress(&report::line(record));
                 }
             }
             // Continue after a failed heal. The recovery at the end tries again, and its result is
             // checked.
-            failed.extend(active.turn(world).err());
+            failed.extend(active.poll(world).err());
             let asleep_ns = now_ns();
-            std::thread::sleep(TURN_EVERY);
-            let late_ns = (now_ns() - asleep_ns).saturating_sub(nanos(TURN_EVERY));
+            std::thread::sleep(POLL_EVERY);
+            let late_ns = (now_ns() - asleep_ns).saturating_sub(nanos(POLL_EVERY));
             active.late_ns = active.late_ns.max(late_ns);
         }
         if planned.is_empty() && active.is_empty() {
             // Also restart daemons that exited as a side effect of a fault.
-            failed.extend((0..world.site.members).filter_map(|member| world.revive(member).err()));
+            failed.extend(
+                (0..world.site.members).filter_map(|member| world.restart_if_down(member).err()),
+            );
         }
     }
     failed
@@ -149,6 +151,6 @@ fn break_things(
 fn pass(span: Duration, over: &impl Fn() -> bool) {
     let end_ns = now_ns() + nanos(span);
     while now_ns() < end_ns && !over() {
-        std::thread::sleep(TURN_EVERY);
+        std::thread::sleep(POLL_EVERY);
     }
 }

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use leasehold_lab::cluster::{Cluster, Pair, Router, SOON};
 use leasehold_lab::{LabError, Observation, Observer, nanos, now_ns};
 
-use super::setting::{ERROR_BOUND_NS, INSTANCES, LOGS, Profile, address, folder};
-use super::{HISTORY_MAX, Report, Settings, break_things, end};
+use super::testbed::{ERROR_BOUND_NS, INSTANCES, LOGS, Profile, address, folder};
+use super::{HISTORY_MAX, Report, Settings, end, inject_faults};
 use crate::check::{self, Run};
 use crate::history::{Director, Limits, Observations, Recorder, Setup};
 use crate::nemesis::{Active, Kind, Site, Subject, World};
 
 /// The faults that apply to keepalived, which has no leader, membership changes, fence or log.
-pub const OF_A_PAIR: [Kind; 21] = [
+pub const KEEPALIVED_KINDS: [Kind; 21] = [
     Kind::KillDaemon,
     Kind::KillGuard,
     Kind::KillBoth,
@@ -93,18 +93,18 @@ pub fn run_pair(
     settle(&world, &observer)?;
     progress(&format!("the pair is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
-    let mut failures = break_things(settings, &mut world, &mut active, stop, &mut progress);
+    let mut failures = inject_faults(settings, &mut world, &mut active, stop, &mut progress);
     failures.extend(active.heal_all(&mut world));
     progress("all faults are healed; waiting for the pair to recover");
     let begun = Instant::now();
-    let rest = come_to_rest(&mut world, &observer).map(|()| begun.elapsed());
+    let rest = wait_for_recovery(&mut world, &observer).map(|()| begun.elapsed());
     let seen = observer.stop()?;
     let history = recorder.history();
     let rest = rest.map_err(|error| error.to_string());
     let mut report = Report::new(settings, &folder, &active, &history, rest);
     report.failures.extend(failures.iter().map(ToString::to_string));
     report.command = command(peer, settings);
-    report.weigh(&seen);
+    report.add_outages(&seen);
     let setup = setup(peer, settings, &world, &vips, report.command.clone());
     let run = judged(setup, history, seen, &mut report);
     end::write(&folder, &run, &report).map_err(|error| LabError::Argument(error.to_string()))?;
@@ -120,7 +120,7 @@ fn command(peer: Peer, settings: &Settings) -> String {
         "cargo run -p leasehold-jepsen -- run --keepalived {peer} --seed {} --seconds {}",
         settings.seed, settings.seconds
     );
-    if settings.kinds != OF_A_PAIR {
+    if settings.kinds != KEEPALIVED_KINDS {
         let kinds: Vec<String> = settings.kinds.iter().map(|kind| kind.name()).collect();
         words += &format!(" --nemesis {}", kinds.join(","));
     }
@@ -152,9 +152,9 @@ fn settle(world: &World, observer: &Observer) -> Result<(), LabError> {
     observer.wait_for_all(SOON)
 }
 
-fn come_to_rest(world: &mut World, observer: &Observer) -> Result<(), LabError> {
+fn wait_for_recovery(world: &mut World, observer: &Observer) -> Result<(), LabError> {
     world.cluster.lan.heal_all()?;
-    (0..world.site.members).try_for_each(|member| world.revive(member))?;
+    (0..world.site.members).try_for_each(|member| world.restart_if_down(member))?;
     settle(world, observer)
 }
 

@@ -10,16 +10,16 @@ use leasehold_lab::Observation;
 use leasehold_lab::observer::observation::Record;
 
 use super::Settings;
-use crate::check::{self, Checker, Judged, Sum, Verdict, plural};
+use crate::check::{self, Checker, Judged, OverallVerdict, Verdict, plural};
 use crate::history::{F, Kind as Done, Op, Outcome};
-use crate::nemesis::{Active, Kind, Noted};
+use crate::nemesis::{Active, FaultRecord, Kind};
 
 /// The shortest gap between replies that counts as an outage.
 const OUTAGE_NS: u64 = 50_000_000;
 
 /// The length of each outage in `record`.
-pub(super) fn silences(record: &Record) -> Vec<u64> {
-    let gaps = record.answers.windows(2);
+pub(super) fn outage_lengths(record: &Record) -> Vec<u64> {
+    let gaps = record.replies.windows(2);
     let gaps = gaps.map(|pair| pair[1].received_ns.saturating_sub(pair[0].received_ns));
     gaps.filter(|gap| *gap >= OUTAGE_NS).collect()
 }
@@ -30,11 +30,11 @@ pub struct Report {
     pub seed: u64,
     pub command: String,
     pub folder: PathBuf,
-    pub noted: Vec<Noted>,
+    pub faults: Vec<FaultRecord>,
     /// By type of operation, how many were acknowledged, refused and in doubt.
     pub operations: BTreeMap<&'static str, [usize; 3]>,
     /// How long the cluster took to recover after the last heal, or why it did not recover.
-    pub rest: Result<Duration, String>,
+    pub recovery: Result<Duration, String>,
     /// By VIP: the number of outages, the longest in ms, and their total in ms.
     pub outages: BTreeMap<IpAddr, (usize, f64, f64)>,
     /// The worst wake-up delay of a normal-priority thread, in ms. The test machine may have added
@@ -74,9 +74,9 @@ impl Report {
             seed: settings.seed,
             command: settings.command(),
             folder: folder.to_owned(),
-            noted: active.noted.clone(),
+            faults: active.records.clone(),
             operations,
-            rest: recovery,
+            recovery,
             outages: BTreeMap::new(),
             late_ms: active.late_ns as f64 / 1e6,
             judged: Vec::new(),
@@ -86,10 +86,10 @@ impl Report {
     }
 
     /// Computes each VIP's outage figures from the observation.
-    pub(super) fn weigh(&mut self, seen: &Observation) {
+    pub(super) fn add_outages(&mut self, seen: &Observation) {
         let ms = |ns: u64| ns as f64 / 1e6;
         for (vip, record) in &seen.records {
-            let long = silences(record);
+            let long = outage_lengths(record);
             let worst = long.iter().copied().max().unwrap_or(0);
             self.outages.insert(*vip, (long.len(), ms(worst), ms(long.iter().sum())));
         }
@@ -98,20 +98,22 @@ impl Report {
     /// The worst of all verdicts. A cluster that did not recover counts as broken; a testbed
     /// failure makes the result unclear.
     #[must_use]
-    pub fn sum(&self) -> Sum {
+    pub fn sum(&self) -> OverallVerdict {
         let wandering = match self.wanderer.as_ref().map(|judged| &judged.verdict) {
-            Some(Verdict::Invalid(_)) => Sum::Broken,
+            Some(Verdict::Invalid(_)) => OverallVerdict::Broken,
             // Without grants, an unknown verdict is expected for this VIP.
-            Some(Verdict::Valid | Verdict::Unknown(_)) => Sum::Good,
-            None => Sum::Unclear,
+            Some(Verdict::Valid | Verdict::Unknown(_)) => OverallVerdict::Good,
+            None => OverallVerdict::Unclear,
         };
-        let recovery = if self.rest.is_ok() { Sum::Good } else { Sum::Broken };
-        let testbed = if self.failures.is_empty() { Sum::Good } else { Sum::Unclear };
+        let recovery =
+            if self.recovery.is_ok() { OverallVerdict::Good } else { OverallVerdict::Broken };
+        let testbed =
+            if self.failures.is_empty() { OverallVerdict::Good } else { OverallVerdict::Unclear };
         check::sum(&self.judged).max(wandering).max(recovery).max(testbed)
     }
 
     /// The checker with the earliest violation, and that violation's time.
-    fn first_accusation(&self) -> Option<(&'static str, u64)> {
+    fn first_violation(&self) -> Option<(&'static str, u64)> {
         let judged = self.judged.iter().map(|(checker, judged)| (checker.name, judged));
         let all = judged.chain(self.wanderer.as_ref().map(|judged| ("wanderer", judged)));
         let found = all.filter_map(|(name, judged)| match &judged.verdict {
@@ -125,15 +127,15 @@ impl Report {
     }
 
     /// Describes the first violation, and how long after the first fault it came.
-    fn first_accused(&self) -> String {
-        let Some((judge, at_ns)) = self.first_accusation() else {
+    fn describe_first_violation(&self) -> String {
+        let Some((judge, at_ns)) = self.first_violation() else {
             return "no violation with a timestamp was found".to_owned();
         };
-        let was_injected = |record: &&Noted| {
+        let was_injected = |record: &&FaultRecord| {
             record.from_ns <= at_ns && !matches!(record.outcome, Outcome::Skipped { .. })
         };
-        let before: Vec<&Noted> = self.noted.iter().filter(was_injected).collect();
-        let begun_ns = self.noted.first().map_or(at_ns, |record| record.from_ns);
+        let before: Vec<&FaultRecord> = self.faults.iter().filter(was_injected).collect();
+        let begun_ns = self.faults.first().map_or(at_ns, |record| record.from_ns);
         let last = before.last().map_or_else(|| "none".to_owned(), |record| record.kind.name());
         format!(
             "first violation: found by {judge}, {:.1} s after the first fault began, with {} \
@@ -146,11 +148,11 @@ impl Report {
     /// Formats a table with one row for each fault.
     #[must_use]
     pub fn timeline(&self) -> String {
-        let first_ns = self.noted.first().map_or(0, |record| record.from_ns);
+        let first_ns = self.faults.first().map_or(0, |record| record.from_ns);
         let mut text = "| from s | to s | fault | nodes | outcome | details |\n\
             | --- | --- | --- | --- | --- | --- |\n"
             .to_owned();
-        for record in &self.noted {
+        for record in &self.faults {
             let at = |ns: u64| ns.saturating_sub(first_ns) as f64 / 1e9;
             text += &format!(
                 "| {:.3} | {:.3} | {} | {} | {} | {} |\n",
@@ -158,7 +160,7 @@ impl Report {
                 at(record.until_ns),
                 record.kind.name(),
                 record.nodes.join(" "),
-                word(&record.outcome),
+                outcome_text(&record.outcome),
                 record.legend
             );
         }
@@ -167,12 +169,12 @@ impl Report {
 }
 
 /// The progress line that is printed when a fault is injected.
-pub(super) fn line(record: &Noted) -> String {
+pub(super) fn line(record: &FaultRecord) -> String {
     let nodes = record.nodes.join(" ");
-    format!("{}: {} [{nodes}] {}", record.kind.name(), record.legend, word(&record.outcome))
+    format!("{}: {} [{nodes}] {}", record.kind.name(), record.legend, outcome_text(&record.outcome))
 }
 
-fn word(outcome: &Outcome) -> String {
+fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Installed => "installed".to_owned(),
         Outcome::Skipped { reason } => format!("skipped: {}", first_line(reason)),
@@ -190,7 +192,7 @@ impl fmt::Display for Report {
         writeln!(f, "\n| fault | installed | skipped | in doubt | last reason |")?;
         writeln!(f, "| --- | --- | --- | --- | --- |")?;
         let mut by_kind: BTreeMap<Kind, ([usize; 3], String)> = BTreeMap::new();
-        for record in &self.noted {
+        for record in &self.faults {
             let (counts, why) = by_kind.entry(record.kind).or_default();
             let (place, reason) = match &record.outcome {
                 Outcome::Installed => (0, None),
@@ -216,18 +218,18 @@ impl fmt::Display for Report {
             writeln!(f, "| {vip} | {number} | {longest:.0} | {all:.0} |")?;
         }
         writeln!(f, "\nscheduling delay on the test machine: up to {:.0} ms", self.late_ms)?;
-        match &self.rest {
+        match &self.recovery {
             Ok(took) => writeln!(f, "recovered {:.1} s after the last heal", took.as_secs_f64())?,
             Err(why) => writeln!(f, "NOT recovered: {why}")?,
         }
-        write!(f, "{}", check::tell(&self.judged))?;
+        write!(f, "{}", check::format_verdicts(&self.judged))?;
         if let Some(Judged { verdict: Verdict::Invalid(all), .. }) = &self.wanderer {
             writeln!(f, "wanderer      INVALID, {}", plural(all.len(), "violation"))?;
             for violation in all.iter().take(5) {
                 writeln!(f, "  ! {violation}")?;
             }
         }
-        writeln!(f, "{}", self.first_accused())?;
+        writeln!(f, "{}", self.describe_first_violation())?;
         for failure in &self.failures {
             writeln!(f, "the testbed failed: {failure}")?;
         }

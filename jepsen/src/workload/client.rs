@@ -45,7 +45,7 @@ pub async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>, Ended> {
 /// `UNAVAILABLE` or `ABORTED`, or rejects the request as invalid. A broken connection leaves the
 /// call in doubt.
 #[must_use]
-pub fn proves(status: &Status) -> Ended {
+pub fn classify(status: &Status) -> Ended {
     let text = format!("{:?}: {}", status.code(), status.message());
     let broke = std::error::Error::source(status).is_some();
     match status.code() {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_refused_call_failed_and_a_broken_call_is_in_doubt() {
-        let failed = |status: &Status| matches!(proves(status), Ended::Failed(_));
+        let failed = |status: &Status| matches!(classify(status), Ended::Failed(_));
         assert!(failed(&Status::aborted("a conflict")));
         assert!(failed(&Status::unavailable("no leader")));
         assert!(!failed(&Status::deadline_exceeded("it is not known")));

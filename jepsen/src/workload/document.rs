@@ -199,34 +199,34 @@ impl Values {
 /// Changes queued for a client to include in its next write. They go out one at a time and in
 /// order, so that a retry never undoes a later change.
 #[derive(Clone, Debug, Default)]
-pub struct Orders(Arc<Mutex<Queue>>);
+pub struct ChangeQueue(Arc<Mutex<Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: VecDeque<Order>,
+    waiting: VecDeque<QueuedChange>,
     /// A client has taken a change and not yet finished it.
     is_out: bool,
 }
 
 /// A queued change, with a flag that is set once it has been applied.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct QueuedChange {
     pub change: Change,
     done: Arc<AtomicBool>,
 }
 
-impl Order {
+impl QueuedChange {
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.done.load(Ordering::Relaxed)
     }
 }
 
-impl Orders {
+impl ChangeQueue {
     /// Queues a change. Returns `None` if the queue is full.
     #[must_use]
-    pub fn place(&self, change: Change) -> Option<Order> {
-        let order = Order { change, done: Arc::default() };
+    pub fn push(&self, change: Change) -> Option<QueuedChange> {
+        let order = QueuedChange { change, done: Arc::default() };
         let mut queue = self.queue();
         (queue.waiting.len() < ORDERS_MAX).then(|| {
             queue.waiting.push_back(order.clone());
@@ -237,7 +237,7 @@ impl Orders {
     /// Takes the first change. No other change can be taken until this one is [`done`](Self::done)
     /// or [`put_back`](Self::put_back).
     #[must_use]
-    pub fn take(&self) -> Option<Order> {
+    pub fn take(&self) -> Option<QueuedChange> {
         let mut queue = self.queue();
         if queue.is_out {
             return None;
@@ -247,13 +247,13 @@ impl Orders {
         first
     }
 
-    pub fn done(&self, order: &Order) {
+    pub fn done(&self, order: &QueuedChange) {
         order.done.store(true, Ordering::Relaxed);
         self.queue().is_out = false;
     }
 
     /// Puts a failed change back at the head of the queue.
-    pub fn put_back(&self, order: Order) {
+    pub fn put_back(&self, order: QueuedChange) {
         let mut queue = self.queue();
         queue.waiting.push_front(order);
         queue.is_out = false;
@@ -341,9 +341,9 @@ mod tests {
 
     #[test]
     fn changes_are_taken_one_at_a_time_and_a_returned_change_is_next() {
-        let orders = Orders::default();
+        let orders = ChangeQueue::default();
         for to in [Some(0), Some(1)] {
-            assert!(orders.place(Change::Wander { to }).is_some());
+            assert!(orders.push(Change::Wander { to }).is_some());
         }
         let first = orders.take().expect("a change was queued");
         assert!(orders.take().is_none(), "a second change must wait for the first");
@@ -354,8 +354,8 @@ mod tests {
         let second = orders.take().map(|order| order.change);
         assert_eq!(second, Some(Change::Wander { to: Some(1) }));
         for _ in 0..ORDERS_MAX {
-            let _ = orders.place(Change::Wander { to: None });
+            let _ = orders.push(Change::Wander { to: None });
         }
-        assert!(orders.place(Change::Wander { to: None }).is_none());
+        assert!(orders.push(Change::Wander { to: None }).is_none());
     }
 }

@@ -4,5 +4,5 @@
 pub mod client;
 pub mod document;
 pub mod register;
-pub mod told;
+pub mod status_poller;
 pub mod web;

@@ -14,9 +14,9 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-use super::client::{Ended, connect, proves};
-use super::document::{Document, Layout, Orders, Values};
-use crate::history::{Cas, F, Process, Read, Recorder, Refused, Version, Write};
+use super::client::{Ended, classify, connect};
+use super::document::{ChangeQueue, Document, Layout, Values};
+use crate::history::{Cas, F, HistoryFull, Process, Read, Recorder, Version, Write};
 
 /// Timeout for a request. It is longer than a member waits for a leader to be elected.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
@@ -41,7 +41,7 @@ pub struct Shared {
     pub recorder: Arc<Recorder>,
     pub values: Values,
     pub layout: Layout,
-    pub orders: Orders,
+    pub orders: ChangeQueue,
     stopping: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ impl Shared {
         values: Values,
         layout: Layout,
     ) -> Arc<Shared> {
-        let (orders, stopping) = (Orders::default(), AtomicBool::new(false));
+        let (orders, stopping) = (ChangeQueue::default(), AtomicBool::new(false));
         Arc::new(Shared { members, recorder, values, layout, orders, stopping })
     }
 }
@@ -62,7 +62,7 @@ impl Shared {
 #[derive(Debug)]
 pub struct Clients {
     shared: Arc<Shared>,
-    tasks: Vec<JoinHandle<Result<(), Refused>>>,
+    tasks: Vec<JoinHandle<Result<(), HistoryFull>>>,
 }
 
 impl Clients {
@@ -108,7 +108,7 @@ impl Client {
         Client { shared, random, me }
     }
 
-    async fn run(mut self) -> Result<(), Refused> {
+    async fn run(mut self) -> Result<(), HistoryFull> {
         while !self.shared.stopping.load(Ordering::Relaxed) {
             match self.random.below(20) {
                 0..=2 => self.read(true).await.map(drop)?,
@@ -128,7 +128,7 @@ impl Client {
     }
 
     /// Reads the cluster's configuration or, with `local`, the one that a member has applied.
-    async fn read(&mut self, local: bool) -> Result<Option<(u64, Document)>, Refused> {
+    async fn read(&mut self, local: bool) -> Result<Option<(u64, Document)>, HistoryFull> {
         let member = self.member();
         let name = local.then(|| member.name.clone());
         let f = |found| F::Read(Read { local: name.clone(), found });
@@ -161,7 +161,7 @@ impl Client {
 
     /// Reads the configuration, and replaces it with a compare-and-set on the revision that was
     /// read.
-    async fn replace(&mut self) -> Result<(), Refused> {
+    async fn replace(&mut self) -> Result<(), HistoryFull> {
         let Some((revision, document)) = self.read(false).await? else { return Ok(()) };
         let order = self.shared.orders.take();
         let document = match &order {
@@ -180,7 +180,7 @@ impl Client {
     }
 
     /// Reads, then writes unconditionally, overwriting any change made meanwhile.
-    async fn write(&mut self) -> Result<(), Refused> {
+    async fn write(&mut self) -> Result<(), HistoryFull> {
         let Some((_, document)) = self.read(false).await? else { return Ok(()) };
         let value = self.shared.values.fresh();
         let f = |revision| F::Write(Write { value, revision });
@@ -194,7 +194,7 @@ impl Client {
         if_revision: Option<u64>,
         value: u64,
         f: impl Fn(Option<u64>) -> F,
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, HistoryFull> {
         let member = self.member();
         self.shared.recorder.invoke(self.me, f(None))?;
         let asked = async {
@@ -229,7 +229,7 @@ async fn answered<T>(
 ) -> Result<T, Ended> {
     match tokio::time::timeout(ANSWER_WITHIN, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(proves(&status)),
+        Ok(Err(status)) => Err(classify(&status)),
         Err(_) => Err(Ended::InDoubt("no answer in time".to_owned())),
     }
 }

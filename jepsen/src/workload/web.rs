@@ -9,20 +9,20 @@ use std::time::Duration;
 use leasehold_lab::peers::web::ask;
 use leasehold_lab::{Host, LabError};
 
-use crate::history::{F, Get, Recorder, Refused};
+use crate::history::{F, Get, HistoryFull, Recorder};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A running web client.
 #[derive(Debug)]
-pub struct Browser {
+pub struct WebClient {
     stopping: Arc<AtomicBool>,
-    thread: JoinHandle<Result<(), Refused>>,
+    thread: JoinHandle<Result<(), HistoryFull>>,
 }
 
-impl Browser {
+impl WebClient {
     #[must_use]
-    pub fn start(host: &Host, vip: IpAddr, recorder: &Arc<Recorder>) -> Browser {
+    pub fn start(host: &Host, vip: IpAddr, recorder: &Arc<Recorder>) -> WebClient {
         let stopping = Arc::new(AtomicBool::new(false));
         let (stop_flag, host, recorder) =
             (Arc::clone(&stopping), host.clone(), Arc::clone(recorder));
@@ -39,7 +39,7 @@ impl Browser {
             }
             Ok(())
         });
-        Browser { stopping, thread }
+        WebClient { stopping, thread }
     }
 
     /// Stops the client after its current request.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold_jepsen::check::Sum;
+use leasehold_jepsen::check::OverallVerdict;
 use leasehold_jepsen::history::Outcome;
 use leasehold_jepsen::nemesis::Kind;
 use leasehold_jepsen::run::{DiskKind, Profile, Settings, run};
@@ -42,9 +42,9 @@ fn half_a_minute_of_chaos_violates_no_guarantee() {
     let report = run(&settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
     println!("{report}");
-    assert_ne!(report.sum(), Sum::Broken, "run saved in {}", report.folder.display());
+    assert_ne!(report.sum(), OverallVerdict::Broken, "run saved in {}", report.folder.display());
     assert_eq!(report.failures, Vec::<String>::new());
-    let installed = report.noted.iter().filter(|record| record.outcome == Outcome::Installed);
+    let installed = report.faults.iter().filter(|record| record.outcome == Outcome::Installed);
     assert!(installed.count() >= 3, "too few faults were injected");
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
     assert!(acknowledged >= 5, "too few changes were acknowledged");

@@ -174,21 +174,21 @@ pub(crate) const MAX_DIAGNOSTICS: usize = 1000;
 
 /// Collects diagnostics without duplicates, and at most [`MAX_DIAGNOSTICS`] of each severity.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct DiagnosticSet {
     kept: Vec<Diagnostic>,
     known: BTreeSet<Diagnostic>,
-    errors: Kept,
-    warnings: Kept,
+    errors: SeverityCount,
+    warnings: SeverityCount,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Kept {
+struct SeverityCount {
     count: usize,
     /// The notice that further diagnostics were dropped. It has the position of the first of them.
     more: Option<Diagnostic>,
 }
 
-impl Found {
+impl DiagnosticSet {
     pub(crate) fn push(&mut self, diagnostic: Diagnostic) {
         // An invalid keepalived `$definition` yields the same diagnostic at every use.
         if self.known.contains(&diagnostic) {
@@ -204,7 +204,7 @@ impl Found {
             self.kept.push(diagnostic);
         } else if kept.more.is_none() {
             let Diagnostic { severity, place, .. } = diagnostic;
-            let message = too_many(severity);
+            let message = too_many_message(severity);
             kept.more = Some(Diagnostic { severity, place, message, hint: None });
         }
     }
@@ -237,19 +237,19 @@ impl Found {
     }
 }
 
-impl Extend<Diagnostic> for Found {
+impl Extend<Diagnostic> for DiagnosticSet {
     fn extend<I: IntoIterator<Item = Diagnostic>>(&mut self, all: I) {
         all.into_iter().for_each(|diagnostic| self.push(diagnostic));
     }
 }
 
 /// The notice that replaces diagnostics over the limit.
-pub(crate) fn too_many(severity: Severity) -> String {
+pub(crate) fn too_many_message(severity: Severity) -> String {
     format!("there are more than {MAX_DIAGNOSTICS} {severity}s; the rest are not shown")
 }
 
 /// Truncates a long name so that it fits in a message.
-pub(crate) fn cut(name: &str) -> String {
+pub(crate) fn truncate_name(name: &str) -> String {
     const SHOWN: usize = 64;
     match name.char_indices().nth(SHOWN) {
         Some((end, _)) => format!("{}...", name.get(..end).unwrap_or_default()),
@@ -258,10 +258,11 @@ pub(crate) fn cut(name: &str) -> String {
 }
 
 /// Joins up to 20 names for a hint, and counts the rest.
-pub(crate) fn some_of<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) -> String {
+pub(crate) fn join_names<T: fmt::Display>(names: impl ExactSizeIterator<Item = T>) -> String {
     const SHOWN: usize = 20;
     let count = names.len();
-    let shown: Vec<String> = names.take(SHOWN).map(|name| cut(&name.to_string())).collect();
+    let shown: Vec<String> =
+        names.take(SHOWN).map(|name| truncate_name(&name.to_string())).collect();
     match count.checked_sub(SHOWN) {
         None | Some(0) => shown.join(", "),
         Some(more) => format!("{} and {more} more", shown.join(", ")),

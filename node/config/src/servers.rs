@@ -17,9 +17,9 @@ use crate::document::spelling::distance;
 
 /// The named server is not in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotThere {
+pub enum LookupError {
     #[error("no virtual servers are configured")]
-    Nothing,
+    NoVirtualServers,
     #[error("no virtual server is called {asked}; the closest match is {nearest}")]
     VirtualServer { asked: String, nearest: String },
     #[error("{virtual_server} has no real servers")]
@@ -32,7 +32,7 @@ pub enum NotThere {
 ///
 /// # Errors
 /// If either is unknown. The error suggests the closest name.
-pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealName, NotThere> {
+pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealName, LookupError> {
     let server = virtual_server_named(config, virtual_server.trim())?;
     let asked = real.trim();
     if let Some(address) = real_server_named(server, asked) {
@@ -44,10 +44,12 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
     let all = server.real_servers.iter().map(|real| real.address);
     let far = |address: &SocketAddr| (other_port(address), distance(&address.to_string(), asked));
     Err(match all.min_by_key(far) {
-        Some(nearest) => {
-            NotThere::RealServer { asked: asked.to_owned(), virtual_server: server.name(), nearest }
-        }
-        None => NotThere::NoRealServers { virtual_server: server.name() },
+        Some(nearest) => LookupError::RealServer {
+            asked: asked.to_owned(),
+            virtual_server: server.name(),
+            nearest,
+        },
+        None => LookupError::NoRealServers { virtual_server: server.name() },
     })
 }
 
@@ -75,9 +77,9 @@ pub(crate) fn default_port(server: &VirtualServer) -> u16 {
 pub fn virtual_server_named<'a>(
     config: &'a Config,
     asked: &str,
-) -> Result<&'a VirtualServer, NotThere> {
+) -> Result<&'a VirtualServer, LookupError> {
     let all = &config.virtual_servers;
-    let read = Read::of(asked);
+    let read = ParsedName::of(asked);
     // A group's name may itself look like a name with a protocol.
     let by_name = || all.iter().find(|server| server.name() == asked);
     if let Some(server) = all.get(&read.key()).or_else(by_name) {
@@ -90,18 +92,18 @@ pub fn virtual_server_named<'a>(
         let far = distance(&name, asked).min(distance(&name, &as_group));
         (server.service != read.service, far)
     };
-    let nearest = all.iter().min_by_key(far).ok_or(NotThere::Nothing)?.name();
-    Err(NotThere::VirtualServer { asked: asked.to_owned(), nearest })
+    let nearest = all.iter().min_by_key(far).ok_or(LookupError::NoVirtualServers)?.name();
+    Err(LookupError::VirtualServer { asked: asked.to_owned(), nearest })
 }
 
 /// The parsed name of a virtual server.
-pub(crate) struct Read {
+pub(crate) struct ParsedName {
     pub(crate) service: Service,
     /// `None` if the name has no protocol, which means TCP.
     pub(crate) protocol: Option<Protocol>,
 }
 
-impl Read {
+impl ParsedName {
     pub(crate) fn of(asked: &str) -> Self {
         let named = |name: &str| Protocol::ALL.into_iter().find(|protocol| protocol.name() == name);
         let before = asked.split_once("://").and_then(|(name, rest)| Some((named(name)?, rest)));

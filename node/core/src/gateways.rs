@@ -9,19 +9,19 @@ use std::net::IpAddr;
 
 use leasehold_model::{Config, ConnectivityFault, Instance};
 
-use crate::hello::Steady;
+use crate::hello::Debounced;
 use crate::placement::networks;
 
 /// Whether each gateway replies, by interface and address.
 #[derive(Clone, Debug, Default)]
-pub struct Gateways(BTreeMap<(String, IpAddr), Steady>);
+pub struct Gateways(BTreeMap<(String, IpAddr), Debounced>);
 
 impl Gateways {
     /// Loads the gateways of `director` from `config`. Unchanged gateways keep their results.
-    pub fn follow(&mut self, config: &Config, director: &str) {
+    pub fn handle_config(&mut self, config: &Config, director: &str) {
         let tracked = config.instances.values().flat_map(|instance| tracked(instance, director));
         let before = std::mem::take(&mut self.0);
-        let known = |gateway: &_| before.get(gateway).copied().unwrap_or(Steady::new(true));
+        let known = |gateway: &_| before.get(gateway).copied().unwrap_or(Debounced::new(true));
         self.0 = tracked.map(|gateway| (gateway.clone(), known(&gateway))).collect();
     }
 
@@ -41,10 +41,10 @@ impl Gateways {
 
     /// The faults of `director`: one per VIP network of each instance whose gateways are all down.
     #[must_use]
-    pub fn lacks(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
+    pub fn faults(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();
         for instance in config.instances.values() {
-            let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.is);
+            let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.value);
             let mut all = tracked(instance, director).peekable();
             if all.peek().is_none() || !all.all(is_down) {
                 continue;
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_fault_is_reported_when_no_gateway_replies_for_several_rounds() {
         let (config, mut gateways) = (config(), Gateways::default());
-        gateways.follow(&config, "ds2");
+        gateways.handle_config(&config, "ds2");
         assert_eq!(gateways.all().map(|(name, _)| name).collect::<Vec<_>>(), ["lan0"; 2]);
         let mut rounds = |count, first: bool, second: bool| {
             for _ in 0..count {
@@ -106,7 +106,7 @@ mod tests {
                     Some(if first_is(gateway) { first } else { second })
                 });
             }
-            gateways.lacks(&config, "ds2").into_iter().map(|fault| fault.why).collect::<Vec<_>>()
+            gateways.faults(&config, "ds2").into_iter().map(|fault| fault.why).collect::<Vec<_>>()
         };
         assert_eq!(rounds(ROUNDS, true, false), [""; 0], "one of them is enough");
         assert_eq!(rounds(ROUNDS - 1, false, false), [""; 0]);
@@ -122,10 +122,10 @@ mod tests {
     #[test]
     fn a_gateway_that_was_not_probed_is_not_down() {
         let (config, mut gateways) = (config(), Gateways::default());
-        gateways.follow(&config, "ds1");
+        gateways.handle_config(&config, "ds1");
         (0..ROUNDS * 2).for_each(|_| gateways.handle_round(|_, _| None));
-        assert_eq!(gateways.lacks(&config, "ds1"), []);
-        gateways.follow(&Config::default(), "ds1");
+        assert_eq!(gateways.faults(&config, "ds1"), []);
+        gateways.handle_config(&Config::default(), "ds1");
         assert_eq!(gateways.all().count(), 0);
     }
 }

@@ -17,14 +17,14 @@ pub const ROUNDS: u32 = 5;
 /// When a switch fails, all directors reach this state before the first reports another as lost, so
 /// none appears to be cut off alone. One missed hello is tolerated, because rounds on a busy
 /// machine can be slightly longer.
-const DOUBTED: u32 = 2;
+const UNCERTAIN_AFTER: u32 = 2;
 
 /// Tracks the hellos received on one link.
 #[derive(Clone, Debug, Default)]
 pub struct HelloMonitor {
-    voices: BTreeMap<NodeId, Neighbour>,
+    neighbours: BTreeMap<NodeId, Neighbour>,
     rounds: u32,
-    has_heard: bool,
+    has_received: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,25 +32,25 @@ struct Neighbour {
     /// Identifies the run of the neighbour's daemon that sent the last hello.
     start: u32,
     /// A hello arrived in the current round.
-    spoke: bool,
-    heard: Steady,
+    received: bool,
+    reachable: Debounced,
 }
 
 /// A flag that changes only after [`ROUNDS`] consecutive results with the opposite value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Steady {
-    pub(crate) is: bool,
+pub(crate) struct Debounced {
+    pub(crate) value: bool,
     /// The number of consecutive results with the opposite value.
     contrary: u32,
 }
 
-impl Steady {
+impl Debounced {
     pub(crate) fn new(is: bool) -> Self {
-        Self { is, contrary: 0 }
+        Self { value: is, contrary: 0 }
     }
 
     pub(crate) fn handle_round(&mut self, now: bool) {
-        self.contrary = if now == self.is { 0 } else { self.contrary + 1 };
+        self.contrary = if now == self.value { 0 } else { self.contrary + 1 };
         if self.contrary >= ROUNDS {
             *self = Self::new(now);
         }
@@ -60,31 +60,31 @@ impl Steady {
 impl HelloMonitor {
     /// Records a hello from run `start` of the daemon of `from`. A restarted director counts as
     /// reachable at once.
-    pub fn handle_greeting(&mut self, from: NodeId, start: u32) {
-        let fresh = Neighbour { start, spoke: true, heard: Steady::new(true) };
-        let neighbour = self.voices.entry(from).or_insert(fresh);
+    pub fn handle_hello(&mut self, from: NodeId, start: u32) {
+        let fresh = Neighbour { start, received: true, reachable: Debounced::new(true) };
+        let neighbour = self.neighbours.entry(from).or_insert(fresh);
         if neighbour.start != start {
             *neighbour = fresh;
         }
-        neighbour.spoke = true;
-        self.has_heard = true;
+        neighbour.received = true;
+        self.has_received = true;
     }
 
     /// Whether a hello has ever arrived on this link.
     #[must_use]
-    pub fn has_heard(&self) -> bool {
-        self.has_heard
+    pub fn has_received(&self) -> bool {
+        self.has_received
     }
 
     /// Ends a round, and forgets directors that `members` rejects. Returns `None` until [`ROUNDS`]
     /// rounds have passed.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<HelloResults> {
-        self.voices.retain(|node, _| members(*node));
-        let mut results = HelloResults { never: !self.has_heard(), ..HelloResults::default() };
-        for (node, neighbour) in &mut self.voices {
-            neighbour.heard.handle_round(std::mem::take(&mut neighbour.spoke));
-            let Steady { is: heard, contrary } = neighbour.heard;
-            if heard && contrary < DOUBTED {
+        self.neighbours.retain(|node, _| members(*node));
+        let mut results = HelloResults { never: !self.has_received(), ..HelloResults::default() };
+        for (node, neighbour) in &mut self.neighbours {
+            neighbour.reachable.handle_round(std::mem::take(&mut neighbour.received));
+            let Debounced { value: heard, contrary } = neighbour.reachable;
+            if heard && contrary < UNCERTAIN_AFTER {
                 results.directors.insert(*node);
             } else if !heard && contrary == 0 {
                 results.lost.insert(*node);
@@ -110,13 +110,13 @@ mod tests {
     ) -> Option<HelloResults> {
         let mut last = None;
         for _ in 0..rounds {
-            senders.iter().for_each(|node| monitor.handle_greeting(*node, start));
+            senders.iter().for_each(|node| monitor.handle_hello(*node, start));
             last = monitor.handle_round(|_| true);
         }
         last
     }
 
-    fn hears(some: &[NodeId], lost: &[NodeId]) -> Option<HelloResults> {
+    fn expected(some: &[NodeId], lost: &[NodeId]) -> Option<HelloResults> {
         let [directors, lost] = [some, lost].map(|all| all.iter().copied().collect());
         Some(HelloResults { directors, lost, never: false })
     }
@@ -125,28 +125,31 @@ mod tests {
     fn senders_of_hellos_are_reported_only_after_the_first_rounds() {
         let mut monitor = HelloMonitor::default();
         assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), None);
-        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), hears(&PEERS, &[]));
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), expected(&PEERS, &[]));
     }
 
     #[test]
     fn loss_and_recovery_are_reported_after_several_rounds() {
         let mut monitor = HelloMonitor::default();
         rounds(&mut monitor, 7, ROUNDS, &PEERS);
-        assert_eq!(rounds(&mut monitor, 7, DOUBTED - 1, &PEERS[..1]), hears(&PEERS, &[]));
-        let doubt = hears(&PEERS[..1], &[]);
-        let left = ROUNDS - DOUBTED;
+        assert_eq!(
+            rounds(&mut monitor, 7, UNCERTAIN_AFTER - 1, &PEERS[..1]),
+            expected(&PEERS, &[])
+        );
+        let doubt = expected(&PEERS[..1], &[]);
+        let left = ROUNDS - UNCERTAIN_AFTER;
         assert_eq!(rounds(&mut monitor, 7, left, &PEERS[..1]), doubt);
-        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS[..1]), expected(&PEERS[..1], &PEERS[1..]));
         assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), doubt);
-        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), hears(&PEERS, &[]));
+        assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), expected(&PEERS, &[]));
     }
 
     #[test]
     fn a_restarted_director_is_reachable_at_once_and_a_removed_director_is_forgotten() {
         let mut monitor = HelloMonitor::default();
         rounds(&mut monitor, 7, ROUNDS, &PEERS);
-        assert_eq!(rounds(&mut monitor, 7, ROUNDS, &[]), hears(&[], &PEERS));
-        assert_eq!(rounds(&mut monitor, 8, 1, &PEERS[..1]), hears(&PEERS[..1], &PEERS[1..]));
-        assert_eq!(monitor.handle_round(|_| false), hears(&[], &[]));
+        assert_eq!(rounds(&mut monitor, 7, ROUNDS, &[]), expected(&[], &PEERS));
+        assert_eq!(rounds(&mut monitor, 8, 1, &PEERS[..1]), expected(&PEERS[..1], &PEERS[1..]));
+        assert_eq!(monitor.handle_round(|_| false), expected(&[], &[]));
     }
 }

@@ -25,7 +25,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
     /// The node does not respond.
-    Silent,
+    Unreachable,
     /// The node has not caught up with the log.
     Behind,
     /// The new voter set would have no majority, because these voters do not respond.
@@ -34,7 +34,7 @@ pub enum Wait {
 
 /// The current membership and the state of replication, as the leader sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct MembershipView {
     /// One set, or two during joint consensus.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
     pub learners: BTreeSet<NodeId>,
@@ -51,7 +51,7 @@ pub struct Steps {
     pub waiting: Vec<(Step, Wait)>,
 }
 
-impl Standing {
+impl MembershipView {
     /// The steps toward `wanted`, which maps each desired member to whether it should vote.
     #[must_use]
     pub fn steps(&self, wanted: &BTreeMap<NodeId, bool>) -> Steps {
@@ -84,7 +84,7 @@ impl Standing {
 
     /// The unreachable voters, if removing `node` would leave no majority; `None` if it is safe.
     #[must_use]
-    pub fn misses(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
+    pub fn missing_for_removal(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
         self.voter_sets.iter().find_map(|set| {
             let mut left = set.clone();
             left.remove(&node);
@@ -95,8 +95,10 @@ impl Standing {
     fn wait(&self, step: Step) -> Option<Wait> {
         match step {
             Step::Settle | Step::Learn(_) => None,
-            Step::Remove(node) | Step::Demote(node) => self.misses(node).map(Wait::Quorum),
-            Step::Promote(node) if !self.answering.contains(&node) => Some(Wait::Silent),
+            Step::Remove(node) | Step::Demote(node) => {
+                self.missing_for_removal(node).map(Wait::Quorum)
+            }
+            Step::Promote(node) if !self.answering.contains(&node) => Some(Wait::Unreachable),
             Step::Promote(node) if !self.caught_up.contains(&node) => Some(Wait::Behind),
             Step::Promote(node) => self.voter_sets.iter().find_map(|set| {
                 let mut more = set.clone();
@@ -150,9 +152,9 @@ mod tests {
         ids.into_iter().map(|id| (NodeId(id), true)).collect()
     }
 
-    fn standing(voters: &[u64], learners: &[u64], answering: &[u64]) -> Standing {
+    fn view(voters: &[u64], learners: &[u64], answering: &[u64]) -> MembershipView {
         let learners = nodes(learners.iter().copied());
-        Standing {
+        MembershipView {
             voter_sets: vec![nodes(voters.iter().copied())],
             caught_up: learners.clone(),
             learners,
@@ -162,15 +164,15 @@ mod tests {
 
     #[test]
     fn a_member_that_never_ran_blocks_no_other_promotion() {
-        let now = standing(&[1], &[2, 3], &[1, 3]);
+        let now = view(&[1], &[2, 3], &[1, 3]);
         let steps = now.steps(&wanted(1..=3));
         assert_eq!(steps.ready, [Step::Promote(NodeId(3))]);
-        assert_eq!(steps.waiting, [(Step::Promote(NodeId(2)), Wait::Silent)]);
+        assert_eq!(steps.waiting, [(Step::Promote(NodeId(2)), Wait::Unreachable)]);
     }
 
     #[test]
     fn a_learner_votes_once_it_has_the_log() {
-        let mut now = standing(&[1, 2], &[3], &[1, 2, 3]);
+        let mut now = view(&[1, 2], &[3], &[1, 2, 3]);
         assert_eq!(now.steps(&wanted(1..=3)).ready, [Step::Promote(NodeId(3))]);
         now.caught_up.clear();
         let steps = now.steps(&wanted(1..=3));
@@ -182,24 +184,24 @@ mod tests {
 
     #[test]
     fn a_voter_that_the_majority_needs_is_not_removed() {
-        let now = standing(&[1, 2, 3], &[], &[1, 2]);
-        assert_eq!(now.misses(NodeId(2)), Some(nodes([3])));
-        assert_eq!(now.misses(NodeId(3)), None);
+        let now = view(&[1, 2, 3], &[], &[1, 2]);
+        assert_eq!(now.missing_for_removal(NodeId(2)), Some(nodes([3])));
+        assert_eq!(now.missing_for_removal(NodeId(3)), None);
         let steps = now.steps(&wanted([1, 3]));
         assert_eq!(steps.waiting, [(Step::Remove(NodeId(2)), Wait::Quorum(nodes([3])))]);
         assert_eq!(steps.ready, []);
         // Node 2 can leave only after the dead node 3 has been removed.
         let steps = now.steps(&wanted([1]));
         assert_eq!(steps.ready, [Step::Remove(NodeId(3))]);
-        let alone = standing(&[1, 2], &[], &[1, 2]);
+        let alone = view(&[1, 2], &[], &[1, 2]);
         assert_eq!(alone.steps(&wanted([1])).ready, [Step::Remove(NodeId(2))]);
     }
 
     #[test]
     fn a_promotion_that_keeps_the_majority_is_ready() {
-        let now = standing(&[1, 2, 3], &[4], &[1, 2, 4]);
+        let now = view(&[1, 2, 3], &[4], &[1, 2, 4]);
         assert_eq!(now.steps(&wanted(1..=4)).ready, [Step::Promote(NodeId(4))]);
-        let now = standing(&[1, 2, 3, 4, 5], &[6, 7], &[1, 2, 3, 6]);
+        let now = view(&[1, 2, 3, 4, 5], &[6, 7], &[1, 2, 3, 6]);
         assert_eq!(
             now.steps(&wanted(1..=6)).ready,
             [Step::Remove(NodeId(7)), Step::Promote(NodeId(6))]
@@ -208,15 +210,15 @@ mod tests {
 
     #[test]
     fn an_interrupted_change_is_finished_first() {
-        let mut now = standing(&[1, 2], &[3], &[1, 2, 3]);
+        let mut now = view(&[1, 2], &[3], &[1, 2, 3]);
         now.voter_sets.push(nodes([1, 2, 3]));
         assert_eq!(now.steps(&wanted([1, 2, 4])).ready, [Step::Settle]);
-        assert_eq!(Standing::default().steps(&wanted([1])), Steps::default());
+        assert_eq!(MembershipView::default().steps(&wanted([1])), Steps::default());
     }
 
     #[test]
     fn new_members_become_learners_and_non_voters_are_demoted() {
-        let now = standing(&[1, 2, 3], &[], &[1, 2, 3]);
+        let now = view(&[1, 2, 3], &[], &[1, 2, 3]);
         let mut wanted = wanted(1..=4);
         wanted.insert(NodeId(3), false);
         assert_eq!(now.steps(&wanted).ready, [Step::Learn(NodeId(4)), Step::Demote(NodeId(3))]);

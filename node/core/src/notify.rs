@@ -56,7 +56,7 @@ pub struct Transition {
 impl Kind {
     /// The word that scripts and FIFOs receive.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn keyword(self) -> &'static str {
         match self {
             Self::Instance => "INSTANCE",
             Self::Group => "GROUP",
@@ -67,7 +67,7 @@ impl Kind {
 impl State {
     /// The word that scripts and FIFOs receive.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn keyword(self) -> &'static str {
         match self {
             Self::Master => "MASTER",
             Self::Backup => "BACKUP",
@@ -85,19 +85,19 @@ impl fmt::Display for Transition {
     /// The line written to a FIFO, without the newline: `INSTANCE "web" MASTER 100`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, name, state, priority, .. } = self;
-        write!(f, "{} \"{name}\" {} {priority}", kind.word(), state.word())
+        write!(f, "{} \"{name}\" {} {priority}", kind.keyword(), state.keyword())
     }
 }
 
 /// The lasting states, as opposed to the events in [`State`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum StableState {
     Master,
     Backup,
     Fault,
 }
 
-impl Standing {
+impl StableState {
     fn state(self) -> State {
         match self {
             Self::Master => State::Master,
@@ -109,16 +109,16 @@ impl Standing {
 
 /// The last reported state of an instance or group.
 #[derive(Clone, Debug)]
-struct Told {
-    standing: Option<Standing>,
+struct LastNotified {
+    state: Option<StableState>,
     epoch: Epoch,
     priority: u8,
-    tells_deletion: bool,
+    notifies_deletion: bool,
 }
 
 /// The current state of a sync group or lone instance, and its cause.
 struct Target {
-    standing: Standing,
+    state: StableState,
     epoch: Epoch,
     cause: String,
 }
@@ -126,7 +126,7 @@ struct Target {
 /// Compares each snapshot with the last reported states and queues the differences.
 #[derive(Debug, Default)]
 pub struct Notifier {
-    notified: BTreeMap<(Kind, String), Told>,
+    notified: BTreeMap<(Kind, String), LastNotified>,
     /// The instances and groups that were reported as STOP, which is final.
     stopped: BTreeSet<(Kind, String)>,
     queue: VecDeque<Transition>,
@@ -135,9 +135,9 @@ pub struct Notifier {
 impl Notifier {
     /// Queues the transitions that lead to `facts`. An unchanged snapshot queues nothing.
     pub fn handle_facts(&mut self, facts: &Facts) {
-        self.tell_deletions(facts);
+        self.notify_deletions(facts);
         for unit in &facts.units {
-            self.tell_unit(unit, facts.stopping);
+            self.notify_unit(unit, facts.stopping);
         }
     }
 
@@ -145,14 +145,14 @@ impl Notifier {
     pub fn handle_lower_advert(&mut self, instance: &str) {
         let key = (Kind::Instance, instance.to_owned());
         let Some(notified) = self.notified.get(&key) else { return };
-        match notified.standing {
-            Some(Standing::Master) => {
+        match notified.state {
+            Some(StableState::Master) => {
                 let cause = "an advert of lower priority came from outside the cluster";
                 let notified = notified.clone();
                 self.push(&key, State::MasterRxLowerPri, &notified, cause);
             }
             // This director lost the lease before the advert was handled.
-            Some(Standing::Backup | Standing::Fault) | None => {}
+            Some(StableState::Backup | StableState::Fault) | None => {}
         }
     }
 
@@ -167,24 +167,24 @@ impl Notifier {
         self.notified.is_empty() && self.queue.is_empty()
     }
 
-    fn tell_deletions(&mut self, facts: &Facts) {
+    fn notify_deletions(&mut self, facts: &Facts) {
         let present: BTreeSet<(Kind, &str)> =
             facts.units.iter().flat_map(UnitFacts::keys).collect();
         let is_gone = |key: &(Kind, String)| !present.contains(&(key.0, key.1.as_str()));
         self.stopped.retain(|key| !is_gone(key));
         let gone: Vec<_> = self.notified.extract_if(.., |key, _| is_gone(key)).collect();
         for (key, notified) in gone {
-            if !notified.tells_deletion && notified.standing == Some(Standing::Fault) {
+            if !notified.notifies_deletion && notified.state == Some(StableState::Fault) {
                 // FAULT was reported already.
                 continue;
             }
-            let state = if notified.tells_deletion { State::Deleted } else { State::Fault };
+            let state = if notified.notifies_deletion { State::Deleted } else { State::Fault };
             self.push(&key, state, &notified, "removed from the configuration");
         }
     }
 
-    fn tell_unit(&mut self, unit: &UnitFacts, stopping: bool) {
-        let keys = unit.described();
+    fn notify_unit(&mut self, unit: &UnitFacts, stopping: bool) {
+        let keys = unit.entries();
         if stopping && unit.held.is_none() {
             for (key, member) in keys {
                 if let Some(mut notified) = self.notified.remove(&key) {
@@ -196,12 +196,12 @@ impl Notifier {
             return;
         }
         let target = target(unit);
-        self.tell_priorities(&keys, &target);
+        self.notify_priorities(&keys, &target);
         // MASTER is reached through BACKUP; the other states directly.
-        let steps: &[Standing] = match target.standing {
-            Standing::Master => &[Standing::Backup, Standing::Master],
-            Standing::Backup => &[Standing::Backup],
-            Standing::Fault => &[Standing::Fault],
+        let steps: &[StableState] = match target.state {
+            StableState::Master => &[StableState::Backup, StableState::Master],
+            StableState::Backup => &[StableState::Backup],
+            StableState::Fault => &[StableState::Fault],
         };
         for step in steps {
             for (key, _) in &keys {
@@ -212,57 +212,57 @@ impl Notifier {
 
     /// Updates the stored priorities. A change gets its own notification only if the state stays
     /// the same, because a state change carries the priority anyway.
-    fn tell_priorities(&mut self, keys: &[((Kind, String), MemberFacts)], target: &Target) {
+    fn notify_priorities(&mut self, keys: &[((Kind, String), MemberFacts)], target: &Target) {
         for (key, member) in keys {
             if self.stopped.contains(key) {
                 continue;
             }
-            let notified = self.notified.entry(key.clone()).or_insert(Told {
-                standing: None,
+            let notified = self.notified.entry(key.clone()).or_insert(LastNotified {
+                state: None,
                 epoch: Epoch(0),
                 priority: member.priority,
-                tells_deletion: false,
+                notifies_deletion: false,
             });
-            notified.tells_deletion = member.tells_deletion;
+            notified.notifies_deletion = member.notifies_deletion;
             let changed =
                 std::mem::replace(&mut notified.priority, member.priority) != member.priority;
-            let stays = notified.standing == Some(target.standing)
-                && (target.standing != Standing::Master || notified.epoch == target.epoch);
-            if !(changed && stays && member.tells_priority) {
+            let stays = notified.state == Some(target.state)
+                && (target.state != StableState::Master || notified.epoch == target.epoch);
+            if !(changed && stays && member.notifies_priority) {
                 continue;
             }
-            let state = match target.standing {
-                Standing::Master => State::MasterPriority,
-                Standing::Backup => State::BackupPriority,
-                Standing::Fault => continue,
+            let state = match target.state {
+                StableState::Master => State::MasterPriority,
+                StableState::Backup => State::BackupPriority,
+                StableState::Fault => continue,
             };
             let notified = notified.clone();
             self.push(key, state, &notified, "the priority changed");
         }
     }
 
-    fn step(&mut self, key: &(Kind, String), step: Standing, target: &Target) {
+    fn step(&mut self, key: &(Kind, String), step: StableState, target: &Target) {
         let Some(notified) = self.notified.get_mut(key) else { return };
-        let is_there = notified.standing == Some(target.standing)
-            && (target.standing != Standing::Master || notified.epoch == target.epoch);
-        if is_there || notified.standing == Some(step) && step != Standing::Master {
+        let is_there = notified.state == Some(target.state)
+            && (target.state != StableState::Master || notified.epoch == target.epoch);
+        if is_there || notified.state == Some(step) && step != StableState::Master {
             return;
         }
-        let first = notified.standing.is_none();
-        notified.standing = Some(step);
-        if step == Standing::Master {
+        let first = notified.state.is_none();
+        notified.state = Some(step);
+        if step == StableState::Master {
             notified.epoch = target.epoch;
         }
         let cause = match step {
-            Standing::Backup if first => "initial state on this director",
-            Standing::Backup => "this director does not hold the lease",
-            Standing::Master | Standing::Fault => &target.cause,
+            StableState::Backup if first => "initial state on this director",
+            StableState::Backup => "this director does not hold the lease",
+            StableState::Master | StableState::Fault => &target.cause,
         };
         let notified = notified.clone();
         self.push(key, step.state(), &notified, cause);
     }
 
-    fn push(&mut self, key: &(Kind, String), state: State, notified: &Told, cause: &str) {
+    fn push(&mut self, key: &(Kind, String), state: State, notified: &LastNotified, cause: &str) {
         self.queue.push_back(Transition {
             kind: key.0,
             name: key.1.clone(),
@@ -278,9 +278,9 @@ impl Notifier {
 /// held, even with a fault, and becomes FAULT only after the director has released the lease.
 fn target(unit: &UnitFacts) -> Target {
     if let Some(held) = &unit.held {
-        return Target { standing: Standing::Master, epoch: held.epoch, cause: held.cause.clone() };
+        return Target { state: StableState::Master, epoch: held.epoch, cause: held.cause.clone() };
     }
     let fault = unit.members.iter().find_map(|member| member.fault.clone());
-    let standing = if fault.is_some() { Standing::Fault } else { Standing::Backup };
-    Target { standing, epoch: Epoch(0), cause: fault.unwrap_or_default() }
+    let standing = if fault.is_some() { StableState::Fault } else { StableState::Backup };
+    Target { state: standing, epoch: Epoch(0), cause: fault.unwrap_or_default() }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// A director and its report of failed real servers.
 #[derive(Clone, Debug)]
-pub struct Witness<'a> {
+pub struct DirectorReport<'a> {
     pub name: &'a str,
     /// `None` if the director has not reported.
     pub down: Option<Down>,
@@ -18,7 +18,7 @@ pub struct Witness<'a> {
 
 /// The health of one real server according to one director.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight<'a> {
+pub enum RealServerHealth<'a> {
     Up,
     Down(&'a str),
     /// The director has not reported, or its list of failed servers is truncated.
@@ -26,13 +26,13 @@ pub enum Sight<'a> {
 }
 
 #[must_use]
-pub fn sight<'a>(down: Option<&'a Down>, name: &RealName) -> Sight<'a> {
+pub fn health_of<'a>(down: Option<&'a Down>, name: &RealName) -> RealServerHealth<'a> {
     match down {
-        None => Sight::Unknown,
+        None => RealServerHealth::Unknown,
         Some(down) => match down.named.get(name) {
-            Some(why) => Sight::Down(why),
-            None if down.unnamed > 0 => Sight::Unknown,
-            None => Sight::Up,
+            Some(why) => RealServerHealth::Down(why),
+            None if down.unnamed > 0 => RealServerHealth::Unknown,
+            None => RealServerHealth::Up,
         },
     }
 }
@@ -42,13 +42,13 @@ pub fn sight<'a>(down: Option<&'a Down>, name: &RealName) -> Sight<'a> {
 pub struct Disagreement {
     pub virtual_server: String,
     pub real_server: String,
-    pub down_for: Vec<Doubter>,
+    pub down_for: Vec<DownReport>,
     pub up_for: Vec<String>,
 }
 
 /// A director whose checks find the real server down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Doubter {
+pub struct DownReport {
     pub director: String,
     pub holds: bool,
     pub why: String,
@@ -59,11 +59,11 @@ pub struct Doubter {
 #[must_use]
 pub fn disagreements(
     config: &Config,
-    reports: &[Witness<'_>],
+    reports: &[DirectorReport<'_>],
     holder: Option<&str>,
     served: impl Fn(&str) -> bool,
 ) -> Vec<Disagreement> {
-    let homes = config.homes();
+    let homes = config.vip_index();
     let mut disputed: Vec<&RealName> = reports
         .iter()
         .filter_map(|report| report.down.as_ref())
@@ -80,14 +80,14 @@ pub fn disagreements(
         }
         let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
         for report in reports {
-            match sight(report.down.as_ref(), name) {
-                Sight::Up => up_for.push(report.name.to_owned()),
-                Sight::Down(why) => down_for.push(Doubter {
+            match health_of(report.down.as_ref(), name) {
+                RealServerHealth::Up => up_for.push(report.name.to_owned()),
+                RealServerHealth::Down(why) => down_for.push(DownReport {
                     director: report.name.to_owned(),
                     holds: holder == Some(report.name),
                     why: why.to_owned(),
                 }),
-                Sight::Unknown => {}
+                RealServerHealth::Unknown => {}
             }
         }
         let (virtual_server, real_server) = (name.virtual_server(), name.address.to_string());
@@ -116,16 +116,16 @@ pub fn text(disagreements: &[Disagreement]) -> String {
 
 impl fmt::Display for Disagreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let down: Vec<String> = self.down_for.iter().map(Doubter::to_string).collect();
+        let down: Vec<String> = self.down_for.iter().map(DownReport::to_string).collect();
         let from: Vec<String> =
             self.down_for.iter().map(|report| report.director.clone()).collect();
         write!(
             f,
             "real server {} is down for {} and up for {}; check the path from {}",
             self.real_server,
-            listed(&down),
-            listed(&self.up_for),
-            listed(&from)
+            join_names(&down),
+            join_names(&self.up_for),
+            join_names(&from)
         )?;
         match self.down_for.first() {
             Some(first) => write!(f, " ({}: {})", first.director, first.why),
@@ -134,7 +134,7 @@ impl fmt::Display for Disagreement {
     }
 }
 
-impl fmt::Display for Doubter {
+impl fmt::Display for DownReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.director)?;
         if self.holds { f.write_str(" (holder)") } else { Ok(()) }
@@ -142,7 +142,7 @@ impl fmt::Display for Doubter {
 }
 
 /// Joins names as "a", "a and b" or "a, b and c".
-fn listed(names: &[String]) -> String {
+fn join_names(names: &[String]) -> String {
     match names {
         [] => String::new(),
         [only] => only.clone(),

@@ -14,8 +14,8 @@
 //! on a keepalived reload. With `init_fail` the script starts as failed instead. A new instance
 //! waits in the same way for the first count of a process and the first read of a file.
 
-mod counting;
-mod reading;
+mod debounce;
+mod parse;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Config, Eligibility, Instance, OWNER, Revision, Tracking, Weight};
 
-pub use counting::{Quorum, Streak};
-pub use reading::{ProcessName, number, oddity};
+pub use debounce::{Quorum, Streak};
+pub use parse::{ProcessName, content_warning, number};
 
 /// The current state of everything that this director tracks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct Facts {
     /// has not been read yet.
     pub files: BTreeMap<String, i64>,
     /// Warnings about the files' contents, by name; see [`content_warning`].
-    pub odd_files: BTreeMap<String, String>,
+    pub file_warnings: BTreeMap<String, String>,
 }
 
 impl Facts {
@@ -59,9 +59,9 @@ impl Facts {
 pub enum Condition {
     #[default]
     Unknown,
-    Well,
+    Healthy,
     /// Unhealthy, with the reason.
-    NotWell(String),
+    Failed(String),
     /// A script that can't be started at all, with the reason. It has no effect.
     Unusable(String),
 }
@@ -89,24 +89,29 @@ const REMARKS_MAX: usize = 3;
 /// The verdict for each instance, by name. `before` has the previous verdicts: a missing first
 /// result does not fault an instance that had no fault.
 #[must_use]
-pub fn judge(
+pub fn evaluate(
     config: &Config,
     director: &str,
     facts: &Facts,
     before: &BTreeMap<String, Verdict>,
 ) -> BTreeMap<String, Verdict> {
-    judge_part(config, director, facts, before, |all| all)
+    evaluate_part(config, director, facts, before, |all| all)
 }
 
 /// Predicts the report that `director` would send after a configuration change. Only tracked
 /// interfaces are evaluated, because the results of new scripts are unknown. Self-checks that the
 /// director is still running are assumed to pass.
 #[must_use]
-pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibility) -> Eligibility {
+pub fn predict_report(
+    before: &Config,
+    after: &Config,
+    director: &str,
+    now: &Eligibility,
+) -> Eligibility {
     let facts = Facts { interfaces_up: now.interfaces_up.clone(), ..Facts::default() };
     let part = |all: Tracking| Tracking { interfaces: all.interfaces, ..Tracking::default() };
-    let [mut old, new] =
-        [before, after].map(|config| judge_part(config, director, &facts, &BTreeMap::new(), part));
+    let [mut old, new] = [before, after]
+        .map(|config| evaluate_part(config, director, &facts, &BTreeMap::new(), part));
     let mut report = now.clone();
     report.untried.clear();
     (report.tracked, report.services_checked) = (None, None);
@@ -122,7 +127,7 @@ pub fn foresee(before: &Config, after: &Config, director: &str, now: &Eligibilit
     report
 }
 
-fn judge_part(
+fn evaluate_part(
     config: &Config,
     director: &str,
     facts: &Facts,
@@ -136,7 +141,7 @@ fn judge_part(
             let tracking = part(combined(config, &instance.tracking, group));
             let owner = instance.priority_of(director) == OWNER;
             let was_fit = before.get(name).is_some_and(|verdict| verdict.fault.is_none());
-            let judge = Judge { config, facts, instance, director, owner, was_fit };
+            let judge = Evaluator { config, facts, instance, director, owner, was_fit };
             verdicts.insert(name.to_owned(), judge.verdict(&tracking));
         }
     }
@@ -146,7 +151,7 @@ fn judge_part(
 /// Everything that an instance, a sync group or a `FILE_CHECK` tracks. Definitions that nothing
 /// refers to are neither run nor read.
 #[must_use]
-pub fn followed(config: &Config) -> Tracking {
+pub fn tracked_items(config: &Config) -> Tracking {
     let mut all = Tracking::default();
     let of = |instance: &Instance| instance.tracking.clone();
     let groups = config.units().into_iter().filter_map(|unit| unit.sync_group);
@@ -191,7 +196,7 @@ fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracki
     }
 }
 
-struct Judge<'a> {
+struct Evaluator<'a> {
     config: &'a Config,
     facts: &'a Facts,
     instance: &'a Instance,
@@ -201,15 +206,15 @@ struct Judge<'a> {
 }
 
 /// One tracked item's change of priority, or the reason why it forbids holding the instance.
-type Effect = Result<i64, Objection>;
+type Effect = Result<i64, Blocker>;
 
-enum Objection {
+enum Blocker {
     Fault(String),
     /// The item has no result yet.
     Pending(String),
 }
 
-impl Judge<'_> {
+impl Evaluator<'_> {
     fn verdict(&self, tracking: &Tracking) -> Verdict {
         let interfaces = tracking.interfaces.iter().map(|(name, entry)| {
             // This director may have its own name for the instance's interface.
@@ -217,9 +222,9 @@ impl Judge<'_> {
             let name = if own { self.instance.interface_at(self.director) } else { name };
             let up = self.facts.interfaces_up.contains(name);
             let condition = if up {
-                Condition::Well
+                Condition::Healthy
             } else {
-                Condition::NotWell("is down or missing".to_owned())
+                Condition::Failed("is down or missing".to_owned())
             };
             let weight = weight(*entry, Weight::default(), 0);
             self.effect(&format!("tracked interface {name}"), &condition, weight)
@@ -227,7 +232,7 @@ impl Judge<'_> {
         let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
             let script = self.config.scripts.get(name)?;
             let unrun = if script.init_fail {
-                Condition::NotWell("has not succeeded yet (init_fail)".to_owned())
+                Condition::Failed("has not succeeded yet (init_fail)".to_owned())
             } else {
                 Condition::Unknown
             };
@@ -255,8 +260,8 @@ impl Judge<'_> {
         let (mut faults, mut pending) = (Vec::new(), Vec::new());
         for objection in effects.into_iter().filter_map(Result::err) {
             match objection {
-                Objection::Fault(why) => faults.push(why),
-                Objection::Pending(why) => pending.push(why),
+                Blocker::Fault(why) => faults.push(why),
+                Blocker::Pending(why) => pending.push(why),
             }
         }
         let only_pending = faults.is_empty() && !pending.is_empty();
@@ -275,12 +280,12 @@ impl Judge<'_> {
             let (weight, _) = weight(*entry, self.config.scripts.get(name)?.weight, 0);
             match self.facts.scripts.get(name)? {
                 Condition::Unusable(why) => Some(format!("script {name} is ignored: it {why}")),
-                Condition::NotWell(why) if weight != 0 => Some(format!("script {name} {why}")),
-                Condition::NotWell(_) | Condition::Well | Condition::Unknown => None,
+                Condition::Failed(why) if weight != 0 => Some(format!("script {name} {why}")),
+                Condition::Failed(_) | Condition::Healthy | Condition::Unknown => None,
             }
         });
         let files = tracking.files.keys().filter_map(|name| {
-            Some(format!("tracked file {name}: {}", self.facts.odd_files.get(name)?))
+            Some(format!("tracked file {name}: {}", self.facts.file_warnings.get(name)?))
         });
         let mut all: Vec<String> = scripts.chain(files).collect();
         if all.len() > REMARKS_MAX {
@@ -292,25 +297,25 @@ impl Judge<'_> {
 
     fn effect(&self, what: &str, found: &Condition, (weight, reverse): (i64, bool)) -> Effect {
         if weight == 0 {
-            let fault = |why: &str| Err(Objection::Fault(format!("{what} {why}")));
+            let fault = |why: &str| Err(Blocker::Fault(format!("{what} {why}")));
             return match (found, reverse) {
                 (Condition::Unknown, _) if self.was_fit => Ok(0),
                 (Condition::Unknown, _) => {
-                    Err(Objection::Pending(format!("{what} has no result yet")))
+                    Err(Blocker::Pending(format!("{what} has no result yet")))
                 }
-                (Condition::NotWell(why), false) => fault(why),
+                (Condition::Failed(why), false) => fault(why),
                 // Keep this text: `predict_report` compares it with the faults of older members.
-                (Condition::Well, true) => fault("is well, and must not be"),
-                (Condition::Well, false)
-                | (Condition::NotWell(_), true)
+                (Condition::Healthy, true) => fault("is well, and must not be"),
+                (Condition::Healthy, false)
+                | (Condition::Failed(_), true)
                 | (Condition::Unusable(_), _) => Ok(0),
             };
         }
         let signed = if reverse { -weight } else { weight };
         let counts = match found {
             Condition::Unknown | Condition::Unusable(_) => false,
-            Condition::Well => weight > 0,
-            Condition::NotWell(_) => weight < 0,
+            Condition::Healthy => weight > 0,
+            Condition::Failed(_) => weight < 0,
         };
         Ok(if counts && !self.owner { signed } else { 0 })
     }
@@ -319,13 +324,13 @@ impl Judge<'_> {
         if self.owner && weight != 0 {
             return Ok(0);
         }
-        let fault = |why: String| Err(Objection::Fault(format!("file {name} {why}")));
+        let fault = |why: String| Err(Blocker::Fault(format!("file {name} {why}")));
         // Wait for an unread file even if it has a weight: its number could be a fault.
         let number = match number {
             Some(number) => number,
             None if self.was_fit => return Ok(0),
             None => {
-                return Err(Objection::Pending(format!("file {name} has not been read yet")));
+                return Err(Blocker::Pending(format!("file {name} has not been read yet")));
             }
         };
         if weight == 0 {

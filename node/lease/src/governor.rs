@@ -14,7 +14,7 @@ use leasehold_node_core::placement::Explanation;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::News;
+use leasehold_raft::state::JournalRecord;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -60,7 +60,7 @@ pub fn spawn(raft: RaftNode) -> Handle {
     let news = broadcast::Sender::new(NEWS);
     let governor = Governor {
         leader,
-        chronicler: EventRecorder::new(timing),
+        recorder: EventRecorder::new(timing),
         raft,
         published,
         news: news.clone(),
@@ -74,10 +74,10 @@ pub fn spawn(raft: RaftNode) -> Handle {
 
 struct Governor {
     leader: Leader,
-    chronicler: EventRecorder,
+    recorder: EventRecorder,
     raft: RaftNode,
     published: watch::Sender<Arc<Reports>>,
-    news: broadcast::Sender<News>,
+    news: broadcast::Sender<JournalRecord>,
     /// The reply channel of each pending request.
     waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
@@ -103,7 +103,7 @@ impl Governor {
                 () = tokio::time::sleep(pause) => Event::Wake,
             };
             let newest = state.borrow_and_update().clone();
-            self.chronicler.handle_applied(&newest, boot_now());
+            self.recorder.handle_applied(&newest, boot_now());
             self.leader.handle_applied(newest, boot_now());
             self.handle(event, boot_now());
             // Send replies and start quorum rounds before placement, which is slow with many
@@ -111,7 +111,7 @@ impl Governor {
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
-            self.chronicle();
+            self.publish_events();
             self.leader.handle_idle(boot_now());
         }
     }
@@ -119,7 +119,7 @@ impl Governor {
     fn handle(&mut self, event: Event, now: BootNanos) {
         match event {
             Event::Leadership(term) => {
-                self.chronicler.handle_leadership(term, &self.published.borrow(), now, unix_ms());
+                self.recorder.handle_leadership(term, &self.published.borrow(), now, unix_ms());
                 self.leader.handle_inherited(self.raft.status().last_log.unwrap_or(0));
                 self.leader.handle_leadership(term, now);
             }
@@ -128,16 +128,16 @@ impl Governor {
                     answers: self.raft.reaches(from, self.raft.timing().ttl),
                     votes: self.raft.members().voters.contains_key(&from),
                 };
-                let request = self.enlist(from, answer);
+                let request = self.register_request(from, answer);
                 self.leader.handle_renew(request, from, renewal, contact, now);
             }
             Event::Release(from, leases, cause, answer) => {
-                let request = self.enlist(from, answer);
-                self.chronicler.handle_release(from, &leases, now);
+                let request = self.register_request(from, answer);
+                self.recorder.handle_release(from, &leases, now);
                 self.leader.handle_release(request, from, leases, cause);
             }
             Event::Died(node, leases) => {
-                self.chronicler.handle_died(node, &leases, now, unix_ms());
+                self.recorder.handle_died(node, &leases, now, unix_ms());
                 self.leader.handle_died(node, leases);
             }
             Event::Explain(group, answer) => {
@@ -146,22 +146,22 @@ impl Governor {
             Event::Confirmed(round, ok) => self.leader.handle_confirmed(round, ok, now),
             Event::Settled(proposal, settled) => self.leader.handle_settled(proposal, settled),
             Event::TakeoverBound(Some(Takeover { term, latest, earliest })) => {
-                self.chronicler.handle_takeover(term, earliest);
+                self.recorder.handle_takeover(term, earliest);
                 self.leader.handle_takeover_bound(term, latest);
             }
             Event::TakeoverBound(None) | Event::Wake => {}
         }
     }
 
-    fn chronicle(&mut self) {
-        self.chronicler.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
-        while let Some(news) = self.chronicler.poll_news() {
+    fn publish_events(&mut self) {
+        self.recorder.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
+        while let Some(news) = self.recorder.poll_news() {
             // Sending fails only if there is no subscriber, which is fine.
             let _ = self.news.send(news);
         }
     }
 
-    fn enlist(&mut self, from: NodeId, answer: oneshot::Sender<Reply>) -> u64 {
+    fn register_request(&mut self, from: NodeId, answer: oneshot::Sender<Reply>) -> u64 {
         self.last_request += 1;
         self.waiting.insert(self.last_request, (from, answer));
         self.last_request
@@ -169,11 +169,11 @@ impl Governor {
 
     fn drain(&mut self) {
         while let Some(command) = self.leader.poll_command() {
-            self.carry_out(command);
+            self.execute(command);
         }
     }
 
-    fn carry_out(&mut self, command: LeaderCommand) {
+    fn execute(&mut self, command: LeaderCommand) {
         let (raft, timing) = (self.raft.clone(), self.raft.timing());
         match command {
             LeaderCommand::Confirm { round } => {
@@ -183,7 +183,7 @@ impl Governor {
             LeaderCommand::Answer { request, reply } => {
                 if let Some((from, answer)) = self.waiting.remove(&request) {
                     if let Reply::Confirmed(good) = &reply {
-                        self.chronicler.handle_confirmed(from, good, boot_now());
+                        self.recorder.handle_confirmed(from, good, boot_now());
                     }
                     // Ignore a closed channel: a member that timed out will retry.
                     let _ = answer.send(reply);

@@ -16,11 +16,11 @@ use crate::ToLeader;
 
 /// The interface to the machine that a member runs on. No method may block.
 pub trait Host {
-    fn carry_out(&mut self, command: KernelCommand);
+    fn execute(&mut self, command: KernelCommand);
 
     /// Sends the guard a heartbeat, with the state that it needs to clean up if the daemon dies.
     /// Returns when the next heartbeat is due.
-    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos;
+    fn heartbeat(&mut self, member: &Member, leading: bool) -> BootNanos;
 
     /// Whether the machine was suspended since the last call.
     fn was_suspended(&mut self) -> bool;
@@ -86,11 +86,11 @@ impl<H: Host> Holding<'_, H> {
                 }
                 changed = self.inputs.leadership.changed() => {
                     changed.ok()?;
-                    self.member.handle_news(boot_now());
+                    self.member.renew_now(boot_now());
                 }
                 changed = self.inputs.eligibility.changed() => {
                     changed.ok()?;
-                    self.member.handle_news(boot_now());
+                    self.member.renew_now(boot_now());
                 }
                 // Take all queued orders: a link that goes down affects thousands of groups at
                 // once.
@@ -133,10 +133,10 @@ impl<H: Host> Holding<'_, H> {
     fn drain(&mut self) -> BootNanos {
         // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
-        let beat = self.host.beat(&self.member, leading);
+        let beat = self.host.heartbeat(&self.member, leading);
         while let Some(command) = self.member.poll_command() {
             match command {
-                MemberCommand::Kernel(command) => self.host.carry_out(command),
+                MemberCommand::Kernel(command) => self.host.execute(command),
                 MemberCommand::Renew { sent, leases, programmed } => {
                     let eligibility = Box::new(self.inputs.eligibility.borrow_and_update().clone());
                     let renewal = Renewal { leases, programmed, eligibility };

@@ -12,7 +12,7 @@ use leasehold_proto::peer::{
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Cause, Command, News, Outcome};
+use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome};
 use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
 
@@ -39,7 +39,7 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node may renew only its own leases"));
         }
-        self.raft.note_call(from, request.hears.iter().copied().map(NodeId).collect());
+        self.raft.record_renewal(from, request.hears.iter().copied().map(NodeId).collect());
         let renewal = Renewal {
             leases: request.leases.iter().map(pair).collect(),
             programmed: request.programmed_index,
@@ -56,7 +56,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<ProposeResponse>, Status> {
         let from = calling_node(request.extensions())?;
         let command: Command = parse(&request.into_inner().command)?;
-        if matches!(&command, Command::Record { news } if !news.iter().all(News::is_presence))
+        if matches!(&command, Command::Record { news } if !news.iter().all(JournalRecord::is_presence))
             && self.governor.reports().has_full_disk()
         {
             return Err(Status::invalid_argument(

@@ -55,7 +55,7 @@ impl ToLeader {
             return self.governor.renew(self.node, renewal).await;
         }
         let Renewal { leases, programmed, mut eligibility } = renewal;
-        eligibility.silent_peers = self.raft.silent_peers();
+        eligibility.silent_peers = self.raft.unreachable_peers();
         eligibility.avoids_leading = self.raft.avoids_leading();
         let hears = self.raft.asked_for_leader(boot_now().before(self.limit()));
         let request = RenewRequest {
@@ -67,7 +67,7 @@ impl ToLeader {
         };
         let mut client = LeaseClient::new(self.channel(&leader)?);
         let answer = client.renew(request).await.ok()?.into_inner();
-        self.raft.note_answer();
+        self.raft.record_leader_reply();
         Some(answer.good.iter().map(pair).collect())
     }
 
@@ -98,7 +98,7 @@ impl ToLeader {
     fn channel(&self, leader: &Leadership) -> Option<Transport> {
         let (node, address) = (leader.leader?, leader.leader_address.as_ref()?);
         self.connections.forget(|peer| peer != node);
-        self.connections.to(node, address, self.raft.silence()).ok()
+        self.connections.to(node, address, self.raft.connection_timeout()).ok()
     }
 }
 

@@ -33,12 +33,12 @@ enum State {
 
 pub(super) fn bfd(args: &Bfd) -> anyhow::Result<()> {
     let Bfd { neighbour, bird_socket, frr_sockets, .. } = args;
-    let bird = || ask("birdc", ("-s", bird_socket), &["show bfd sessions"]);
+    let bird = || run_client("birdc", ("-s", bird_socket), &["show bfd sessions"]);
     let frr = || {
         let words = ["--daemon", "bfdd", "--command", "show bfd peers json"];
-        ask("vtysh", ("--vty_socket", frr_sockets), &words)
+        run_client("vtysh", ("--vty_socket", frr_sockets), &words)
     };
-    let state = in_bird(&bird(), *neighbour).or_else(|| in_frr(&frr(), *neighbour));
+    let state = parse_bird(&bird(), *neighbour).or_else(|| parse_frr(&frr(), *neighbour));
     let missing = format!("neither BIRD nor FRR shows a BFD session to {neighbour}");
     match (state, args.missing) {
         (Some(State::Up), _) => out::data(&format!("the BFD session to {neighbour} is up")),
@@ -51,7 +51,7 @@ pub(super) fn bfd(args: &Bfd) -> anyhow::Result<()> {
 }
 
 /// Runs BIRD's or FRR's client and returns its output, which is empty if it is not installed.
-fn ask(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) -> String {
+fn run_client(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) -> String {
     let mut command = Command::new(program);
     if let Some(path) = path {
         command.arg(option).arg(path);
@@ -64,7 +64,7 @@ fn ask(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) 
 
 /// Parses BIRD's table of address, interface and state. The neighbour is up if any of its sessions
 /// is up.
-fn in_bird(table: &str, neighbour: IpAddr) -> Option<State> {
+fn parse_bird(table: &str, neighbour: IpAddr) -> Option<State> {
     let rows = table.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
         state_of(neighbour, words.next()?, words.nth(1)?)
@@ -72,7 +72,7 @@ fn in_bird(table: &str, neighbour: IpAddr) -> Option<State> {
     rows.max()
 }
 
-fn in_frr(json: &str, neighbour: IpAddr) -> Option<State> {
+fn parse_frr(json: &str, neighbour: IpAddr) -> Option<State> {
     let peers: Vec<Value> = serde_json::from_str(json).ok()?;
     let state =
         |peer: &Value| state_of(neighbour, peer["peer"].as_str()?, peer["status"].as_str()?);
@@ -105,7 +105,7 @@ mod tests {
         ];
         for (neighbour, state) in expected {
             let neighbour = neighbour.parse().unwrap();
-            assert_eq!([in_bird(bird, neighbour), in_frr(frr, neighbour)], [state; 2]);
+            assert_eq!([parse_bird(bird, neighbour), parse_frr(frr, neighbour)], [state; 2]);
         }
     }
 }

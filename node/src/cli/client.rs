@@ -21,7 +21,7 @@ use crate::member::dial::cause;
 pub(super) struct Target {
     /// For calls that change the cluster: the command that shows whether the change was applied.
     verify_with: Option<&'static str>,
-    patience: Duration,
+    timeout: Duration,
     data_dir: PathBuf,
     connect: Option<(String, PathBuf)>,
 }
@@ -29,17 +29,17 @@ pub(super) struct Target {
 /// An error status that a call to the daemon returned.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message())]
-pub(super) struct Answer(pub(super) tonic::Status);
+pub(super) struct CallError(pub(super) tonic::Status);
 
 /// The request timeout: longer than any wait in the daemon.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size limit of a response. The status JSON is several times as long as the configuration.
-const ANSWER_LIMIT: usize = 8 * MESSAGE_LIMIT;
+const RESPONSE_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
-const ALIVE_EVERY: Duration = Duration::from_secs(5);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// On a slow link, a keepalive ping queues behind the file that is being sent.
-const ALIVE_WITHIN: Duration = Duration::from_secs(20);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl From<&Arguments> for Target {
     fn from(arguments: &Arguments) -> Self {
@@ -47,7 +47,7 @@ impl From<&Arguments> for Target {
         Self {
             data_dir: arguments.data_dir.clone(),
             connect,
-            patience: ANSWER_WITHIN,
+            timeout: REQUEST_TIMEOUT,
             verify_with: None,
         }
     }
@@ -55,8 +55,8 @@ impl From<&Arguments> for Target {
 
 impl Target {
     /// The same target with a longer timeout, for calls that may replicate a large configuration.
-    pub(super) fn patient(&self) -> Self {
-        Self { patience: LONGEST_CALL, ..self.clone() }
+    pub(super) fn with_long_timeout(&self) -> Self {
+        Self { timeout: LONGEST_CALL, ..self.clone() }
     }
 
     /// The same target, for a call that changes the cluster. If the outcome is unknown, the error
@@ -79,11 +79,11 @@ impl Target {
         let call = async {
             let client = ControlClient::new(self.channel().await?);
             let client = client
-                .max_decoding_message_size(ANSWER_LIMIT)
+                .max_decoding_message_size(RESPONSE_LIMIT)
                 .max_encoding_message_size(MESSAGE_LIMIT);
             work(client).await.map_err(|status| {
                 let message = with_advice(&status, self.verify_with);
-                Answer(tonic::Status::new(status.code(), message)).into()
+                CallError(tonic::Status::new(status.code(), message)).into()
             })
         };
         match self.verify_with {
@@ -106,18 +106,18 @@ impl Target {
             let text = std::fs::read_to_string(file)
                 .with_context(|| format!("reading the client certificate {}", file.display()))?;
             let endpoint = ClientCertificate::parse(&text)?.endpoint(address)?;
-            let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(self.patience);
+            let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(self.timeout);
             // Without keepalives, a watch on a node that lost power would wait for ever.
             let endpoint = endpoint
-                .http2_keep_alive_interval(ALIVE_EVERY)
-                .keep_alive_timeout(ALIVE_WITHIN)
+                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(KEEPALIVE_TIMEOUT)
                 .keep_alive_while_idle(true);
             return endpoint.connect().await.map_err(|error| unreachable(address, &error));
         }
         let path = Directory::control_socket(&self.data_dir)?;
         let shown = path.display().to_string();
         // The URL is a placeholder: the connector below opens the Unix socket.
-        let endpoint = Endpoint::from_static("http://localhost").timeout(self.patience);
+        let endpoint = Endpoint::from_static("http://localhost").timeout(self.timeout);
         let connect = service_fn(move |_| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }

@@ -13,7 +13,7 @@ use leasehold_raft::state::is_small;
 use super::args::{Apply, Export, Import};
 use super::client::Target;
 use super::include::Disk;
-use super::progress::during;
+use super::progress::with_replication_progress;
 use super::revisions;
 use crate::api::grpc::backends::BEYOND_NFTABLES;
 use crate::support::out;
@@ -54,13 +54,13 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
             true => keepalived::nftables_errors(&sources, &Disk),
             false => document::nftables_errors(&name, &text),
         };
-        let lines = marked(&Vec::from_iter(&all), &[(&name, &text)]);
+        let lines = with_source_lines(&Vec::from_iter(&all), &[(&name, &text)]);
         bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
     })?;
     if !args.json && !answer.summary.is_empty() && !is_small(&config) {
         out::note(&answer.summary);
     }
-    revisions::applied(&answer, &name, args.dry_run, args.json)
+    revisions::print_applied(&answer, &name, args.dry_run, args.json)
 }
 
 fn parse_file(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
@@ -77,14 +77,16 @@ pub(super) fn submit(
     request: ApplyRequest,
 ) -> anyhow::Result<ApplyResponse> {
     let request = ApplyRequest { config: serde_json::to_vec(config)?, ..request };
-    let target = if is_small(config) { target } else { &target.patient() };
+    let target = if is_small(config) { target } else { &target.with_long_timeout() };
     let target = target.revising(request.dry_run);
-    let answer = target.call(async |mut node| during(node.clone(), node.apply(request)).await)?;
+    let answer = target.call(async |mut node| {
+        with_replication_progress(node.clone(), node.apply(request)).await
+    })?;
     Ok(answer.into_inner())
 }
 
 /// Fetches the current configuration and its revision.
-pub(super) fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
+pub(super) fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
     let request = ExportRequest::default();
     let answer = target.call(async |mut client| client.export(request).await)?.into_inner();
     let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
@@ -178,10 +180,10 @@ fn accept(
 ) -> anyhow::Result<Config> {
     let (errors, warnings): (Vec<_>, Vec<_>) =
         diagnostics.iter().partition(|diagnostic| diagnostic.is_error());
-    let mut errors = marked(&errors, texts);
+    let mut errors = with_source_lines(&errors, texts);
     // The last error becomes the command's error message.
     let last = errors.pop();
-    for line in marked(&warnings, texts).iter().chain(&errors) {
+    for line in with_source_lines(&warnings, texts).iter().chain(&errors) {
         out::note(line);
     }
     match (last, config) {
@@ -191,7 +193,7 @@ fn accept(
     }
 }
 
-fn marked(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
+fn with_source_lines(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
     Diagnostic::all_marked(diagnostics, |file| match texts.iter().find(|(name, _)| *name == file) {
         Some((_, text)) => (*text).to_owned(),
         // Not in `texts`, so it is an included file.

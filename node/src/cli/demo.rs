@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, Trial, try_fault};
+use leasehold_lab::cluster::{Cluster, Fault, FaultResult, Plan, SOON, measure_fault};
 use leasehold_lab::peers::web::{self, Web};
 use leasehold_lab::{Host, Lan, until};
 
@@ -64,9 +64,9 @@ pub(crate) fn run() -> anyhow::Result<()> {
     ]))?;
     let mut duplicates = 0;
     for fault in FAULTS {
-        let trial = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+        let trial = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
         duplicates += trial.duplicates;
-        out::data(&shown(&trial, &answers(&cluster, vip, 3)))?;
+        out::data(&result_row(&trial, &answers(&cluster, vip, 3)))?;
     }
     if duplicates > 0 {
         bail!(
@@ -112,7 +112,7 @@ fn answers(cluster: &Cluster, vip: IpAddr, times: usize) -> String {
     (0..times).map(request).collect::<Vec<_>>().join(" ")
 }
 
-fn shown(trial: &Trial, answers: &str) -> String {
+fn result_row(trial: &FaultResult, answers: &str) -> String {
     row([
         &trial.fault.name(),
         &trial.before,

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use anyhow::bail;
 use leasehold_model::Config;
-use leasehold_node_config::edit::{Noun, Word, list};
+use leasehold_node_config::edit::{Argument, Noun, list};
 use leasehold_node_config::servers;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, EditRequest, edit_request};
 use tonic::Code;
 
 use super::args::{Global, Instance, Vs};
-use super::client::{Answer, Target};
+use super::client::{CallError, Target};
 use super::config;
-use super::words::{Kind, Said, misused};
-use crate::api::grpc::edit::{edited, read, with_words};
+use super::edit_args::{EditArgs, Kind, exit_with_usage_error};
+use crate::api::grpc::edit::{apply_edit, parse_edit, with_summary};
 use crate::support::out;
 
 /// The number of attempts if revisions conflict. In each round, one concurrent writer succeeds.
@@ -29,7 +29,7 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
         Vs::Set(args) => edit(target, args),
         Vs::Rm(args) => edit(target, args),
         Vs::List { name, json } => {
-            let (mut config, _) = config::in_force(target)?;
+            let (mut config, _) = config::fetch_current(target)?;
             if !name.is_empty() {
                 let asked = name.join(" ");
                 let server = servers::virtual_server_named(&config, &asked)?.clone();
@@ -38,7 +38,7 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
             if *json {
                 return out::data(&serde_json::to_string(&config.virtual_servers)?);
             }
-            listed(&config, Noun::VirtualServer)
+            print_list(&config, Noun::VirtualServer)
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()
         Instance::Set(args) => edit(target, args),
         Instance::Rm(args) => edit(target, args),
         Instance::List { name, json } => {
-            let (mut config, _) = config::in_force(target)?;
+            let (mut config, _) = config::fetch_current(target)?;
             if let Some(name) = name {
                 let known: Vec<&str> = config.instances.keys().map(String::as_str).collect();
                 let known = known.join(", ");
@@ -61,7 +61,7 @@ pub(super) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()
             if *json {
                 return out::data(&serde_json::to_string(&config.instances)?);
             }
-            listed(&config, Noun::Instance)
+            print_list(&config, Noun::Instance)
         }
     }
 }
@@ -70,16 +70,16 @@ pub(super) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
     match command {
         Global::Set(args) => edit(target, args),
         Global::List { json } => {
-            let (config, _) = config::in_force(target)?;
+            let (config, _) = config::fetch_current(target)?;
             if *json {
                 return out::data(&serde_json::to_string(&config.global)?);
             }
-            listed(&config, Noun::Global)
+            print_list(&config, Noun::Global)
         }
     }
 }
 
-fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
+fn print_list(config: &Config, noun: Noun) -> anyhow::Result<()> {
     let lines: Vec<String> = list(config, noun).iter().map(|item| item.to_text()).collect();
     if lines.is_empty() {
         out::note("none configured");
@@ -89,10 +89,10 @@ fn listed(config: &Config, noun: Noun) -> anyhow::Result<()> {
 }
 
 /// Applies one edit to the current configuration. Concurrent changes by other clients are kept.
-pub(super) fn edit<K: Kind>(target: &Target, args: &Said<K>) -> anyhow::Result<()> {
+pub(super) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Result<()> {
     let word = |word| match word {
-        Word::Flag { long, value } => edit_request::Word { option: Some(long), value },
-        Word::Plain(text) => edit_request::Word { option: None, value: Some(text) },
+        Argument::Flag { long, value } => edit_request::Word { option: Some(long), value },
+        Argument::Plain(text) => edit_request::Word { option: None, value: Some(text) },
     };
     let request = EditRequest {
         command: K::NAME.join(" "),
@@ -102,19 +102,19 @@ pub(super) fn edit<K: Kind>(target: &Target, args: &Said<K>) -> anyhow::Result<(
         allow_empty: args.allow_empty,
         author: String::new(),
     };
-    if let Err(why) = read(&request) {
-        misused(&K::NAME, why.message());
+    if let Err(why) = parse_edit(&request) {
+        exit_with_usage_error(&K::NAME, why.message());
     }
     let editing = target.revising(args.dry_run);
     let answer = match editing.call(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_here(target, &request),
+        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_locally(target, &request),
         answer => answer.map(tonic::Response::into_inner),
     };
-    let answer = answer.map_err(one_by_one)?;
+    let answer = answer.map_err(print_all_but_last)?;
     for warning in &answer.warnings {
         out::note(warning);
     }
-    let message = told(args.dry_run, &answer);
+    let message = outcome_message(args.dry_run, &answer);
     if !args.json {
         return out::data(&message);
     }
@@ -128,10 +128,10 @@ pub(super) fn edit<K: Kind>(target: &Target, args: &Said<K>) -> anyhow::Result<(
 
 /// The fallback for a leader of version 0.1.0, which lacks the `Edit` call: fetches the
 /// configuration, edits it locally, and applies it.
-fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
+fn edit_locally(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     for _ in 0..TRIES {
-        let (before, revision) = in_force(target)?;
-        let edited = edited(request, &before).map_err(Answer)?;
+        let (before, revision) = fetch_current(target)?;
+        let edited = apply_edit(request, &before).map_err(CallError)?;
         let request = ApplyRequest {
             if_revision: Some(revision),
             dry_run: request.dry_run,
@@ -141,9 +141,9 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
             ..ApplyRequest::default()
         };
         match config::submit(target, &edited.config, request) {
-            Ok(answer) => return Ok(with_words(answer, edited)),
+            Ok(answer) => return Ok(with_summary(answer, edited)),
             Err(error) if is_refused(&error) => {
-                if in_force(target)?.1 == revision {
+                if fetch_current(target)?.1 == revision {
                     return Err(error);
                 }
             }
@@ -157,17 +157,17 @@ fn edit_here(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResp
 }
 
 /// Fetches the current configuration, and retries during a change of leader.
-fn in_force(target: &Target) -> anyhow::Result<(Config, u64)> {
+fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
     for _ in 0..READS {
-        match config::in_force(target) {
+        match config::fetch_current(target) {
             Err(error) if code(&error) == Some(Code::Unavailable) => std::thread::sleep(PAUSE),
             other => return other,
         }
     }
-    config::in_force(target)
+    config::fetch_current(target)
 }
 
-fn told(dry_run: bool, answer: &ApplyResponse) -> String {
+fn outcome_message(dry_run: bool, answer: &ApplyResponse) -> String {
     let ApplyResponse { revision, changed, plan_text, summary: done, .. } = answer;
     match (dry_run, changed) {
         (true, true) => format!("{done}: this would replace revision {revision}\n{plan_text}"),
@@ -177,7 +177,7 @@ fn told(dry_run: bool, answer: &ApplyResponse) -> String {
 }
 
 /// Prints all lines of `error` but the last, and returns the last line as the command's error.
-fn one_by_one(error: anyhow::Error) -> anyhow::Error {
+fn print_all_but_last(error: anyhow::Error) -> anyhow::Error {
     let text = error.to_string();
     let Some((others, last)) = text.rsplit_once('\n') else { return error };
     out::note(others);
@@ -190,5 +190,5 @@ fn is_refused(error: &anyhow::Error) -> bool {
 }
 
 fn code(error: &anyhow::Error) -> Option<Code> {
-    error.downcast_ref::<Answer>().map(|answer| answer.0.code())
+    error.downcast_ref::<CallError>().map(|answer| answer.0.code())
 }

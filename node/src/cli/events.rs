@@ -5,7 +5,7 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::args::Events;
-use super::client::{Answer, Target};
+use super::client::{CallError, Target};
 use super::sheet::{Sheet, Tone};
 use crate::support::out;
 use crate::support::utc::utc;
@@ -31,7 +31,7 @@ pub(super) fn events(target: &Target, args: &Events) -> anyhow::Result<()> {
         Err(error)
             if error
                 .downcast_ref()
-                .is_some_and(|Answer(status)| status.code() == Code::Unimplemented) =>
+                .is_some_and(|CallError(status)| status.code() == Code::Unimplemented) =>
         {
             anyhow::bail!("the daemon's version is too old to record events; upgrade it")
         }
@@ -52,6 +52,6 @@ fn line(event: &EventsResponse) -> String {
         Some(_) | None => Tone::Plain,
     };
     let mut sheet = Sheet::for_stdout();
-    sheet.after(&format!("{}  ", utc(event.at_unix_ms)), tone, &event.text);
+    sheet.with_margin(&format!("{}  ", utc(event.at_unix_ms)), tone, &event.text);
     sheet.text
 }

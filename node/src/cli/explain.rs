@@ -9,9 +9,9 @@ use serde_json::Value;
 use tonic::Code;
 
 use super::args::Explain;
-use super::client::{Answer, Target};
+use super::client::{CallError, Target};
 use super::overview::each;
-use super::progress::waiting;
+use super::progress::with_elapsed_time;
 use super::sheet::Sheet;
 use super::show;
 use crate::support::out;
@@ -38,7 +38,7 @@ pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
 /// Tries `name` as a name first, because an instance may be named like an address.
 fn by_name_or_vip(target: &Target, name: &str) -> anyhow::Result<Vec<ExplainResponse>> {
     let is_not_found = |error: &anyhow::Error| {
-        error.downcast_ref().is_some_and(|Answer(status)| status.code() == Code::NotFound)
+        error.downcast_ref().is_some_and(|CallError(status)| status.code() == Code::NotFound)
     };
     match (fetch(target, vec![name.to_owned()]), address(name)) {
         (Err(error), Some(vip)) if is_not_found(&error) => {
@@ -59,7 +59,7 @@ fn fetch(target: &Target, names: Vec<String>) -> anyhow::Result<Vec<ExplainRespo
             }
             Ok(explanations)
         };
-        waiting("asking the leader", all).await
+        with_elapsed_time("asking the leader", all).await
     })
 }
 

@@ -40,7 +40,7 @@ pub(super) fn group_commands(command: Command) -> Command {
         for name in names {
             let about = command.find_subcommand(name).and_then(Command::get_about);
             let about = about.map_or_else(|| HELP_ABOUT.to_owned(), ToString::to_string);
-            sheet.after(&format!("  {name:name_width$}  "), Tone::Plain, &about);
+            sheet.with_margin(&format!("  {name:name_width$}  "), Tone::Plain, &about);
         }
         template += &format!("{header}{heading}:{header:#}\n{}\n", sheet.text);
     }

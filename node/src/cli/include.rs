@@ -54,7 +54,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
     let failed = |error: Error| format!("reading {}: {error}", path.display());
     match fs::metadata(path) {
         Ok(metadata) => {
-            if let Some(what) = no_text(&metadata) {
+            if let Some(what) = skip_reason(&metadata) {
                 return Ok(Entry::Skipped(what));
             }
         }
@@ -66,7 +66,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
     }
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
     let file = fs::OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(failed)?;
-    if let Some(what) = no_text(&file.metadata().map_err(failed)?) {
+    if let Some(what) = skip_reason(&file.metadata().map_err(failed)?) {
         return Ok(Entry::Skipped(what));
     }
     let text = super::config::read_open(&file);
@@ -74,7 +74,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
 }
 
 /// The reason to skip this directory entry, as keepalived does; `None` for a readable text file.
-fn no_text(metadata: &fs::Metadata) -> Option<&'static str> {
+fn skip_reason(metadata: &fs::Metadata) -> Option<&'static str> {
     let kind = metadata.file_type();
     if kind.is_dir() {
         Some("a directory")
@@ -108,12 +108,12 @@ fn matches(from: &str, pattern: &str) -> Result<Vec<PathBuf>, String> {
             paths.iter_mut().for_each(|path| path.push(step));
             continue;
         }
-        let wanted = translated(step)?;
+        let wanted = translate_component(step)?;
         let wanted = Pattern::new(&wanted).map_err(|error| format!("{step}: {error}"))?;
         let mut next = Vec::new();
         for path in paths {
             let failed = |error: Error| format!("{}: {error}", path.display());
-            next.extend(among(&path, step, &wanted).map_err(failed)?);
+            next.extend(matching_entries(&path, step, &wanted).map_err(failed)?);
         }
         paths = next;
     }
@@ -136,7 +136,7 @@ fn is_absent(error: &Error) -> bool {
 }
 
 /// The entries of a directory that match one component of a pattern.
-fn among(folder: &Path, step: &str, wanted: &Pattern) -> std::io::Result<Vec<PathBuf>> {
+fn matching_entries(folder: &Path, step: &str, wanted: &Pattern) -> std::io::Result<Vec<PathBuf>> {
     let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let entries = match fs::read_dir(here) {
         Ok(entries) => entries,
@@ -157,7 +157,7 @@ fn among(folder: &Path, step: &str, wanted: &Pattern) -> std::io::Result<Vec<Pat
 
 /// Translates a glob(3) path component into the `glob` crate's syntax. glob(3) has escapes,
 /// `[^...]` and literal unclosed brackets, and has no `**`.
-fn translated(step: &str) -> Result<String, String> {
+fn translate_component(step: &str) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = step.chars();
     while let Some(c) = rest.next() {
@@ -311,12 +311,12 @@ mod tests {
 
     #[test]
     fn pattern_components_follow_glob_3() {
-        let of = |pattern: &str| translated(pattern).unwrap();
+        let of = |pattern: &str| translate_component(pattern).unwrap();
         assert_eq!(of("*.conf"), "*.conf");
         assert_eq!(of("a***b?"), "a*b?");
         assert_eq!(of(r"a\*b\[c\\"), r"a[*]b[[]c\");
         assert_eq!(of("[^a]x[!]b]y[]]"), "[!a]x[!]b]y[]]");
         assert_eq!(of("a[b"), "a[[]b");
-        assert!(translated("[[:alpha:]]*").unwrap_err().contains("list the characters"));
+        assert!(translate_component("[[:alpha:]]*").unwrap_err().contains("list the characters"));
     }
 }

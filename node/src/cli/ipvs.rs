@@ -22,7 +22,7 @@ pub(super) fn ipvs(target: &Target, args: &Ipvs) -> anyhow::Result<()> {
 fn text(table: &Value, numbers: Numbers) -> String {
     let mut text = format!(
         "IP Virtual Server version {} (size={})\n",
-        word(&table["version"]),
+        str_or_dash(&table["version"]),
         table["connection_table_size"]
     );
     // Writing to a string can't fail.
@@ -44,9 +44,11 @@ fn text(table: &Value, numbers: Numbers) -> String {
         ),
     };
     let mut services: Vec<&Value> = table["services"].as_array().into_iter().flatten().collect();
-    services.sort_by_key(|service| (word(&service["protocol"]), word(&service["address"])));
+    services.sort_by_key(|service| {
+        (str_or_dash(&service["protocol"]), str_or_dash(&service["address"]))
+    });
     for service in services {
-        let (protocol, address) = (prot(service), word(&service["address"]));
+        let (protocol, address) = (prot(service), str_or_dash(&service["address"]));
         let _ = match numbers {
             Numbers::Connections => writeln!(text, "{protocol}  {address} {}", options(service)),
             Numbers::Totals | Numbers::Rates => {
@@ -55,12 +57,12 @@ fn text(table: &Value, numbers: Numbers) -> String {
         };
         let mut real: Vec<&Value> =
             service["real_servers"].as_array().into_iter().flatten().collect();
-        real.sort_by_key(|server| word(&server["address"]));
+        real.sort_by_key(|server| str_or_dash(&server["address"]));
         for server in real {
-            let address = word(&server["address"]);
+            let address = str_or_dash(&server["address"]);
             let _ = match numbers {
                 Numbers::Connections => {
-                    let (forward, weight) = (word(&server["forward"]), &server["weight"]);
+                    let (forward, weight) = (str_or_dash(&server["forward"]), &server["weight"]);
                     let (active, inactive) = (&server["active"], &server["inactive"]);
                     let (weight, active) = (weight.to_string(), active.to_string());
                     let line = format!(
@@ -86,11 +88,12 @@ fn prot(service: &Value) -> String {
 }
 
 fn options(service: &Value) -> String {
-    let mut words = vec![word(&service["scheduler"])];
+    let mut words = vec![str_or_dash(&service["scheduler"])];
     if service["family"] == "inet6" && service["protocol"] == "fwmark" {
         words.insert(0, "IPv6".to_owned());
     }
-    let flags: Vec<_> = service["flags"].as_array().into_iter().flatten().map(word).collect();
+    let flags: Vec<_> =
+        service["flags"].as_array().into_iter().flatten().map(str_or_dash).collect();
     let (ops, flags): (Vec<_>, Vec<_>) = flags.into_iter().partition(|flag| flag == "ops");
     if !flags.is_empty() {
         words.push(format!("({})", flags.join(",")));
@@ -143,7 +146,7 @@ fn short(number: u64) -> String {
     }
 }
 
-fn word(value: &Value) -> String {
+fn str_or_dash(value: &Value) -> String {
     value.as_str().unwrap_or("-").to_owned()
 }
 

@@ -23,8 +23,8 @@ use crate::support::out;
 use crate::support::paths::pin_dir;
 
 /// Enough time for a daemon to hand over, run its notify scripts, send mail and exit.
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
@@ -38,21 +38,21 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     }
     let data_dir = target.data_dir();
     let (Settings { name, cluster, .. }, _) = Identity::read(data_dir)?;
-    let standing = standing(target, &name)?;
+    let standing = fetch_membership(target, &name)?;
     match standing {
-        Standing::OneOfMany => remove(target, &name)?,
-        Standing::Last if is_mount_point(data_dir)? => bail!(
+        Membership::OneOfMany => remove(target, &name)?,
+        Membership::Last if is_mount_point(data_dir)? => bail!(
             "{name} is the last member, and its data directory {} is a mount point, which can't \
              be renamed; stop the daemon, back up the directory, and run `leasehold close --all`",
             data_dir.display()
         ),
-        Standing::Last | Standing::Removed => {}
+        Membership::Last | Membership::Removed => {}
     }
     let directory = stop(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(close::finish(&directory))?;
     let pins = pin_dir(&directory.identity());
-    if standing != Standing::Last {
+    if standing != Membership::Last {
         directory.wipe()?;
         if pins.exists() {
             out::note(leftovers::FENCE_STAYS);
@@ -72,14 +72,14 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
 
 /// This node's membership, as its daemon knows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum Membership {
     OneOfMany,
     Last,
     /// Removed by another member, or by an earlier run of this command.
     Removed,
 }
 
-fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
+fn fetch_membership(target: &Target, name: &str) -> anyhow::Result<Membership> {
     let status =
         target.call(async |mut client| client.status(StatusRequest { members_only: true }).await);
     let status = status.with_context(|| {
@@ -90,7 +90,7 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
     })?;
     let status: Value = serde_json::from_str(&status.into_inner().json)?;
     if status["node"]["removed"] == true {
-        return Ok(Standing::Removed);
+        return Ok(Membership::Removed);
     }
     let nodes: Vec<_> = status["nodes"].as_array().into_iter().flatten().collect();
     if !nodes.iter().any(|node| node["name"] == name) {
@@ -99,7 +99,7 @@ fn standing(target: &Target, name: &str) -> anyhow::Result<Standing> {
              another member, then stop the daemon here and run `leasehold close --all`"
         );
     }
-    Ok(if nodes.len() > 1 { Standing::OneOfMany } else { Standing::Last })
+    Ok(if nodes.len() > 1 { Membership::OneOfMany } else { Membership::Last })
 }
 
 /// Drains and removes this node. VIPs that no other director can hold go out of service.
@@ -122,7 +122,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
 
 /// Stops the daemon, and locks the data directory before a service manager starts a new one.
 fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
-    let until = Instant::now() + STOPPED_WITHIN;
+    let until = Instant::now() + STOP_TIMEOUT;
     let mut signalled = None;
     let directory = loop {
         let pid = match Directory::open(data_dir) {
@@ -130,7 +130,7 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
             opened => break opened?,
         };
         if Instant::now() >= until {
-            bail!("process {pid} is still using {} after {STOPPED_WITHIN:?}", data_dir.display());
+            bail!("process {pid} is still using {} after {STOP_TIMEOUT:?}", data_dir.display());
         }
         if let Ok(pid) = pid.parse()
             && signalled != Some(pid)
@@ -140,11 +140,11 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
             signalled = Some(pid);
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     };
     // The daemon unlocks the directory before it closes its log.
     while signalled.is_some_and(is_daemon) && Instant::now() < until {
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(directory)
 }

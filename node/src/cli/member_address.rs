@@ -12,13 +12,13 @@ use leasehold_raft::identity::{Directory, Identity, Moved, Token, check_address}
 use leasehold_raft::store;
 
 use super::args::Join;
-use super::client::{Answer, Target};
-use super::found::how_to_start;
+use super::client::{CallError, Target};
+use super::setup::how_to_start;
 use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Changes the address of `node`, and returns the message to print.
 pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<String> {
@@ -31,17 +31,19 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
     };
     match target.changing("status").call(async |mut client| client.change_member(request).await) {
         Ok(answer) => Ok(answer.into_inner().message),
-        Err(refusal) if refusal.is::<Answer>() => Err(refusal),
+        Err(refusal) if refusal.is::<CallError>() => Err(refusal),
         Err(error) if target.is_remote() => Err(error),
         // The daemon is not running. This node's own address can still be changed on disk.
         Err(error) => match Identity::read(target.data_dir()) {
-            Ok((settings, _)) if settings.name == node => note(target.data_dir(), node, address),
+            Ok((settings, _)) if settings.name == node => {
+                save_own_address(target.data_dir(), node, address)
+            }
             Ok(_) | Err(_) => Err(error),
         },
     }
 }
 
-fn note(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
+fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
     Directory::open(data_dir)?.update(|settings| address.clone_into(&mut settings.listen))?;
     Ok(format!(
         "{node} will listen on {address} from its next start, and will then notify the other \
@@ -69,7 +71,7 @@ pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Res
 /// Whether `peer` still accepts this node; a removed node has to join again.
 fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
     let endpoint = identity.any_endpoint(peer)?;
-    let endpoint = endpoint.connect_timeout(ANSWER_WITHIN).timeout(ANSWER_WITHIN);
+    let endpoint = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(async {
         let Ok(channel) = dial::from_command(endpoint).await else { return false };
@@ -96,7 +98,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
             moved.push(Moved { id, from: member.address.clone(), to: address.clone() });
         }
     }
-    if let Some(missing) = own_address::lacks(&listen) {
+    if let Some(missing) = own_address::missing_ip(&listen) {
         let name = &directory.settings().name;
         bail!(
             "this machine does not have the address {missing}; add {name}=HOST:PORT with its new \

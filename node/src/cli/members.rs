@@ -13,7 +13,7 @@ use tonic::{Response, Status};
 
 use super::args::{ClientRole, Member, Output, Role, Silence, Token};
 use super::client::Target;
-use super::progress::waiting;
+use super::progress::with_elapsed_time;
 use super::{member_address, show};
 use crate::support::out;
 
@@ -42,7 +42,7 @@ pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     };
     let request =
         ChangeMemberRequest { node: node.clone(), change: change.into(), ..Default::default() };
-    ask(target, &format!("{doing} {node}"), *output, async |mut client| {
+    request_change(target, &format!("{doing} {node}"), *output, async |mut client| {
         client.change_member(request).await
     })
 }
@@ -77,7 +77,7 @@ pub(super) fn r#move(
         to: to.unwrap_or_default(),
         ..Default::default()
     };
-    ask(target, &doing, output, async |mut client| client.r#move(request).await)
+    request_change(target, &doing, output, async |mut client| client.r#move(request).await)
 }
 
 pub(super) fn drain(
@@ -87,7 +87,9 @@ pub(super) fn drain(
     output: Output,
 ) -> anyhow::Result<()> {
     let doing = format!("{} {node}", if drain { "draining" } else { "undraining" });
-    ask(target, &doing, output, async |mut client| client.drain(DrainRequest { node, drain }).await)
+    request_change(target, &doing, output, async |mut client| {
+        client.drain(DrainRequest { node, drain }).await
+    })
 }
 
 pub(super) fn silence(target: &Target, args: Silence) -> anyhow::Result<()> {
@@ -95,17 +97,19 @@ pub(super) fn silence(target: &Target, args: Silence) -> anyhow::Result<()> {
         seconds: args.duration.unwrap_or(0),
         message: args.message.unwrap_or_default(),
     };
-    ask(target, "asking the leader", args.output, async |mut client| client.silence(request).await)
+    request_change(target, "asking the leader", args.output, async |mut client| {
+        client.silence(request).await
+    })
 }
 
 /// Makes a call that changes the cluster, and prints the daemon's confirmation.
-pub(super) fn ask(
+pub(super) fn request_change(
     target: &Target,
     doing: &str,
     output: Output,
     call: impl AsyncFnOnce(ControlClient<Channel>) -> Result<Response<Done>, Status>,
 ) -> anyhow::Result<()> {
     let target = target.changing("status");
-    let answer = target.call(async |client| waiting(doing, call(client)).await)?;
+    let answer = target.call(async |client| with_elapsed_time(doing, call(client)).await)?;
     out::done(&answer.into_inner().message, output.json)
 }

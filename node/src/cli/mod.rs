@@ -11,10 +11,10 @@ mod config;
 mod demo;
 mod doctor;
 mod edit;
+mod edit_args;
 mod events;
 mod examples;
 mod explain;
-mod found;
 mod help;
 mod include;
 mod interrupt;
@@ -30,10 +30,10 @@ mod recover;
 mod revisions;
 mod rs;
 mod run;
+mod setup;
 mod sheet;
 mod show;
 mod timing;
-mod words;
 
 use std::process::ExitCode;
 
@@ -54,8 +54,8 @@ pub(crate) fn main() -> ExitCode {
 fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
     let target = client::Target::from(&arguments);
     match arguments.command {
-        Command::Init(args) => found::init(&arguments.data_dir, &args),
-        Command::Join(args) => found::join(&target, &args),
+        Command::Init(args) => setup::init(&arguments.data_dir, &args),
+        Command::Join(args) => setup::join(&target, &args),
         Command::Run(args) => run::run(arguments.data_dir, &args),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
         Command::Token { command } => members::token(&target, &command),

@@ -11,9 +11,10 @@ use crate::support::utc::utc;
 pub(super) fn status(sheet: &mut Sheet, status: &Value) {
     unserved(sheet, status);
     let cluster = &status["cluster"];
-    let (id, term, revision) = (word(&cluster["id"]), &cluster["term"], &cluster["revision"]);
+    let (id, term, revision) =
+        (str_or_dash(&cluster["id"]), &cluster["term"], &cluster["revision"]);
     let leader = leader(cluster);
-    sheet.say(
+    sheet.line(
         Tone::Plain,
         &format!("cluster {id}  leader {leader}  term {term}  revision {revision}"),
     );
@@ -31,10 +32,13 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value) {
 fn unserved(sheet: &mut Sheet, status: &Value) {
     let lost = &status["cluster"]["no_quorum"];
     if let Some(since) = lost["since_unix_ms"].as_u64() {
-        sheet.say(Tone::Bad, &format!("NO QUORUM since {}: {}", utc(since), word(&lost["text"])));
+        sheet.line(
+            Tone::Bad,
+            &format!("NO QUORUM since {}: {}", utc(since), str_or_dash(&lost["text"])),
+        );
         let rest =
             "This node holds no VIP. VIPs are served only if the other voters have a quorum.";
-        sheet.say(Tone::Plain, rest);
+        sheet.line(Tone::Plain, rest);
         return sheet.gap();
     }
     let mut reasons: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
@@ -44,7 +48,7 @@ fn unserved(sheet: &mut Sheet, status: &Value) {
         }
     }
     for (why, instances) in &reasons {
-        sheet.say(Tone::Bad, &format!("NOBODY HOLDS {}: {why}", some(instances)));
+        sheet.line(Tone::Bad, &format!("NOBODY HOLDS {}: {why}", first_and_count(instances)));
         sheet.gap();
     }
 }
@@ -60,13 +64,14 @@ fn notices(sheet: &mut Sheet, status: &Value) {
             format!("This node's disk is full, and the configuration can't be changed: {why}.")
         }),
         silence["until_unix_ms"].as_u64().map(|until| {
-            let (author, message) = (word(&silence["author"]), word(&silence["message"]));
+            let (author, message) =
+                (str_or_dash(&silence["author"]), str_or_dash(&silence["message"]));
             format!("Alerts are silenced until {} by {author}: {message}", utc(until))
         }),
     ];
-    let warnings = each(&status["cluster"]["warnings"]).map(|line| word(line).to_owned());
+    let warnings = each(&status["cluster"]["warnings"]).map(|line| str_or_dash(line).to_owned());
     for notice in notices.into_iter().flatten().chain(warnings) {
-        sheet.say(Tone::Warning, &notice);
+        sheet.line(Tone::Warning, &notice);
         sheet.gap();
     }
 }
@@ -89,19 +94,19 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
     let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", ""])];
     for node in each(&status["nodes"]) {
         let absent = &node["absent"];
-        let state = match word(&node["state"]) {
+        let state = match str_or_dash(&node["state"]) {
             _ if absent["stopped"] == true => "stopped",
             "silent" => "unreachable",
             state => state,
         };
         let since = absent["since_unix_ms"].as_u64().map(|at| format!("since {}", time_of_day(at)));
         rows.push([
-            plain(word(&node["name"])),
+            plain(str_or_dash(&node["name"])),
             plain(node["id"].to_string()),
-            plain(word(&node["role"])),
+            plain(str_or_dash(&node["role"])),
             plain(if node["voter"] == true { "yes" } else { "no" }),
-            toned(state),
-            plain(word(&node["address"])),
+            state_cell(state),
+            plain(str_or_dash(&node["address"])),
             plain(since.unwrap_or_default()),
         ]);
     }
@@ -112,15 +117,15 @@ fn instances(sheet: &mut Sheet, status: &Value) {
     let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEASE", "VIPS"])];
     for instance in each(&status["instances"]) {
         let (state, lease) = state_and_lease(instance);
-        let holders = each(&instance["holders"]).map(|holder| word(holder).to_owned());
+        let holders = each(&instance["holders"]).map(|holder| str_or_dash(holder).to_owned());
         let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
         rows.push([
-            plain(word(&instance["name"])),
-            plain(holders.unwrap_or_else(|| word(&instance["holder"]).to_owned())),
+            plain(str_or_dash(&instance["name"])),
+            plain(holders.unwrap_or_else(|| str_or_dash(&instance["holder"]).to_owned())),
             plain(instance["epoch"].to_string()),
-            toned(state),
+            state_cell(state),
             plain(lease),
-            plain(each(&instance["vips"]).map(word).collect::<Vec<_>>().join(" ")),
+            plain(each(&instance["vips"]).map(str_or_dash).collect::<Vec<_>>().join(" ")),
         ]);
     }
     sheet.table(&rows);
@@ -130,7 +135,7 @@ fn instances(sheet: &mut Sheet, status: &Value) {
 /// other members, because only the holder knows the time left. Both are shown as `served`.
 fn state_and_lease(instance: &Value) -> (&str, String) {
     let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
-    let state = match word(&instance["state"]) {
+    let state = match str_or_dash(&instance["state"]) {
         _ if is_stale => "unserved",
         "held" | "assigned" => "served",
         state => state,
@@ -149,20 +154,21 @@ fn tracking(sheet: &mut Sheet, status: &Value) {
     for instance in each(&status["instances"]) {
         for (director, texts) in instance["tracking"].as_object().into_iter().flatten() {
             for text in each(texts) {
-                found.entry((director, word(text))).or_default().push(instance);
+                found.entry((director, str_or_dash(text))).or_default().push(instance);
             }
         }
     }
     for ((director, text), instances) in found {
         sheet.gap();
-        sheet.say(Tone::Warning, &format!("{} on {director}: {text}", some(&instances)));
+        sheet
+            .line(Tone::Warning, &format!("{} on {director}: {text}", first_and_count(&instances)));
     }
 }
 
 /// Lists problems with the VRRP adverts that this node receives and sends.
 fn adverts(sheet: &mut Sheet, status: &Value) {
     for instance in each(&status["instances"]) {
-        let (name, vrrp) = (word(&instance["name"]), &instance["vrrp"]);
+        let (name, vrrp) = (str_or_dash(&instance["name"]), &instance["vrrp"]);
         let foreign = vrrp["foreign_master"]["address"].as_str().map(|address| {
             let priority = &vrrp["foreign_master"]["priority"];
             format!("{address} is not a director, but sends adverts with priority {priority}")
@@ -173,7 +179,7 @@ fn adverts(sheet: &mut Sheet, status: &Value) {
         let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
         for text in foreign.into_iter().chain(unsent).chain(dropped) {
             sheet.gap();
-            sheet.say(Tone::Warning, &format!("{name}: {text}"));
+            sheet.line(Tone::Warning, &format!("{name}: {text}"));
         }
     }
 }
@@ -183,10 +189,11 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
     let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
     let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
     let bare = |name: String, state: &str, note: &str| {
-        [plain(name), plain(""), plain(""), toned(state), plain(""), plain(note)]
+        [plain(name), plain(""), plain(""), state_cell(state), plain(""), plain(note)]
     };
     for server in servers {
-        let name = format!("{} {}", word(&server["name"]), word(&server["scheduler"]));
+        let name =
+            format!("{} {}", str_or_dash(&server["name"]), str_or_dash(&server["scheduler"]));
         rows.push(if server["quorum"] == true {
             bare(name, "up", "")
         } else {
@@ -194,10 +201,10 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
         });
         for real in each(&server["real_servers"]) {
             rows.push([
-                plain(format!("  -> {}", word(&real["address"]))),
-                plain(word(&real["forward"])),
+                plain(format!("  -> {}", str_or_dash(&real["address"]))),
+                plain(str_or_dash(&real["forward"])),
                 plain(count(&real["weight"])),
-                toned(word(&real["state"])),
+                state_cell(str_or_dash(&real["state"])),
                 plain(format!("{}/{}", count(&real["active"]), count(&real["inactive"]))),
                 plain(note(real)),
             ]);
@@ -221,15 +228,16 @@ fn note(real: &Value) -> String {
     if let Some(setting) = real["override"].as_str() {
         notes.push(format!("override: {setting}"));
     }
-    let down: Vec<_> = each(&real["down_for"]).map(|report| word(&report["director"])).collect();
-    let up: Vec<_> = each(&real["up_for"]).map(word).collect();
+    let down: Vec<_> =
+        each(&real["down_for"]).map(|report| str_or_dash(&report["director"])).collect();
+    let up: Vec<_> = each(&real["up_for"]).map(str_or_dash).collect();
     if !down.is_empty() && !up.is_empty() {
         notes.push(format!("down for {}, up for {}", down.join(" "), up.join(" ")));
     }
     notes.join("; ")
 }
 
-fn toned(state: &str) -> Cell {
+fn state_cell(state: &str) -> Cell {
     let tone = match state {
         "up" | "served" => Tone::Good,
         "unreachable" | "down" | "unassigned" | "unserved" | "degraded" => Tone::Bad,
@@ -240,8 +248,8 @@ fn toned(state: &str) -> Cell {
 }
 
 /// The first instance's name and the number of further instances, as in "VI_1 and 2 more".
-fn some(instances: &[&Value]) -> String {
-    let first = word(&instances[0]["name"]);
+fn first_and_count(instances: &[&Value]) -> String {
+    let first = str_or_dash(&instances[0]["name"]);
     match instances.len() - 1 {
         0 => first.to_owned(),
         more => format!("{first} and {more} more"),
@@ -252,7 +260,7 @@ pub(super) fn each(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn word(value: &Value) -> &str {
+fn str_or_dash(value: &Value) -> &str {
     value.as_str().unwrap_or("-")
 }
 

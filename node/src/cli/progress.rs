@@ -11,10 +11,13 @@ use tonic::transport::Channel;
 use crate::support::out::StatusLine;
 
 /// The refresh interval. A call that finishes sooner shows no progress line.
-const EVERY: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Awaits `change`. Meanwhile, polls `node` and shows the progress of replication.
-pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<Output = T>) -> T {
+pub(super) async fn with_replication_progress<T>(
+    node: ControlClient<Channel>,
+    change: impl Future<Output = T>,
+) -> T {
     tokio::select! {
         done = change => done,
         never = show(node), if std::io::stderr().is_terminal() => match never {},
@@ -22,7 +25,7 @@ pub(super) async fn during<T>(node: ControlClient<Channel>, change: impl Future<
 }
 
 /// Awaits `answer`. Meanwhile, shows `doing` and the elapsed time.
-pub(super) async fn waiting<T>(doing: &str, answer: impl Future<Output = T>) -> T {
+pub(super) async fn with_elapsed_time<T>(doing: &str, answer: impl Future<Output = T>) -> T {
     tokio::select! {
         done = answer => done,
         never = count(doing), if std::io::stderr().is_terminal() => match never {},
@@ -32,7 +35,7 @@ pub(super) async fn waiting<T>(doing: &str, answer: impl Future<Output = T>) -> 
 async fn count(doing: &str) -> Infallible {
     let (begun, mut line) = (Instant::now(), StatusLine::default());
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
         line.show(&format!("{doing} ({} s)", begun.elapsed().as_secs()));
     }
 }
@@ -41,7 +44,7 @@ async fn show(mut node: ControlClient<Channel>) -> Infallible {
     let (begun, mut line) = (Instant::now(), StatusLine::default());
     let mut step = "checking".to_owned();
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
         let answer = node.history(HistoryRequest { local: true, limit: 1 }).await;
         if let Some(percent) = answer.ok().and_then(|history| history.get_ref().incoming_percent) {
             step = format!("replicating: {percent} %");

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::bail;
-use leasehold_dataplane::real::{Done, Mode, Use, things};
+use leasehold_dataplane::real::{AppliedChange, Mode, VipSetup, required_changes};
 use leasehold_dataplane::realserver::{RealServers, default_routes};
 
 use super::args::{RealServer, RealServerMode, RealServerOptions};
@@ -33,11 +33,11 @@ fn up(
     if gateway.is_some() && mode != Mode::Nat {
         bail!("--gateway needs --mode nat: with dr and tun, replies go directly to the client");
     }
-    let of = Use { mode, gateway };
+    let of = VipSetup { mode, gateway };
     check(&options.vip)?;
     if options.print {
         for vip in &options.vip {
-            for thing in things(*vip, of) {
+            for thing in required_changes(*vip, of) {
                 out::data(&thing.to_string())?;
             }
         }
@@ -49,7 +49,7 @@ fn up(
     for vip in &options.vip {
         changes.extend(servers.up(*vip, of)?);
     }
-    tell(&changes)?;
+    print_changes(&changes)?;
     if let (Mode::Nat, None, Some(vip)) = (mode, gateway, options.vip.first()) {
         let routes = default_routes(*vip)?;
         let routes = if routes.is_empty() { "none".to_owned() } else { routes };
@@ -65,9 +65,9 @@ fn down(options: &RealServerOptions) -> anyhow::Result<()> {
     check(&options.vip)?;
     if options.print {
         let servers = RealServers::open(directory(options))?;
-        let mut memory = servers.memory().clone();
+        let mut memory = servers.record().clone();
         memory.vips.retain(|vip, _| !options.vip.contains(vip));
-        for command in memory.superfluous().iter().flat_map(Done::undoing) {
+        for command in memory.superfluous().iter().flat_map(AppliedChange::undo_commands) {
             out::data(&command)?;
         }
         return Ok(());
@@ -78,7 +78,7 @@ fn down(options: &RealServerOptions) -> anyhow::Result<()> {
     for vip in &options.vip {
         changes.extend(servers.down(*vip)?);
     }
-    tell(&changes)
+    print_changes(&changes)
 }
 
 fn directory(options: &RealServerOptions) -> &Path {
@@ -102,7 +102,7 @@ fn need_root() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(changes: &[String]) -> anyhow::Result<()> {
+fn print_changes(changes: &[String]) -> anyhow::Result<()> {
     if changes.is_empty() {
         return out::data("nothing to do");
     }

@@ -18,9 +18,9 @@ use leasehold_model::{NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::identity::{Directory, Identity, Settings, check_address, found};
 use leasehold_raft::state::{Member, State};
-use leasehold_raft::store::{self, Survey};
+use leasehold_raft::store::{self, StoreContents};
 
-use super::found::how_to_start;
+use super::setup::how_to_start;
 use crate::director::guard;
 use crate::director::leftovers;
 use crate::member::dial;
@@ -77,14 +77,14 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         guard::wait_for_predecessor(data_dir).await?;
-        let survey = store::survey(&directory.store()).await?;
+        let survey = store::inspect(&directory.store()).await?;
         let others = others(directory.settings(), &survey.state)?;
-        refuse_living(&directory.identity(), &others).await?;
-        explain(directory.settings(), &survey, &others);
-        explain_place(&listen, &survey.state);
+        refuse_if_any_reachable(&directory.identity(), &others).await?;
+        print_summary(directory.settings(), &survey, &others);
+        warn_if_address_missing(&listen, &survey.state);
         confirm(&others)?;
         let made = rebuild(data_dir, &directory, &survey, listen)?;
-        take_down(&pin_dir(&directory.identity())).await?;
+        remove_old_fence(&pin_dir(&directory.identity())).await?;
         swap(data_dir, &made)
     })
 }
@@ -99,9 +99,9 @@ pub(super) fn is_mount_point(data_dir: &Path) -> anyhow::Result<bool> {
     Ok(device(data_dir)? != device(parent)?)
 }
 
-type Others<'a> = Vec<(NodeId, &'a Member)>;
+type OtherMembers<'a> = Vec<(NodeId, &'a Member)>;
 
-fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a>> {
+fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMembers<'a>> {
     let Settings { node, name, .. } = settings;
     if settings.role == Role::Witness {
         bail!(
@@ -115,7 +115,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
              joining"
         );
     }
-    let others: Others<'a> = state
+    let others: OtherMembers<'a> = state
         .members
         .iter()
         .filter(|(id, _)| *id != node)
@@ -131,7 +131,10 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<Others<'a
 }
 
 /// Fails if another member is reachable, because it may be part of a working cluster.
-async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow::Result<()> {
+async fn refuse_if_any_reachable(
+    identity: &Arc<Identity>,
+    others: &OtherMembers<'_>,
+) -> anyhow::Result<()> {
     for (id, member) in others {
         let endpoint = identity.endpoint(*id, &member.address)?;
         if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
@@ -147,8 +150,8 @@ async fn refuse_living(identity: &Arc<Identity>, others: &Others<'_>) -> anyhow:
     Ok(())
 }
 
-fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
-    let Survey { state, last, committed } = survey;
+fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMembers<'_>) {
+    let StoreContents { state, last, committed } = survey;
     let list: Vec<_> =
         others.iter().map(|(_, member)| format!("{} ({})", member.name, member.address)).collect();
     out::note(&format!(
@@ -166,8 +169,8 @@ fn explain(settings: &Settings, survey: &Survey, others: &Others<'_>) {
 }
 
 /// If this machine lacks its listen address, notes that the site may only have been renumbered.
-fn explain_place(listen: &str, state: &State) {
-    if let Some(missing) = own_address::lacks(listen) {
+fn warn_if_address_missing(listen: &str, state: &State) {
+    if let Some(missing) = own_address::missing_ip(listen) {
         let all: Vec<_> =
             state.members.values().map(|member| format!("{}=HOST:PORT", member.name)).collect();
         out::note(&format!(
@@ -181,7 +184,7 @@ fn explain_place(listen: &str, state: &State) {
 }
 
 /// Asks the operator to type the names of the lost members, and fails if they do not match.
-fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
+fn confirm(others: &OtherMembers<'_>) -> anyhow::Result<()> {
     let names: Vec<_> = others.iter().map(|(_, member)| member.name.as_str()).collect();
     let expected = names.join(" ");
     out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
@@ -194,12 +197,12 @@ fn confirm(others: &Others<'_>) -> anyhow::Result<()> {
 }
 
 /// Removes the old cluster's fence, which would keep dropping traffic for the new cluster's VIPs.
-async fn take_down(pin_dir: &Path) -> anyhow::Result<()> {
+async fn remove_old_fence(pin_dir: &Path) -> anyhow::Result<()> {
     leftovers::strip_program(pin_dir, out::note).await?;
     Fence::remove(pin_dir).context("removing the old cluster's fence")
 }
 
-struct Made {
+struct NewNode {
     path: PathBuf,
     cluster: String,
     old_cluster: String,
@@ -210,9 +213,9 @@ struct Made {
 fn rebuild(
     data_dir: &Path,
     old: &Directory,
-    survey: &Survey,
+    survey: &StoreContents,
     listen: String,
-) -> anyhow::Result<Made> {
+) -> anyhow::Result<NewNode> {
     let path = data_dir.with_added_extension("recovering");
     if path.exists() {
         bail!("{} is left over from an earlier attempt; remove it and try again", path.display());
@@ -223,15 +226,15 @@ fn rebuild(
     let state = state.context("this node is not a member")?;
     let peer = Peer { name: name.clone(), address: listen };
     let store = founded.directory.store();
-    store::transplant(&store, (founded.node, peer), survey.last, state)?;
+    store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
-    Ok(Made { path, cluster: founded.cluster, old_cluster, name })
+    Ok(NewNode { path, cluster: founded.cluster, old_cluster, name })
 }
 
 /// Renames the old data directory to keep it, and moves the new directory into its place.
-fn swap(data_dir: &Path, made: &Made) -> anyhow::Result<()> {
+fn swap(data_dir: &Path, made: &NewNode) -> anyhow::Result<()> {
     let kept = data_dir.with_added_extension(&made.old_cluster);
     let rename = |from: &Path, to: &Path| {
         std::fs::rename(from, to)

@@ -13,13 +13,13 @@ use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::client::Target;
-use super::progress::during;
+use super::progress::with_replication_progress;
 use super::show::align;
 use crate::support::out;
 use crate::support::utc::utc;
 
 /// After this timeout, very different documents get a coarser diff.
-const DIFF_WITHIN: Duration = Duration::from_secs(5);
+const DIFF_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct History {
@@ -81,7 +81,7 @@ pub(super) fn history(target: &Target, args: &History) -> anyhow::Result<()> {
     let request = HistoryRequest { local: args.local, limit: args.limit.unwrap_or(0) };
     let answer = target.call(async |mut client| client.history(request).await)?.into_inner();
     if args.json {
-        let mut revisions: Vec<Value> = answer.revisions.iter().map(described).collect();
+        let mut revisions: Vec<Value> = answer.revisions.iter().map(revision_json).collect();
         for (nth, revision) in revisions.iter_mut().enumerate() {
             revision["in_force"] = json!(nth == 0);
         }
@@ -105,7 +105,7 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
                 Some(What::Dropped(to)) if args.json => json!({"dropped": to}).to_string(),
                 Some(What::Dropped(to)) => format!("revisions up to {to} are no longer stored"),
                 Some(What::Revision(revision)) if args.json => {
-                    let mut object = described(&revision);
+                    let mut object = revision_json(&revision);
                     object["changed"] = event.changed.as_ref().map_or(Value::Null, items);
                     object.to_string()
                 }
@@ -147,7 +147,7 @@ fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
         let [number, time, author, message] = row(origin);
         format!("revision {number}\t{time}\t{author}\t{message}").trim_end().to_owned()
     };
-    let diff = TextDiff::configure().timeout(DIFF_WITHIN).diff_lines(&a.toml, &b.toml);
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&a.toml, &b.toml);
     diff.unified_diff().context_radius(3).header(&heading(a), &heading(b)).to_string()
 }
 
@@ -169,11 +169,13 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     let (message, author) = (args.message.clone(), String::new());
     let request = RollbackRequest { revision, if_revision, dry_run, message, author, allow_empty };
     let answer = target
-        .patient()
+        .with_long_timeout()
         .revising(dry_run)
-        .call(async |mut client| during(client.clone(), client.rollback(request)).await)?
+        .call(async |mut client| {
+            with_replication_progress(client.clone(), client.rollback(request)).await
+        })?
         .into_inner();
-    applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
+    print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
 }
 
 /// The numbers of the first two revisions of `history`, which is ordered newest first.
@@ -186,7 +188,7 @@ fn current_and_previous(history: &[control::Revision]) -> anyhow::Result<(u64, u
 }
 
 /// Prints the result of applying a document, or of a dry run.
-pub(super) fn applied(
+pub(super) fn print_applied(
     answer: &ApplyResponse,
     document: &str,
     dry_run: bool,
@@ -211,7 +213,7 @@ pub(super) fn applied(
     })
 }
 
-fn described(revision: &control::Revision) -> Value {
+fn revision_json(revision: &control::Revision) -> Value {
     json!({
         "revision": revision.number, "author": revision.author, "at_unix_ms": revision.at_unix_ms,
         "at": utc(revision.at_unix_ms), "message": revision.message, "bytes": revision.bytes,

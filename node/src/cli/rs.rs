@@ -5,7 +5,7 @@ use leasehold_proto::control::override_real_server_request::Word;
 
 use super::args::Rs;
 use super::client::Target;
-use super::{edit, members, show, words};
+use super::{edit, edit_args, members, show};
 
 pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     let (words, word, weight, output) = match command {
@@ -17,11 +17,11 @@ pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.output),
         Rs::Enable(named) => (&named.words[..], Word::Enable, 0, named.output),
         Rs::Weight { words, output } => {
-            let (names, weight) = apart(words);
+            let (names, weight) = split_last_argument(words);
             (names, Word::Weight, weight_of(weight), *output)
         }
     };
-    let (virtual_server, real_server) = apart(words);
+    let (virtual_server, real_server) = split_last_argument(words);
     let request = OverrideRealServerRequest {
         virtual_server: virtual_server.join(" "),
         real_server: real_server.to_owned(),
@@ -29,13 +29,13 @@ pub(super) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         weight: weight.into(),
         author: String::new(),
     };
-    members::ask(target, "asking the leader", output, async |mut client| {
+    members::request_change(target, "asking the leader", output, async |mut client| {
         client.override_real_server(request).await
     })
 }
 
 /// Splits off the last argument.
-fn apart(words: &[String]) -> (&[String], &str) {
+fn split_last_argument(words: &[String]) -> (&[String], &str) {
     words.split_last().map_or((&[], ""), |(last, before)| (before, last))
 }
 
@@ -45,7 +45,7 @@ fn weight_of(word: &str) -> u16 {
         let why = format!(
             "invalid weight {word}: the last argument must be a whole number from 0 to 65535"
         );
-        words::misused(&["rs", "weight"], &why)
+        edit_args::exit_with_usage_error(&["rs", "weight"], &why)
     })
 }
 
@@ -69,14 +69,14 @@ mod tests {
         let Ok(Rs::Drain(Named { words, .. })) = parsed("drain fwmark 8 inet6 [fd00::9]:0") else {
             panic!("it is `rs drain`")
         };
-        let (server, real) = apart(&words);
+        let (server, real) = split_last_argument(&words);
         assert_eq!((server.join(" "), real), ("fwmark 8 inet6".to_owned(), "[fd00::9]:0"));
         let Ok(Rs::Weight { words, .. }) = parsed("weight 192.168.1.100:80 10.0.0.9:80 5") else {
             panic!("it is `rs weight`")
         };
-        let (names, weight) = apart(&words);
+        let (names, weight) = split_last_argument(&words);
         assert_eq!(weight_of(weight), 5);
-        let (server, real) = apart(names);
+        let (server, real) = split_last_argument(names);
         assert_eq!((server.join(" "), real), ("192.168.1.100:80".to_owned(), "10.0.0.9:80"));
     }
 

@@ -21,7 +21,7 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     crate::support::sys::free_eagerly();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .on_thread_start(priority::raise_thread)
-        .on_thread_park(priority::enlist_worker)
+        .on_thread_park(priority::register_worker)
         .enable_all()
         .build()?;
     let operators = tokio::runtime::Builder::new_multi_thread()
@@ -54,7 +54,7 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     // The last task to end closes the Raft log. The timeout keeps a task that waits for a peer from
     // blocking the exit.
     runtime.shutdown_timeout(Duration::from_secs(3));
-    last_words(result)
+    flush_log(result)
 }
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
@@ -63,7 +63,7 @@ pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
         priority::raise_guard();
     }
     priority::lock_code();
-    last_words(guard::run(&guard::Settings {
+    flush_log(guard::run(&guard::Settings {
         data_dir,
         daemon: args.daemon,
         pin_dir: args.pin_dir.clone(),
@@ -74,7 +74,7 @@ pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
 
 /// Flushes the log. If that fails, exits at once: standard error is not being read, so printing the
 /// final error would block for ever.
-fn last_words(result: anyhow::Result<()>) -> anyhow::Result<()> {
+fn flush_log(result: anyhow::Result<()>) -> anyhow::Result<()> {
     if !log::flush() {
         std::process::exit(i32::from(result.is_err()));
     }

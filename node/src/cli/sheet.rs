@@ -56,12 +56,12 @@ impl Sheet {
         }
     }
 
-    pub(super) fn say(&mut self, tone: Tone, text: &str) {
-        self.after("", tone, text);
+    pub(super) fn line(&mut self, tone: Tone, text: &str) {
+        self.with_margin("", tone, text);
     }
 
     /// Like [`hanging`](Self::hanging), with a dim margin.
-    pub(super) fn after(&mut self, margin: &str, tone: Tone, text: &str) {
+    pub(super) fn with_margin(&mut self, margin: &str, tone: Tone, text: &str) {
         self.hanging((Tone::Dim, margin), (tone, text));
     }
 
@@ -111,7 +111,7 @@ impl Sheet {
             self.text.truncate(self.text.trim_end_matches(' ').len());
             self.text.push('\n');
             if !fits {
-                self.after("     ", *tone, last);
+                self.with_margin("     ", *tone, last);
             }
         }
     }
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_margin_may_be_wider_than_the_terminal() {
         let mut sheet = Sheet::with_width(4);
-        sheet.after("12:00:00  ", Tone::Plain, "ds1 is up");
+        sheet.with_margin("12:00:00  ", Tone::Plain, "ds1 is up");
         assert_eq!(sheet.text, "12:00:00  ds1 is up\n");
     }
 }

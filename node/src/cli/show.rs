@@ -39,10 +39,10 @@ pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
 /// of failing, so the watch survives a daemon restart.
 fn watch_once(target: &Target) -> anyhow::Result<()> {
     let (mut sheet, rows) = (Sheet::for_stdout(), out::terminal_rows());
-    sheet.say(Tone::Dim, &utc(unix_ms()));
+    sheet.line(Tone::Dim, &utc(unix_ms()));
     match fetch(target) {
         Ok(status) => overview::status(&mut sheet, &status),
-        Err(error) if rows.is_some() => sheet.say(Tone::Bad, &format!("{error:#}")),
+        Err(error) if rows.is_some() => sheet.line(Tone::Bad, &format!("{error:#}")),
         Err(error) => return Err(error),
     }
     match rows {

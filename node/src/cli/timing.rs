@@ -1,26 +1,26 @@
 //! `timing`: shows, measures and changes the cluster's timing.
 
 use anyhow::ensure;
-use leasehold_node_core::survey::{Conditions, Survey};
+use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
 use leasehold_proto::control::{SetTimingRequest, StatusRequest, SurveyRequest};
 use serde_json::Value;
 
 use super::args::Timing;
 use super::client::Target;
-use super::members::ask;
-use super::progress::waiting;
+use super::members::request_change;
+use super::progress::with_elapsed_time;
 use super::show::align;
 use crate::support::out;
 
 pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let named = args.profile.map(|profile| profile.to_string());
     if let Some(profile) = named.or_else(|| args.auto.then(|| "auto".to_owned())) {
-        return ask(target, "changing the timing", args.output, async |mut client| {
+        return request_change(target, "changing the timing", args.output, async |mut client| {
             client.set_timing(SetTimingRequest { profile }).await
         });
     }
     if args.measure {
-        let json = survey(target)?;
+        let json = measure(target)?;
         return out::data(&if args.output.json {
             json
         } else {
@@ -35,9 +35,10 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     out::data(&if args.output.json { timing.to_string() } else { describe(timing) })
 }
 
-pub(super) fn survey(target: &Target) -> anyhow::Result<String> {
+pub(super) fn measure(target: &Target) -> anyhow::Result<String> {
     let request = SurveyRequest { local: false };
-    let answer = target.call(async |mut client| waiting("measuring", client.survey(request)).await);
+    let answer = target
+        .call(async |mut client| with_elapsed_time("measuring", client.survey(request)).await);
     Ok(answer?.into_inner().json)
 }
 
@@ -57,9 +58,9 @@ fn describe(timing: &Value) -> String {
     text
 }
 
-fn table(survey: &Survey) -> String {
+fn table(survey: &TimingMeasurement) -> String {
     let ms = |micros: u64| format!("{}.{} ms", micros / 1000, micros % 1000 / 100);
-    let row = |(name, conditions): (&String, &Option<Conditions>)| {
+    let row = |(name, conditions): (&String, &Option<MemberMeasurement>)| {
         let Some(measured) = conditions else {
             return [name.as_str(), "-", "-", "no answer"].map(str::to_owned);
         };
@@ -76,5 +77,5 @@ fn table(survey: &Survey) -> String {
     };
     let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
     let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();
-    format!("{}\n\nrecommended profile: {}", align(&rows).trim_end(), survey.bears())
+    format!("{}\n\nrecommended profile: {}", align(&rows).trim_end(), survey.recommended())
 }

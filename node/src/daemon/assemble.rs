@@ -10,7 +10,7 @@ use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{LeaseService, ToLeader, governor};
-use leasehold_raft::identity::{Directory, Refusals, Settings};
+use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
@@ -22,10 +22,10 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::{Channels, Latest};
 use super::start::Http;
 use super::stop::{Running, Serving};
-use crate::api::grpc::config::watch::{WATCHERS, Watching};
+use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::peers::Peers;
-use crate::api::grpc::members::admission::{AT_ONCE, AdmissionService};
+use crate::api::grpc::members::admission::{AdmissionService, MAX_CONCURRENT_JOINS};
 use crate::api::grpc::status::view::View;
 use crate::api::grpc::transport::author::Authors;
 use crate::api::grpc::transport::serve::{self, Services};
@@ -70,7 +70,7 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
     let Parts { dialer, directory, timing, raft, .. } = parts;
     let settings = directory.settings().clone();
-    tokio::spawn(membership::follow(raft.clone()));
+    tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
     tokio::spawn(raft.clone().stay_reachable());
 
@@ -109,7 +109,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     };
     let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
     operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
-    tokio::spawn(crate::member::timing::keep(address.clone(), daemon.state.clone()));
+    tokio::spawn(crate::member::timing::save_changes(address.clone(), daemon.state.clone()));
     let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
@@ -380,9 +380,9 @@ impl Daemon {
     ) -> (ControlService, watch::Sender<bool>) {
         let Self { raft, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
-        let seats = Arc::new(Semaphore::new(WATCHERS));
+        let seats = Arc::new(Semaphore::new(MAX_WATCHERS));
         let control = ControlService {
-            watching: Watching { state: raft.state(), ending: ends, seats },
+            watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
             raft: raft.clone(),
             view,
             ca: dialer.identity.ca_fingerprint(),
@@ -414,8 +414,8 @@ impl Daemon {
             admission: AdmissionService {
                 raft: raft.clone(),
                 identity: identity.clone(),
-                refusals: Refusals::default(),
-                at_once: Semaphore::new(AT_ONCE),
+                refusals: RefusalLog::default(),
+                join_permits: Semaphore::new(MAX_CONCURRENT_JOINS),
             },
             control: control.clone(),
             operators: operators.clone(),
@@ -435,6 +435,6 @@ impl Daemon {
         let peers = tokio::spawn(async move {
             serve::peers(listeners, &identity, services, health, peers_stop).await
         });
-        Serving { peers, local, stop, ending }
+        Serving { peers, local, stop, stopping: ending }
     }
 }

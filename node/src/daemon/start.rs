@@ -74,7 +74,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         if let Some((device, need)) = &settings.watchdog {
             watchdog = watchdog::prepare(device, *need, &timing)?;
         }
-        clear_remainders(&directory, &timing, settings.fence).await?;
+        clear_leftovers(&directory, &timing, settings.fence).await?;
     }
     let store = open_store(&mut directory)?;
     let listener = listen::bind(&directory.settings().listen)?;
@@ -117,7 +117,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     };
     let running = assemble(parts, &settings.operators)?;
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
-    tokio::spawn(stop::until_told(running)).await.context("waiting for the stop signal")?
+    tokio::spawn(stop::wait_for_signal(running)).await.context("waiting for the stop signal")?
 }
 
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
@@ -136,7 +136,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
 
 /// Unbinds the VIPs that earlier runs left behind. This must happen before the `Started` entry is
 /// proposed, because that entry ends the old leases.
-async fn clear_remainders(
+async fn clear_leftovers(
     directory: &Directory,
     timing: &Timing,
     fence: FenceKind,

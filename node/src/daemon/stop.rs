@@ -25,7 +25,7 @@ use crate::support::thread::{Thread, die};
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
 /// How long clients of the control socket get to read their last response.
-const FAREWELL_WITHIN: Duration = Duration::from_millis(500);
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Running {
     pub(super) address: address::Handle,
@@ -48,10 +48,10 @@ pub(crate) struct Serving {
     pub(super) local: JoinHandle<anyhow::Result<()>>,
     pub(super) stop: watch::Sender<bool>,
     /// Set to true first at shutdown, so that watching clients switch to another member.
-    pub(super) ending: watch::Sender<bool>,
+    pub(super) stopping: watch::Sender<bool>,
 }
 
-pub(super) async fn until_told(mut running: Running) -> anyhow::Result<()> {
+pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut child_ended = signal(SignalKind::child())?;
@@ -98,7 +98,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         recorder,
         ..
     } = running;
-    serving.ending.send_replace(true);
+    serving.stopping.send_replace(true);
     eligibility.send_modify(|report| report.stopping = true);
     let mut state = raft.state();
     let held: Vec<_> = state.borrow().held_by(node).iter().map(|lease| lease.group).collect();
@@ -134,13 +134,13 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await {
         tracing::warn!("{error:#}");
     }
-    recorder.farewell().await;
+    recorder.record_stop().await;
     serving.stop.send_replace(true);
     raft.shutdown().await;
     serving.peers.abort();
     // Let control clients receive their pending responses and the shutdown error.
     let mut local = serving.local;
-    if tokio::time::timeout(FAREWELL_WITHIN, &mut local).await.is_err() {
+    if tokio::time::timeout(LAST_RESPONSE_TIMEOUT, &mut local).await.is_err() {
         local.abort();
     }
     if let Some(http) = http {

@@ -10,7 +10,7 @@ use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::vrrp::wire::{
     self, Advert, Audience, Expected, GROUP4, GROUP6, Settings, TTL,
 };
-use leasehold_dataplane::vrrp::{Manner, source_of};
+use leasehold_dataplane::vrrp::{SendOptions, source_of};
 use leasehold_model::{
     Auth, AuthType, Config, Family, ForeignMaster, Global, Instance, VrrpVersion,
 };
@@ -19,24 +19,24 @@ use serde::{Deserialize, Serialize};
 
 /// The lowest priority that a director advertises, even if it is a spare. Priority 0 is reserved:
 /// it means that the master has stopped (RFC 9568, 5.2.4).
-const LOWEST: u8 = 1;
+const MIN_PRIORITY: u8 = 1;
 
 /// How many IPv6 addresses fit into 1500 bytes, after the IPv6 and VRRP headers.
-const LISTED_V6: usize = (1500 - 40 - 8) / 16;
+const MAX_LISTED_V6: usize = (1500 - 40 - 8) / 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Spoken {
+pub(crate) struct AdvertParams {
     /// The interface that receives adverts.
     pub(crate) interface: String,
     /// The interface that sends adverts: the macvlan, if any (RFC 9568, 7.3), unless `xmit_base`.
-    pub(crate) leaves_by: String,
+    pub(crate) send_interface: String,
     pub(crate) family: Family,
     /// The multicast group; absent with `unicast_peer`.
     pub(crate) group: Option<IpAddr>,
     pub(crate) source: Option<IpAddr>,
     /// The destinations: the multicast group, or each unicast peer except this director.
     pub(crate) to: Vec<IpAddr>,
-    pub(crate) manner: Manner,
+    pub(crate) send_options: SendOptions,
     vrid: u8,
     version: VrrpVersion,
     interval_ms: u32,
@@ -75,7 +75,7 @@ impl Sources {
     }
 }
 
-impl Spoken {
+impl AdvertParams {
     /// Builds the advert parameters of `director`. Tracking adds `delta` to its priority.
     ///
     /// `known` holds the previous parameters. Their source address is kept, unless it has become a
@@ -116,26 +116,26 @@ impl Spoken {
         let leaves_by = macvlan.map_or_else(|| interface.clone(), |macvlan| macvlan.name);
         Self {
             interface,
-            leaves_by,
+            send_interface: leaves_by,
             family,
             group: group.filter(|_| has_neighbours),
             source: source.filter(|_| has_neighbours),
             to,
-            manner: Manner {
+            send_options: SendOptions {
                 ttl: if peers.is_empty() {
                     TTL
                 } else {
                     instance.adverts.unicast_ttl.unwrap_or(TTL)
                 },
                 checksum_as_v2: instance.adverts.v3_checksum_as_v2,
-                heard_here: instance.adverts.foreign_master == ForeignMaster::Yield,
+                loop_back: instance.adverts.foreign_master == ForeignMaster::Yield,
             },
             vrid: instance.virtual_router_id,
             version,
             interval_ms: instance.advert_int_ms,
             addresses: listed(instance.virtual_ipaddress.iter().map(|vip| vip.address)),
             auth: instance.authentication.clone().filter(|_| version == VrrpVersion::V2),
-            priority: placement::effective(instance.priority_of(director), delta).max(LOWEST),
+            priority: placement::effective(instance.priority_of(director), delta).max(MIN_PRIORITY),
             peers,
             policy: instance.adverts.foreign_master,
             up,
@@ -168,7 +168,7 @@ impl Spoken {
                 interval_ms: self.interval_ms,
                 addresses: self.addresses.iter().copied().collect(),
                 audience,
-                checksum_as_v2: self.manner.checksum_as_v2,
+                checksum_as_v2: self.send_options.checksum_as_v2,
             },
             priority: self.priority,
             source: self.source,
@@ -178,7 +178,7 @@ impl Spoken {
 
     /// Whether no adverts are sent: the interface has no neighbours, or a VRRPv3 advert would have
     /// no address (RFC 9568, 5.2.5).
-    pub(crate) fn is_silent(&self) -> bool {
+    pub(crate) fn is_disabled(&self) -> bool {
         !self.has_neighbours || (self.version == VrrpVersion::V3 && self.addresses.is_empty())
     }
 
@@ -196,7 +196,7 @@ impl Spoken {
     /// The data that the guard needs to send an advert of priority 0 if the daemon dies.
     pub(crate) fn farewell(&self, sequence: u32) -> Option<Farewell> {
         Some(Farewell {
-            interface: self.leaves_by.clone(),
+            interface: self.send_interface.clone(),
             source: self.source?,
             to: self.to.clone(),
             vrid: self.vrid,
@@ -205,9 +205,9 @@ impl Spoken {
             addresses: self.addresses.clone(),
             auth: self.auth.clone(),
             sequence,
-            ttl: self.manner.ttl,
-            checksum_as_v2: self.manner.checksum_as_v2,
-            heard_here: self.manner.heard_here,
+            ttl: self.send_options.ttl,
+            checksum_as_v2: self.send_options.checksum_as_v2,
+            heard_here: self.send_options.loop_back,
         })
     }
 }
@@ -233,14 +233,14 @@ pub(crate) struct Farewell {
 
 impl Farewell {
     /// Whether both are equal, ignoring the sequence number.
-    pub(crate) fn is_like(&self, farewell: &Self) -> bool {
+    pub(crate) fn eq_ignoring_sequence(&self, farewell: &Self) -> bool {
         let sequence = self.sequence;
         *self == Self { sequence, ..farewell.clone() }
     }
 
     pub(crate) fn advert(&self, unix_seconds: u64) -> Advert {
         let mut sequence = wire::Sequence::default();
-        sequence.hear(self.sequence);
+        sequence.observe(self.sequence);
         // Use a sequence number above any that the daemon may have sent in this second.
         let next = sequence.next(unix_seconds.saturating_add(1)).unwrap_or(u32::MAX);
         Advert {
@@ -253,9 +253,9 @@ impl Farewell {
         }
     }
 
-    pub(crate) fn manner(&self) -> Manner {
+    pub(crate) fn send_options(&self) -> SendOptions {
         let Self { ttl, checksum_as_v2, heard_here, .. } = *self;
-        Manner { ttl, checksum_as_v2, heard_here }
+        SendOptions { ttl, checksum_as_v2, loop_back: heard_here }
     }
 }
 
@@ -269,7 +269,7 @@ fn listed(all: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let (mut first, rest): (Vec<IpAddr>, Vec<IpAddr>) = all.partition(is_first);
     first.extend(rest);
     if first.first().is_some_and(IpAddr::is_ipv6) {
-        first.truncate(LISTED_V6);
+        first.truncate(MAX_LISTED_V6);
     }
     first
 }

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sender<u64>) {
     while asked.changed().await.is_ok() {
         let (request, begun) = (asked.borrow_and_update().clone(), boot_now());
-        let groups = request.left(*done.borrow(), begun);
+        let groups = request.remaining(*done.borrow(), begun);
         let leaving = leaving(&request.state, &groups);
         if let Some(daemon) = &request.state.config.global.lvs_sync_daemon
             && let Some(until) = groups.into_values().min()
@@ -45,7 +45,7 @@ fn leaving(state: &State, groups: &BTreeMap<GroupId, BootNanos>) -> Leaving {
     for (_, instance) in config.instances.iter().filter(|(name, _)| leaves(name)) {
         leaving.vips.extend(instance.vips().map(|vip| vip.address));
     }
-    let homes = config.homes();
+    let homes = config.vip_index();
     for server in config.virtual_servers.iter() {
         let own = homes.of_server(server).into_iter().filter(|(_, name)| name.is_some_and(leaves));
         leaving.services.extend(own.map(|(entrance, _)| Key::new(entrance, server.protocol)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId};
-use leasehold_node_core::place::{Step, next};
+use leasehold_node_core::listen_address::{Step, next};
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::peer::ProposeRequest;
@@ -28,25 +28,25 @@ use crate::member::dial::Dialer;
 use crate::member::own_address;
 use crate::support::paced::{Paced, paced};
 
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout for connecting to a peer, or for asking it for its status.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The timeout for having the leader commit a change of address.
-const TOLD_WITHIN: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The daemon's access to the address reconciler and the data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<ListenRequest>,
     notice: watch::Receiver<Option<String>>,
     /// The data directory stays locked for this process as long as any clone exists.
     directory: Arc<Mutex<Directory>>,
 }
 
 #[derive(Debug)]
-struct Order {
+struct ListenRequest {
     address: String,
     answer: oneshot::Sender<anyhow::Result<()>>,
 }
@@ -67,11 +67,11 @@ impl Handle {
 
     /// See [`Directory::take_certificate`].
     pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
-        with(&self.directory, move |directory| directory.take_certificate(&pem)).await
+        with_directory(&self.directory, move |directory| directory.install_certificate(&pem)).await
     }
 
     pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
-        with(&self.directory, |dir| dir.update(|settings| settings.timing = timing)).await
+        with_directory(&self.directory, |dir| dir.update(|settings| settings.timing = timing)).await
     }
 
     /// Makes this node listen on `address` too. Returns when it is listening and has saved the
@@ -79,7 +79,7 @@ impl Handle {
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
         let (answer, done) = oneshot::channel();
         let stopping = || anyhow!("this node is stopping");
-        self.orders.send(Order { address, answer }).await.map_err(|_| stopping())?;
+        self.orders.send(ListenRequest { address, answer }).await.map_err(|_| stopping())?;
         done.await.map_err(|_| stopping())?
     }
 }
@@ -100,30 +100,34 @@ pub(crate) fn spawn(
     let identity = directory.identity();
     let agreed = recorded(&raft.state().borrow(), node);
     let directory = Arc::new(Mutex::new(directory));
-    tokio::spawn(find_members(Arc::clone(&identity), Arc::clone(&directory), paced(raft.state())));
+    tokio::spawn(track_peer_addresses(
+        Arc::clone(&identity),
+        Arc::clone(&directory),
+        paced(raft.state()),
+    ));
     let handle = Handle { orders, notice, directory: Arc::clone(&directory) };
     if identity.authority().is_err() {
-        tokio::spawn(certificate::keep(dialer.clone(), handle.clone(), raft.state()));
+        tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
     }
-    let keeper = Keeper {
+    let keeper = Reconciler {
         directory,
         dialer,
         raft,
-        more,
+        listeners: more,
         node,
         name,
         incarnation,
         listens,
         bound,
         agreed,
-        say,
+        notices: say,
     };
     tokio::spawn(keeper.run(queue));
     Ok((handle, listeners))
 }
 
 /// Updates the addresses at which this node dials its peers whenever the log changes them.
-async fn find_members(
+async fn track_peer_addresses(
     identity: Arc<Identity>,
     directory: Arc<Mutex<Directory>>,
     mut state: Paced<Arc<State>>,
@@ -133,11 +137,12 @@ async fn find_members(
         let now = state.borrow_and_update().clone();
         if !now.members.is_empty() {
             let members = now.members.iter().map(|(id, member)| (*id, member.address.as_str()));
-            let moved = identity.locate(&members.collect::<BTreeMap<_, _>>());
+            let moved = identity.update_addresses(&members.collect::<BTreeMap<_, _>>());
             if moved != noted {
                 noted.clone_from(&moved);
                 if let Err(error) =
-                    with(&directory, |dir| dir.update(|settings| settings.moved = moved)).await
+                    with_directory(&directory, |dir| dir.update(|settings| settings.moved = moved))
+                        .await
                 {
                     tracing::warn!("{error:#}");
                 }
@@ -150,7 +155,7 @@ async fn find_members(
 }
 
 /// Runs `work` on a blocking thread, because it waits for the disk.
-async fn with<T: Send + 'static>(
+async fn with_directory<T: Send + 'static>(
     directory: &Arc<Mutex<Directory>>,
     work: impl FnOnce(&mut Directory) -> Result<T, Error> + Send + 'static,
 ) -> anyhow::Result<T> {
@@ -166,11 +171,11 @@ fn recorded(state: &State, node: NodeId) -> Option<String> {
     state.members.get(&node).map(|member| member.address.clone())
 }
 
-struct Keeper {
+struct Reconciler {
     directory: Arc<Mutex<Directory>>,
     dialer: Arc<Dialer>,
     raft: RaftNode,
-    more: mpsc::Sender<TcpListener>,
+    listeners: mpsc::Sender<TcpListener>,
     node: NodeId,
     name: String,
     incarnation: u64,
@@ -179,48 +184,48 @@ struct Keeper {
     bound: BTreeSet<SocketAddr>,
     /// This node's address in the log at the last reconcile pass.
     agreed: Option<String>,
-    say: watch::Sender<Option<String>>,
+    notices: watch::Sender<Option<String>>,
 }
 
-impl Keeper {
-    async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
+impl Reconciler {
+    async fn run(mut self, mut orders: mpsc::Receiver<ListenRequest>) {
         loop {
-            let notice = self.look().await.unwrap_or_else(|error| Some(format!("{error:#}")));
-            if *self.say.borrow() != notice {
+            let notice = self.reconcile().await.unwrap_or_else(|error| Some(format!("{error:#}")));
+            if *self.notices.borrow() != notice {
                 if let Some(why) = &notice {
                     tracing::warn!("{why}");
                 }
-                self.say.send_replace(notice);
+                self.notices.send_replace(notice);
             }
             tokio::select! {
                 order = orders.recv() => {
-                    let Some(Order { address, answer }) = order else { return };
+                    let Some(ListenRequest { address, answer }) = order else { return };
                     // The requester may have stopped waiting.
                     let _ = answer.send(self.listen(address).await);
                 }
-                () = tokio::time::sleep(LOOK_AGAIN) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
     /// Reconciles the listen address with the log. Returns a notice if an operator has to act.
-    async fn look(&mut self) -> anyhow::Result<Option<String>> {
+    async fn reconcile(&mut self) -> anyhow::Result<Option<String>> {
         let state = self.raft.state().borrow().clone();
         let peers = self.peers(&state);
         let notice = self.notice(&state, &peers).await?;
-        let Some(recorded) = self.record(&state, &peers).await else { return Ok(notice) };
+        let Some(recorded) = self.recorded_address(&state, &peers).await else { return Ok(notice) };
         match next(&self.listens, self.agreed.as_deref(), &recorded) {
-            Step::Rest => self.agreed = Some(recorded),
-            Step::Follow(address) => {
+            Step::Nothing => self.agreed = Some(recorded),
+            Step::Listen(address) => {
                 // If this machine lacks the recorded address, treat the record as a mistake.
                 self.agreed = Some(recorded);
-                if own_address::lacks(&address).is_none() {
+                if own_address::missing_ip(&address).is_none() {
                     self.listen(address).await?;
                     return Ok(None);
                 }
             }
-            Step::Tell if notice.is_none() => {
-                self.tell(&peers).await.with_context(|| {
+            Step::Record if notice.is_none() => {
+                self.propose_address(&peers).await.with_context(|| {
                     let (name, listens) = (&self.name, &self.listens);
                     format!(
                         "{name} listens at {listens}, but the cluster has not recorded this \
@@ -229,7 +234,7 @@ impl Keeper {
                 })?;
                 tracing::info!("the other members now reach {} at {}", self.name, self.listens);
             }
-            Step::Tell => {}
+            Step::Record => {}
         }
         Ok(notice)
     }
@@ -265,7 +270,7 @@ impl Keeper {
 
     /// This node's address as the cluster records it. The local log is current only while a leader
     /// reaches this node. Otherwise, for example after a change of address, this asks the peers.
-    async fn record(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
+    async fn recorded_address(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
         let committed = self.raft.status().committed;
         if self.raft.has_leader() && committed.is_some_and(|index| state.applied >= index) {
             return recorded(state, self.node);
@@ -290,12 +295,12 @@ impl Keeper {
     }
 
     async fn connect(&self, peer: NodeId, address: &str) -> anyhow::Result<Channel> {
-        self.dialer.open(peer, address, self.raft.silence()).await
+        self.dialer.open(peer, address, self.raft.connection_timeout()).await
     }
 
     /// Asks the leader to record this node's listen address. This node may not know the leader, so
     /// it tries each peer in turn; followers refuse.
-    async fn tell(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
+    async fn propose_address(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
         let command = Command::Address { node: self.node, address: self.listens.clone() };
         if self.raft.leadership().borrow().is_leader {
             return accepted(self.raft.propose_local(command).await?.outcome);
@@ -321,10 +326,10 @@ impl Keeper {
                 }
                 anyhow::Ok(serde_json::from_slice(&outcome)?)
             };
-            match timeout(TOLD_WITHIN, proposal).await {
+            match timeout(COMMIT_TIMEOUT, proposal).await {
                 Ok(Ok(outcome)) => return accepted(outcome),
                 Ok(Err(error)) => why = error.context(address.clone()),
-                Err(_) => why = anyhow!("{address}: no answer within {TOLD_WITHIN:?}"),
+                Err(_) => why = anyhow!("{address}: no answer within {COMMIT_TIMEOUT:?}"),
             }
         }
         Err(why)
@@ -345,10 +350,11 @@ impl Keeper {
             false => Some(listen::bind(&address)?),
         };
         let listen = address.clone();
-        with(&self.directory, |dir| dir.update(|settings| settings.listen = listen)).await?;
+        with_directory(&self.directory, |dir| dir.update(|settings| settings.listen = listen))
+            .await?;
         if let Some(listener) = more {
             self.bound.insert(listener.local_addr()?);
-            self.more.send(listener).await.context("the peer service has stopped")?;
+            self.listeners.send(listener).await.context("the peer service has stopped")?;
         }
         tracing::info!("{} listens at {address} now", self.name);
         self.listens = address;

@@ -12,18 +12,18 @@ use super::address;
 use crate::member::dial::Dialer;
 
 /// An hourly check is enough: renewal is due years before the certificate expires.
-const LOOK_AGAIN: Duration = Duration::from_secs(60 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Renews the certificate when it is due, then returns. The daemon uses it after its next restart.
-pub(super) async fn keep(
+pub(super) async fn renew_when_due(
     dialer: Arc<Dialer>,
     address: address::Handle,
     state: tokio::sync::watch::Receiver<Arc<State>>,
 ) {
     loop {
-        if dialer.identity.is_due(SystemTime::now()) {
+        if dialer.identity.renewal_is_due(SystemTime::now()) {
             let now = state.borrow().clone();
             match renew(&dialer, &address, &now).await {
                 Ok(()) => {
@@ -35,7 +35,7 @@ pub(super) async fn keep(
                 Err(error) => tracing::warn!("cannot renew this node's certificate yet: {error:#}"),
             }
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,7 +13,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::plan::{Bound, SourceTable};
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Identity;
-use leasehold_raft::network::{ChannelError, Channels, Transport, over};
+use leasehold_raft::network::{ChannelError, Channels, Transport, into_transport};
 use tokio::net::{TcpStream, lookup_host};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
@@ -46,8 +46,8 @@ impl Channels for Dialer {
         Channels::endpoint(&*self.identity, node, address)
     }
 
-    fn place(&self, node: NodeId, address: &str) -> String {
-        Channels::place(&*self.identity, node, address)
+    fn peer_address(&self, node: NodeId, address: &str) -> String {
+        Channels::peer_address(&*self.identity, node, address)
     }
 
     fn connect(&self, _: NodeId, endpoint: Endpoint) -> Transport {
@@ -56,7 +56,9 @@ impl Channels for Dialer {
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
         let sources = self.sources.clone();
         let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));
-        over(endpoint.connect_timeout(ESTABLISHED_WITHIN).connect_with_connector_lazy(connector))
+        into_transport(
+            endpoint.connect_timeout(ESTABLISHED_WITHIN).connect_with_connector_lazy(connector),
+        )
     }
 }
 

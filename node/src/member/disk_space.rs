@@ -9,31 +9,31 @@ use tokio::sync::watch;
 
 use crate::support::thread;
 
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a thread that polls the disk space, so that a stalled disk blocks no other work.
 pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
     let reserve = DiskReserve::open(store)?;
     thread::spawn("room", move || async move {
         loop {
-            let full = reserve.keep().unwrap_or_else(|error| {
+            let full = reserve.top_up().unwrap_or_else(|error| {
                 Some(format!("cannot reserve space for the Raft log: {error}"))
             });
             eligibility.send_if_modified(|report| {
                 let changed = report.full != full;
                 if changed {
-                    tell(full.as_deref());
+                    log_change(full.as_deref());
                     report.full = full;
                 }
                 changed
             });
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })?;
     Ok(())
 }
 
-fn tell(full: Option<&str>) {
+fn log_change(full: Option<&str>) {
     match full {
         Some(why) => {
             tracing::warn!("the disk is full, and the configuration can't be changed: {why}")

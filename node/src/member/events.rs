@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters, tell};
+use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters, describe_event};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Command, EVENTS, Event, News, What};
+use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord};
 use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 /// The minimum time between two log entries with this member's events.
-const RECORDS_APART: Duration = Duration::from_millis(500);
+const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a shutdown waits for the last events to be committed.
-const FAREWELL_WITHIN: Duration = Duration::from_millis(300);
+const STOP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Queues events from any thread, without waiting for the log.
 #[derive(Clone, Debug, Default)]
@@ -47,8 +47,8 @@ impl Reporter {
     }
 
     /// Queues an event with the current time. `what` builds it from this member's name.
-    pub(crate) fn report(&self, what: impl FnOnce(String) -> What) {
-        self.push(News::Event(Event::new(unix_ms(), what(self.node.clone()))));
+    pub(crate) fn report(&self, what: impl FnOnce(String) -> EventKind) {
+        self.push(JournalRecord::Event(Event::new(unix_ms(), what(self.node.clone()))));
     }
 
     /// The events that are not committed yet.
@@ -56,17 +56,17 @@ impl Reporter {
         self.outbox.subscribe()
     }
 
-    fn push(&self, news: News) {
+    fn push(&self, news: JournalRecord) {
         self.outbox.send_modify(|outbox| outbox.push(news));
     }
 }
 
 impl Recorder {
     /// Commits this member's stop event and other queued events, with a short timeout.
-    pub(crate) async fn farewell(&self) {
+    pub(crate) async fn record_stop(&self) {
         if self.raft.state().borrow().members.contains_key(&self.raft.node()) {
-            self.reporter.report(|node| What::MemberLost { node, stopped: true });
-            let _ = tokio::time::timeout(FAREWELL_WITHIN, self.record(false)).await;
+            self.reporter.report(|node| EventKind::MemberLost { node, stopped: true });
+            let _ = tokio::time::timeout(STOP_TIMEOUT, self.record(false)).await;
         }
     }
 
@@ -74,7 +74,7 @@ impl Recorder {
         let mut outbox = self.reporter.outbox();
         while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
             self.record(governor.reports().has_full_disk()).await;
-            tokio::time::sleep(RECORDS_APART).await;
+            tokio::time::sleep(RECORD_INTERVAL).await;
         }
     }
 
@@ -82,9 +82,13 @@ impl Recorder {
     /// queued.
     async fn record(&self, has_full_disk: bool) {
         let Self { reporter: Reporter { node, outbox }, raft, disk } = self;
-        let is_read = raft.state().borrow().format_read() >= EVENTS;
+        let is_read = raft.state().borrow().common_format() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
-        if news.is_empty() || !is_read || !raft.has_leader() || !raft.disks_are_quick(disk).await {
+        if news.is_empty()
+            || !is_read
+            || !raft.has_leader()
+            || !raft.disks_are_responsive(disk).await
+        {
             return;
         }
         match raft.propose(Command::Record { news: news.clone() }).await {
@@ -110,7 +114,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
     }
 }
 
-async fn collect(mut news: broadcast::Receiver<News>, reporter: &Reporter) {
+async fn collect(mut news: broadcast::Receiver<JournalRecord>, reporter: &Reporter) {
     loop {
         match news.recv().await {
             Ok(news) => reporter.push(news),
@@ -127,7 +131,7 @@ async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, re
             let open = open.borrow_and_update();
             let epochs = || open.iter().map(|(group, lease)| (*group, lease.epoch));
             // Most updates change only the deadlines, which do not matter here.
-            if lapses.knows(epochs()) {
+            if lapses.is_unchanged(epochs()) {
                 continue;
             }
             epochs().collect()
@@ -150,7 +154,7 @@ async fn watch_quorum(
     while !*raft.removed().borrow() {
         tokio::time::sleep(raft.timing().ttl / 4).await;
         watch.handle_timing(&raft.timing());
-        let event = match raft.leader_heard_ago().filter(|_| raft.has_leader()) {
+        let event = match raft.since_leader_contact().filter(|_| raft.has_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
             None => watch.handle_no_leader(voters(raft), boot_now(), unix_ms()),
         };
@@ -161,14 +165,14 @@ async fn watch_quorum(
                 "quorum lost: {}; this node holds no VIP until a majority of the voters is back",
                 lost.voters
             ),
-            None => tracing::warn!("quorum is back: {}", tell(&event).text),
+            None => tracing::warn!("quorum is back: {}", describe_event(&event).text),
         }
-        reporter.push(News::Event(event));
+        reporter.push(JournalRecord::Event(event));
     }
 }
 
 fn voters(raft: &RaftNode) -> Voters {
-    let (voters, silent) = (raft.members().voters, raft.silent_peers());
+    let (voters, silent) = (raft.members().voters, raft.unreachable_peers());
     let silent = voters.iter().filter(|(node, _)| silent.contains(node));
     Voters { voters: voters.len(), silent: silent.map(|(_, peer)| peer.name.clone()).collect() }
 }

@@ -16,12 +16,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Records this start in the log, then repeats the entry when needed until the daemon exits.
 pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
-    introduce(&raft, settings, incarnation).await;
+    record_start(&raft, settings, incarnation).await;
     repeat(&raft, Command::Started { node, incarnation, format: FORMAT }).await;
 }
 
 /// Founds the cluster if this is its first node, and records this start in the log.
-async fn introduce(raft: &RaftNode, settings: Settings, incarnation: u64) {
+async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
         match raft.found().await {
             // `Founded` means that an earlier run founded the cluster.
@@ -78,7 +78,7 @@ async fn repeat(raft: &RaftNode, started: Command) {
         let (starts, all) = {
             let state = state.borrow_and_update();
             let starts = state.members.iter().map(|(node, member)| (*node, member.incarnation));
-            (starts.collect::<BTreeMap<_, _>>(), state.format_read() == FORMAT)
+            (starts.collect::<BTreeMap<_, _>>(), state.common_format() == FORMAT)
         };
         let observed = Some((leadership.borrow_and_update().leader, starts));
         if known != observed {

@@ -9,24 +9,24 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_core::membership::{Standing, Step, Steps, Wait};
+use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
 use leasehold_raft::Peer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::State;
 
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A blocked step is logged only after this long, because the member may be about to start.
-const TOLD_AFTER: Duration = Duration::from_secs(10);
+const LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a new leader waits before it changes the membership. It must first ask the voters when
 /// they last acknowledged an earlier leader, and it cannot ask a voter that it has removed.
-pub(crate) fn settled(timing: &Timing) -> Duration {
+pub(crate) fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
-pub(crate) async fn follow(raft: RaftNode) {
+pub(crate) async fn reconcile(raft: RaftNode) {
     let mut state = raft.state();
     let mut leadership = raft.leadership();
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
@@ -35,17 +35,17 @@ pub(crate) async fn follow(raft: RaftNode) {
         let steps = {
             let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
             let state = state.borrow_and_update();
-            if now.is_leader && boot_now().since(now.since) > settled(&timing) {
-                standing(&raft, timing.ttl).steps(&wanted(&state))
+            if now.is_leader && boot_now().since(now.since) > settle_time(&timing) {
+                current_view(&raft, timing.ttl).steps(&wanted(&state))
             } else {
                 Steps::default()
             }
         };
-        tell(&raft, &steps, &mut waiting);
+        log_blocked(&raft, &steps, &mut waiting);
         // Try steps that failed before last, so that they do not block other steps.
         let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
         let taken = match next {
-            Some(step) if take(&raft, step).await => {
+            Some(step) if take_step(&raft, step).await => {
                 failed.remove(&step);
                 true
             }
@@ -62,7 +62,7 @@ pub(crate) async fn follow(raft: RaftNode) {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             // Poll, because no event signals that a learner has caught up.
-            () = tokio::time::sleep(LOOK_AGAIN) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -73,63 +73,67 @@ fn wanted(state: &State) -> BTreeMap<NodeId, bool> {
 }
 
 /// The membership as this leader sees it. A member counts as up if it replied within `timeout`.
-pub(crate) fn standing(raft: &RaftNode, timeout: Duration) -> Standing {
+pub(crate) fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView {
     let Members { voters, learners, voter_sets } = raft.members();
     let all = voters.keys().chain(learners.keys()).copied();
-    Standing {
+    MembershipView {
         voter_sets,
         answering: all.filter(|node| raft.reaches(*node, timeout)).collect(),
-        caught_up: learners.keys().copied().filter(|node| raft.has_nearly_all(*node)).collect(),
+        caught_up: learners
+            .keys()
+            .copied()
+            .filter(|node| raft.is_nearly_caught_up(*node))
+            .collect(),
         learners: learners.into_keys().collect(),
     }
 }
 
 /// Logs each step once after it has been blocked for a while. `waiting` has the time since when
 /// each step is blocked, or `None` once it is logged.
-fn tell(raft: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
+fn log_blocked(raft: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(blocked, _)| blocked == step));
     let state = raft.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
     for (step, why) in &steps.waiting {
         let since = waiting.entry(*step).or_insert(Some(now));
-        if since.is_none_or(|at| now.since(at) < TOLD_AFTER) {
+        if since.is_none_or(|at| now.since(at) < LOG_AFTER) {
             continue;
         }
         *since = None;
         let why = match why {
             Wait::Behind => "it has not received the whole log yet".to_owned(),
-            Wait::Silent => "it does not answer; check that it is running".to_owned(),
-            Wait::Quorum(missing) => needed(missing, name),
+            Wait::Unreachable => "it does not answer; check that it is running".to_owned(),
+            Wait::Quorum(missing) => remedy(missing, name),
         };
         let member = step.node().as_ref().map(name).unwrap_or_default();
         tracing::warn!(%member, "the member is waiting to be brought {step}: {why}");
     }
 }
 
-fn needed(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> String {
+fn remedy(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> String {
     let names: Vec<_> = missing.iter().map(name).collect();
     format!("start or remove {} first", names.join(", "))
 }
 
 /// Returns an error message if the remaining voters would have no majority without `node`. Only
 /// voters that replied during the last `within` count.
-pub(crate) fn needs(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
-    let missing = standing(raft, within).misses(node)?;
+pub(crate) fn quorum_error(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
+    let missing = current_view(raft, within).missing_for_removal(node)?;
     let state = raft.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
     if missing.is_empty() {
         return Some(format!("{} is the only voter", name(&node)));
     }
-    Some(format!("without {} there would be no majority; {}", name(&node), needed(&missing, name)))
+    Some(format!("without {} there would be no majority; {}", name(&node), remedy(&missing, name)))
 }
 
 /// Carries out one membership change. Returns true on success.
-async fn take(raft: &RaftNode, step: Step) -> bool {
+async fn take_step(raft: &RaftNode, step: Step) -> bool {
     let state = raft.state().borrow().clone();
     let member = state.name_of(step.node().unwrap_or_else(|| raft.node()));
     let result = match step {
-        Step::Settle => raft.settle_members().await,
+        Step::Settle => raft.finish_membership_change().await,
         Step::Learn(id) => {
             let Some(member) = state.members.get(&id) else { return true };
             let peer = Peer { name: member.name.clone(), address: member.address.clone() };

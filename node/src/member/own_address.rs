@@ -24,7 +24,7 @@ fn resolve(address: &str) -> anyhow::Result<Vec<SocketAddr>> {
 }
 
 /// Returns the IP address of `listen` if this machine does not have it, otherwise `None`.
-pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
+pub(crate) fn missing_ip(listen: &str) -> Option<IpAddr> {
     // A name that does not resolve is a DNS problem, not a lost address.
     let wanted: Vec<IpAddr> = resolve(listen).ok()?.iter().map(SocketAddr::ip).collect();
     let own = own_addresses();
@@ -34,7 +34,7 @@ pub(crate) fn lacks(listen: &str) -> Option<IpAddr> {
 
 /// Fails if this machine does not have the address of `listen`.
 pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
-    if let Some(ip) = lacks(listen) {
+    if let Some(ip) = missing_ip(listen) {
         bail!("this machine does not have {ip}; add the address, then try again");
     }
     Ok(())
@@ -48,9 +48,9 @@ pub(crate) fn notice<'a>(
     peers: impl IntoIterator<Item = &'a str>,
     vips: &BTreeSet<IpAddr>,
 ) -> Option<String> {
-    let gone = lacks(listen)?;
+    let gone = missing_ip(listen)?;
     let port = listen.rsplit_once(':').map_or("PORT", |(_, port)| port);
-    let known = peers.into_iter().find_map(towards).filter(|ip| !vips.contains(ip));
+    let known = peers.into_iter().find_map(source_address_for).filter(|ip| !vips.contains(ip));
     let new = known.map_or_else(
         || format!("HOST:{port}"),
         |ip| match ip {
@@ -65,7 +65,7 @@ pub(crate) fn notice<'a>(
 }
 
 /// The source address that this machine would use to reach `peer`. No packet is sent.
-fn towards(peer: &str) -> Option<IpAddr> {
+fn source_address_for(peer: &str) -> Option<IpAddr> {
     let peer = *resolve(peer).ok()?.first()?;
     let any: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -90,8 +90,8 @@ mod tests {
 
     #[test]
     fn a_missing_address_is_reported_with_a_remedy() {
-        assert_eq!(lacks("127.0.0.1:7400"), None);
-        assert_eq!(lacks("localhost:7400"), None);
+        assert_eq!(missing_ip("127.0.0.1:7400"), None);
+        assert_eq!(missing_ip("localhost:7400"), None);
         assert_eq!(notice("ds3", "127.0.0.1:7400", [], &BTreeSet::new()), None);
         assert_eq!(
             notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap(),

@@ -51,7 +51,7 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
 }
 
 /// Writes each change of the timing to `node.json`.
-pub(crate) async fn keep(directory: address::Handle, mut state: Paced<Arc<State>>) {
+pub(crate) async fn save_changes(directory: address::Handle, mut state: Paced<Arc<State>>) {
     let mut written = None;
     loop {
         let now = state.borrow_and_update().clone();

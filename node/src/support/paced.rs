@@ -4,7 +4,7 @@
 //! so a burst of writes does not wake a dozen threads per write. Only wake-ups are delayed: a read
 //! always returns the newest state, the same that the lease thread sees.
 
-use leasehold_node_core::member::REST;
+use leasehold_node_core::member::UPDATE_INTERVAL;
 use tokio::sync::watch::error::RecvError;
 use tokio::sync::watch::{self, Ref};
 
@@ -26,7 +26,7 @@ where
     let mut followed = source;
     tokio::spawn(async move {
         while followed.changed().await.is_ok() && waker.send(()).is_ok() {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(UPDATE_INTERVAL).await;
         }
     });
     Paced { wake, newest }
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(*paced.borrow(), 100, "reads are not delayed");
         paced.changed().await.unwrap();
         assert_eq!(*paced.borrow_and_update(), 100);
-        assert!(begun.elapsed() >= REST, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() >= UPDATE_INTERVAL, "{:?}", begun.elapsed());
         assert!(!paced.is_outdated());
         drop(sender);
         assert!(paced.changed().await.is_err());

@@ -10,12 +10,12 @@ use leasehold_raft::store::take_damage_behind_panic;
 use crate::support::{log, out};
 
 /// The time limit for printing the panic: standard error may be a pipe that nobody reads.
-const SAID_WITHIN: Duration = Duration::from_millis(500);
+const PRINT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Installs the panic hook. A panic in the storage engine means a damaged Raft log: the hook prints
 /// one line of advice and exits with 1. Any other panic is a bug: the hook prints Rust's report and
 /// aborts.
-pub(crate) fn end_the_process() {
+pub(crate) fn install_hook() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         match take_damage_behind_panic(panic.payload_as_str().unwrap_or("without a message")) {
@@ -30,7 +30,7 @@ pub(crate) fn end_the_process() {
 
 fn end_after(end: fn() -> !, print: impl FnOnce()) -> ! {
     let deadline = std::thread::Builder::new().spawn(move || {
-        std::thread::sleep(SAID_WITHIN);
+        std::thread::sleep(PRINT_TIMEOUT);
         end()
     });
     // If the timer thread could not be started, print the message anyway.
@@ -61,7 +61,7 @@ mod tests {
     /// an empty directory. The child's standard error is read only after it has exited.
     fn in_a_child(work: fn()) -> (ExitStatus, String) {
         if std::env::var_os(IS_CHILD).is_some() {
-            end_the_process();
+            install_hook();
             // Without the hook, this thread would survive the panic in `work` and exit with 0.
             drop(std::thread::spawn(work).join());
             std::process::exit(0);

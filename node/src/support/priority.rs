@@ -18,11 +18,11 @@ use rustix::process::{getpriority_process, setpriority_pgrp, setpriority_process
 use crate::support::sys;
 
 /// The nice value of the daemon's threads: thirty times the scheduler weight of nice 0.
-const URGENT: i32 = -15;
+const DAEMON_NICE: i32 = -15;
 /// The nice value of scripts whose results decide who gets a lease: three times the weight of nice
 /// 0, and a tenth of the daemon's weight.
-const CHECKING: i32 = -5;
-const ORDINARY: i32 = 0;
+const CHECK_SCRIPT_NICE: i32 = -5;
+const DEFAULT_NICE: i32 = 0;
 
 /// The daemon is busy if it uses more than `1 / BUSY_SHARE` of a processor for `BUSY_FOR`.
 const BUSY_SHARE: u32 = 3;
@@ -48,10 +48,10 @@ pub(crate) enum Rank {
 pub(crate) fn raise(real_time: bool) {
     REAL_TIME.store(real_time, Ordering::Relaxed);
     // On Linux the nice value is per thread, so this reads the calling thread's value.
-    if getpriority_process(None) != Ok(ORDINARY) {
+    if getpriority_process(None) != Ok(DEFAULT_NICE) {
         return;
     }
-    if let Err(error) = setpriority_process(None, URGENT) {
+    if let Err(error) = setpriority_process(None, DAEMON_NICE) {
         tracing::warn!(%error, "can't raise the priority; high CPU load may cost leases");
         return;
     }
@@ -60,7 +60,7 @@ pub(crate) fn raise(real_time: bool) {
     // time among sessions first, so the session's nice value must be set too.
     if getsid(None) == Ok(getpid()) {
         // Not every kernel has autogroups.
-        let _ = fs::write("/proc/self/autogroup", URGENT.to_string());
+        let _ = fs::write("/proc/self/autogroup", DAEMON_NICE.to_string());
     }
 }
 
@@ -101,13 +101,13 @@ pub(crate) fn make_real_time(rank: Rank) {
 pub(crate) fn raise_thread() {
     if is_raised() {
         // The same call succeeded on the main thread, so it can't fail here.
-        let _ = setpriority_process(None, URGENT);
+        let _ = setpriority_process(None, DAEMON_NICE);
     }
 }
 
 /// Registers the calling worker of Raft's runtime, so that [`Load`] can set its scheduling policy.
 /// Called whenever the worker parks.
-pub(crate) fn enlist_worker() {
+pub(crate) fn register_worker() {
     thread_local!(static ENLISTED: () = workers().push(gettid()));
     ENLISTED.with(|()| ());
 }
@@ -129,7 +129,7 @@ pub(crate) struct Load {
 impl Load {
     /// Samples the CPU load, and updates the workers' scheduling policy. Called by the lease
     /// thread, which has a higher priority than the workers and wakes several times per ttl.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn poll(&mut self) {
         let now = Instant::now();
         if !is_real_time() || self.sample.is_some_and(|(at, _)| now < at + BUSY_FOR) {
             return;
@@ -160,7 +160,7 @@ impl Load {
 /// Lowers the priority of a newly started program's process group. This is done after the fork,
 /// because a fork blocks all of the daemon's threads and has to be quick.
 pub(crate) fn lower(group: Pid, is_patient: bool) {
-    let nice = if is_patient { ORDINARY } else { CHECKING };
+    let nice = if is_patient { DEFAULT_NICE } else { CHECK_SCRIPT_NICE };
     if is_raised() {
         // The program may have exited already.
         let _ = setpriority_pgrp(rustix::process::Pid::from_raw(group.as_raw()), nice);
@@ -171,7 +171,7 @@ pub(crate) fn lower(group: Pid, is_patient: bool) {
 pub(crate) fn lower_thread() {
     if is_raised() {
         // Lowering the priority needs no privilege, so it can't fail.
-        let _ = setpriority_process(None, ORDINARY);
+        let _ = setpriority_process(None, DEFAULT_NICE);
     }
 }
 

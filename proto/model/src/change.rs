@@ -118,7 +118,7 @@ impl Config {
     pub fn affected_since(&self, before: &Self) -> BTreeSet<ServerKey> {
         let changed =
             self.virtual_servers.since(&before.virtual_servers).map(|difference| difference.key);
-        if self.has_surroundings_of(before) {
+        if self.has_same_dependencies(before) {
             return changed.collect();
         }
         changed.chain(self.virtual_servers.iter().map(VirtualServer::key)).collect()
@@ -126,7 +126,7 @@ impl Config {
 
     /// Whether everything that virtual servers depend on is the same in `other`.
     #[must_use]
-    pub fn has_surroundings_of(&self, other: &Self) -> bool {
+    pub fn has_same_dependencies(&self, other: &Self) -> bool {
         let mut pairs = self.instances.values().zip(other.instances.values());
         (&self.global, &self.groups, &self.files) == (&other.global, &other.groups, &other.files)
             && self.sync_groups == other.sync_groups

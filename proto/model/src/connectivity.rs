@@ -53,7 +53,7 @@ impl ConnectivityFault {
 
     /// Whether both describe the same problem. Interface names may differ between directors.
     #[must_use]
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_same_problem(&self, other: &Self) -> bool {
         (self.network, self.firewall) == (other.network, other.firewall)
     }
 }

@@ -34,7 +34,7 @@ pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Uni
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
-pub use member::{Down, Eligibility, Foreigner, OtherClusters, Role};
+pub use member::{Down, Eligibility, ForeignRouter, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use route::{Network, Route, RouteKind, Rule};

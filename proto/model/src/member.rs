@@ -33,7 +33,7 @@ impl fmt::Display for Role {
 
 /// A director's report on VRRP routers outside the cluster that use an instance's VRID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Foreigner {
+pub struct ForeignRouter {
     /// The source address and priority of the foreign master.
     pub master: Option<(IpAddr, u8)>,
     /// The instance is set to yield, and the director has not listened long enough to know whether
@@ -102,7 +102,7 @@ pub struct Eligibility {
     pub tracked: Option<Revision>,
     /// VRRP routers outside the cluster, per instance.
     #[serde(default)]
-    pub foreigners: BTreeMap<String, Foreigner>,
+    pub foreigners: BTreeMap<String, ForeignRouter>,
     /// The instances that the director took over and failed to serve, with the reason. The leader
     /// does not grant them to it again while they are listed.
     #[serde(default)]

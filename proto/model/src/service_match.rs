@@ -24,7 +24,7 @@ impl Config {
     /// The matches of a virtual server: a single match, or all matches of its
     /// `virtual_server_group`.
     #[must_use]
-    pub fn entrances(&self, server: &VirtualServer) -> Vec<ServiceMatch> {
+    pub fn service_matches(&self, server: &VirtualServer) -> Vec<ServiceMatch> {
         let fwmark = |mark: Fwmark| ServiceMatch::Fwmark { mark: mark.mark, family: mark.family };
         match &server.service {
             Service::Address(socket) => {
@@ -46,7 +46,7 @@ impl Config {
 
     /// Builds the index from VIPs to instances.
     #[must_use]
-    pub fn homes(&self) -> VipIndex<'_> {
+    pub fn vip_index(&self) -> VipIndex<'_> {
         let vips = self.instances.iter().flat_map(|(name, instance)| {
             instance.vips().map(move |vip| (vip.address, name.as_str()))
         });
@@ -64,15 +64,15 @@ impl<'a> VipIndex<'a> {
     /// Every match of a virtual server, each with the instance whose holder serves it.
     #[must_use]
     pub fn of_server(&self, server: &VirtualServer) -> Vec<(ServiceMatch, Option<&'a str>)> {
-        let matches = self.config.entrances(server);
-        let instances = self.of_entrances(server, &matches);
+        let matches = self.config.service_matches(server);
+        let instances = self.of_matches(server, &matches);
         matches.into_iter().zip(instances).collect()
     }
 
     /// The instance whose holder serves each of the `matches`: the server's `instance` setting, or
     /// else the instance that has the address, or else the only instance.
     #[must_use]
-    pub fn of_entrances(
+    pub fn of_matches(
         &self,
         server: &VirtualServer,
         matches: &[ServiceMatch],

@@ -152,7 +152,7 @@ impl<T: Keyed> Sorted<T> {
             self.chunks.push(Arc::new(vec![item]));
             return (0, 0);
         }
-        let (chunk, offset) = self.behind(&item.key());
+        let (chunk, offset) = self.upper_bound(&item.key());
         let items = self.chunk_mut(chunk);
         items.insert(offset, item);
         if items.len() == 2 * CHUNK {
@@ -163,14 +163,14 @@ impl<T: Keyed> Sorted<T> {
     }
 
     /// The place just after the last item whose key is at most `key`.
-    fn behind(&self, key: &T::Key) -> Place {
+    fn upper_bound(&self, key: &T::Key) -> Place {
         let chunk = self.chunks.partition_point(|items| items[0].key() <= *key).saturating_sub(1);
         let items = self.chunks.get(chunk);
         (chunk, items.map_or(0, |items| items.partition_point(|item| item.key() <= *key)))
     }
 
     fn find(&self, key: &T::Key) -> Option<Place> {
-        let (chunk, offset) = self.behind(key);
+        let (chunk, offset) = self.upper_bound(key);
         let place = (chunk, offset.checked_sub(1)?);
         (self.at(place)?.key() == *key).then_some(place)
     }

@@ -20,7 +20,7 @@ pub struct Zoned {
 impl Zoned {
     #[must_use]
     pub fn new(address: IpAddr, interface: &str) -> Self {
-        let zone = if is_of_a_link(address) { zone_of(interface) } else { 0 };
+        let zone = if is_link_local(address) { zone_of(interface) } else { 0 };
         Self { address, zone }
     }
 }
@@ -32,7 +32,7 @@ impl fmt::Display for Zoned {
 }
 
 /// Whether the address is in `fe80::/64`, the only part of `fe80::/10` that RFC 4291 uses.
-fn is_of_a_link(address: IpAddr) -> bool {
+fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.segments()[..4] == [0xfe80, 0, 0, 0])
 }
 

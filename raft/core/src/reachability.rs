@@ -18,18 +18,18 @@ use leasehold_model::{Backoff, BootNanos, NodeId};
 
 /// A transfer counts as unsuccessful if this node leads again within this multiple of its current
 /// delay.
-const AGAIN_WITHIN: u32 = 8;
+const BACKOFF_RESET_FACTOR: u32 = 8;
 const DOUBLINGS_MAX: u32 = 10;
 
 /// The leader's record of its traffic with another member. Times are on the leader's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
     /// When the leader sent the latest message that the member answered.
-    pub answered: Option<BootNanos>,
+    pub last_reply: Option<BootNanos>,
     /// When the member's last request arrived.
-    pub heard: Option<BootNanos>,
+    pub last_request: Option<BootNanos>,
     /// Members that recently asked this member who leads, because they can't reach the leader.
-    pub hears: BTreeSet<NodeId>,
+    pub queried_by: BTreeSet<NodeId>,
 }
 
 /// Decides when this node should transfer its leadership.
@@ -37,13 +37,13 @@ pub struct Contact {
 pub struct LeaderReachability {
     ttl: Duration,
     term: Option<u64>,
-    looked: BootNanos,
+    last_poll: BootNanos,
     /// Since when each member has replied continuously. Reset when this leader stalls.
-    answers: BTreeMap<NodeId, BootNanos>,
+    replying_since: BTreeMap<NodeId, BootNanos>,
     /// For each member that does not reach this leader: since when it has reached another voter.
-    missed: BTreeMap<NodeId, BootNanos>,
+    missed_since: BTreeMap<NodeId, BootNanos>,
     /// When this node last transferred the leadership, and to which voter.
-    let_go: Option<(BootNanos, NodeId)>,
+    last_transfer: Option<(BootNanos, NodeId)>,
     /// The number of consecutive transfers made for members that reach another voter but not this
     /// leader. Each one doubles the delay.
     doublings: u32,
@@ -55,17 +55,17 @@ impl LeaderReachability {
         Self {
             ttl,
             term: None,
-            looked: BootNanos::default(),
-            answers: BTreeMap::new(),
-            missed: BTreeMap::new(),
-            let_go: None,
+            last_poll: BootNanos::default(),
+            replying_since: BTreeMap::new(),
+            missed_since: BTreeMap::new(),
+            last_transfer: None,
             doublings: 0,
         }
     }
 
     /// Call several times per ttl while this node leads. A quorum is a majority of each of
     /// `voter_sets`. Returns the voter to transfer the leadership to, if a transfer is needed.
-    pub fn look(
+    pub fn poll(
         &mut self,
         term: u64,
         voter_sets: &[BTreeSet<NodeId>],
@@ -73,64 +73,66 @@ impl LeaderReachability {
         now: BootNanos,
     ) -> Option<NodeId> {
         // A leader that was just elected or has stalled has had no time to receive requests.
-        if self.term != Some(term) || now.since(self.looked) > self.ttl / 2 {
+        if self.term != Some(term) || now.since(self.last_poll) > self.ttl / 2 {
             self.term = Some(term);
-            self.answers.clear();
-            self.missed.clear();
+            self.replying_since.clear();
+            self.missed_since.clear();
         }
-        self.looked = now;
+        self.last_poll = now;
         // Shorter than the ttl, so that a dead member is dropped before it could be mistaken for
         // one that replies but sends no requests.
         let recent = self.ttl * 3 / 4;
         let is_replying =
-            |contact: &Contact| contact.answered.is_some_and(|at| now.since(at) < recent);
-        self.answers = contacts
+            |contact: &Contact| contact.last_reply.is_some_and(|at| now.since(at) < recent);
+        self.replying_since = contacts
             .iter()
             .filter(|(_, contact)| is_replying(contact))
-            .map(|(node, _)| (*node, self.answers.get(node).copied().unwrap_or(now)))
+            .map(|(node, _)| (*node, self.replying_since.get(node).copied().unwrap_or(now)))
             .collect();
         let votes = |node: &NodeId| voter_sets.iter().all(|set| set.contains(node));
-        let voters: Vec<NodeId> = self.answers.keys().copied().filter(votes).collect();
+        let voters: Vec<NodeId> = self.replying_since.keys().copied().filter(votes).collect();
         // The quorum must not count this node, which the next leader may be unable to reach.
         let quorum = |set: &BTreeSet<NodeId>| {
-            let up = set.iter().filter(|node| self.answers.contains_key(node)).count();
+            let up = set.iter().filter(|node| self.replying_since.contains_key(node)).count();
             up > set.len() / 2
         };
         let sends_requests = |node: &NodeId| {
-            let last_request = contacts.get(node).and_then(|contact| contact.heard);
+            let last_request = contacts.get(node).and_then(|contact| contact.last_request);
             last_request.is_some_and(|at| now.since(at) < recent)
         };
         let requesters =
             || contacts.iter().filter(|(node, _)| voters.contains(node) && sends_requests(node));
-        self.missed = requesters()
-            .flat_map(|(_, contact)| &contact.hears)
+        self.missed_since = requesters()
+            .flat_map(|(_, contact)| &contact.queried_by)
             .filter(|node| contacts.contains_key(node) && !sends_requests(node))
-            .map(|node| (*node, self.missed.get(node).copied().unwrap_or(now)))
+            .map(|node| (*node, self.missed_since.get(node).copied().unwrap_or(now)))
             .collect();
-        let reply_only = self.silent(contacts, now);
+        let reply_only = self.reply_only_members(contacts, now);
         let to = if voters.iter().all(|voter| reply_only.contains(voter)) {
             if !voter_sets.iter().all(quorum) {
                 return None;
             }
-            let last = self.let_go.map(|(_, to)| to);
+            let last = self.last_transfer.map(|(_, to)| to);
             voters.into_iter().min_by_key(|voter| (Some(*voter) == last, *voter))?
         } else {
-            let delay = self.patience(now);
-            let is_missed =
-                |node: &&NodeId| self.missed.get(node).is_some_and(|at| now.since(*at) >= delay);
-            let gains = requesters()
-                .map(|(node, contact)| (contact.hears.iter().filter(is_missed).count(), *node));
+            let delay = self.transfer_delay(now);
+            let is_missed = |node: &&NodeId| {
+                self.missed_since.get(node).is_some_and(|at| now.since(*at) >= delay)
+            };
+            let gains = requesters().map(|(node, contact)| {
+                (contact.queried_by.iter().filter(is_missed).count(), *node)
+            });
             let (_, to) = gains.filter(|(gain, _)| *gain > 0).max()?;
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
             to
         };
-        self.let_go = Some((now, to));
+        self.last_transfer = Some((now, to));
         Some(to)
     }
 
-    fn patience(&mut self, now: BootNanos) -> Duration {
+    fn transfer_delay(&mut self, now: BootNanos) -> Duration {
         let delay = Backoff::new(self.ttl, Duration::MAX).delay(self.doublings);
-        if self.let_go.is_some_and(|(at, _)| now.since(at) <= delay * AGAIN_WITHIN) {
+        if self.last_transfer.is_some_and(|(at, _)| now.since(at) <= delay * BACKOFF_RESET_FACTOR) {
             return delay;
         }
         self.doublings = 0;
@@ -138,9 +140,14 @@ impl LeaderReachability {
     }
 
     /// Members that kept replying to the leader, but sent it no request for a whole ttl.
-    fn silent(&self, contacts: &BTreeMap<NodeId, Contact>, now: BootNanos) -> BTreeSet<NodeId> {
-        let last_request = |node: &NodeId| contacts.get(node).and_then(|contact| contact.heard);
-        let reply_only = self.answers.iter().filter(|(node, since)| {
+    fn reply_only_members(
+        &self,
+        contacts: &BTreeMap<NodeId, Contact>,
+        now: BootNanos,
+    ) -> BTreeSet<NodeId> {
+        let last_request =
+            |node: &NodeId| contacts.get(node).and_then(|contact| contact.last_request);
+        let reply_only = self.replying_since.iter().filter(|(node, since)| {
             let last = last_request(node).map_or(**since, |at| at.max(**since));
             now.since(last) >= self.ttl
         });
@@ -157,8 +164,8 @@ mod tests {
 
     /// A cluster led by node 1. The members in `answering` reply to it, and those in `calling` send
     /// it requests.
-    struct Office {
-        hearing: LeaderReachability,
+    struct TestCluster {
+        reachability: LeaderReachability,
         term: u64,
         now_ms: u64,
         voters: BTreeSet<NodeId>,
@@ -167,10 +174,10 @@ mod tests {
         calling: BTreeSet<u64>,
     }
 
-    impl Office {
+    impl TestCluster {
         fn of(voters: u64) -> Self {
             Self {
-                hearing: LeaderReachability::new(TTL),
+                reachability: LeaderReachability::new(TTL),
                 term: 1,
                 now_ms: 50_000,
                 voters: (1..=voters).map(NodeId).collect(),
@@ -193,14 +200,14 @@ mod tests {
                 let now = self.now();
                 for (node, contact) in &mut self.contacts {
                     if self.answering.contains(&node.0) {
-                        contact.answered = Some(now);
+                        contact.last_reply = Some(now);
                     }
                     if self.calling.contains(&node.0) {
-                        contact.heard = Some(now);
+                        contact.last_request = Some(now);
                     }
                 }
                 let sets = [self.voters.clone()];
-                if let Some(to) = self.hearing.look(self.term, &sets, &self.contacts, now) {
+                if let Some(to) = self.reachability.poll(self.term, &sets, &self.contacts, now) {
                     return Some((to, self.now_ms - begun));
                 }
             }
@@ -210,12 +217,12 @@ mod tests {
 
     #[test]
     fn a_leader_that_every_member_reaches_stays() {
-        assert_eq!(Office::of(3).run(60_000), None);
+        assert_eq!(TestCluster::of(3).run(60_000), None);
     }
 
     #[test]
     fn an_unreachable_leader_transfers_within_two_ttls() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.run(5000);
         cluster.calling.clear();
         let (to, after_ms) = cluster.run(60_000).expect("somebody else leads");
@@ -225,12 +232,12 @@ mod tests {
 
     #[test]
     fn a_leader_waits_after_an_election_a_stall_or_the_start_of_its_peers() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling.clear();
         assert_eq!(cluster.run(900), None, "just elected");
         cluster.now_ms += 20_000;
         assert_eq!(cluster.run(900), None, "it slept");
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling.clear();
         cluster.answering.clear();
         assert_eq!(cluster.run(10_000), None, "nobody is there");
@@ -240,40 +247,40 @@ mod tests {
 
     #[test]
     fn a_leader_stays_if_there_is_no_quorum_without_it() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling.clear();
         cluster.answering = [2].into();
         assert_eq!(cluster.run(60_000), None);
-        let mut pair = Office::of(2);
+        let mut pair = TestCluster::of(2);
         pair.calling.clear();
         assert_eq!(pair.run(60_000), None);
     }
 
     #[test]
     fn leadership_moves_to_the_voter_that_a_cut_off_member_reaches() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling = [3].into();
         assert_eq!(cluster.run(60_000), None, "nobody is known to hear node 2");
-        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").queried_by = [NodeId(2)].into();
         assert_eq!(cluster.run(60_000).map(|(to, _)| to), Some(NodeId(3)));
     }
 
     #[test]
     fn a_cut_between_the_leader_and_one_member_makes_the_third_lead() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.run(5000);
         (cluster.calling, cluster.answering) = ([3].into(), [3].into());
         assert_eq!(cluster.run(5000), None, "node 2 may be dead");
-        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").queried_by = [NodeId(2)].into();
         assert_eq!(cluster.run(900), None, "it may have just returned, and found node 3 first");
         assert_eq!(cluster.run(600).map(|(to, _)| to), Some(NodeId(3)));
     }
 
     #[test]
     fn transfers_back_off_if_no_voter_is_reachable_by_all() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling = [3].into();
-        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").hears = [NodeId(2)].into();
+        cluster.contacts.get_mut(&NodeId(3)).expect("it is there").queried_by = [NodeId(2)].into();
         let mut moves = 0;
         let end = cluster.now_ms + 3_600_000;
         while cluster.now_ms < end {
@@ -290,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_second_transfer_picks_another_voter() {
-        let mut cluster = Office::of(3);
+        let mut cluster = TestCluster::of(3);
         cluster.calling.clear();
         let first = cluster.run(5000).expect("somebody");
         cluster.term += 2;

@@ -11,7 +11,7 @@ use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 use tracing::warn;
 
-use super::names::{self, Who};
+use super::names::{self, Principal};
 use super::{Identity, Rights};
 
 /// A caller whose certificate TLS has verified, or who may open the control socket.
@@ -37,9 +37,9 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
         )));
     };
     match names::of_certificate(first) {
-        Some(subject) if subject.cluster == cluster => Ok(match subject.who {
-            Who::Node(node) => Caller::Node(node),
-            Who::Client(name, rights) => Caller::Client(name, rights),
+        Some(subject) if subject.cluster == cluster => Ok(match subject.principal {
+            Principal::Node(node) => Caller::Node(node),
+            Principal::Client(name, rights) => Caller::Client(name, rights),
         }),
         Some(_) | None => Err(Status::unauthenticated(format!(
             "the certificate is not for a node or client of cluster {cluster}"
@@ -54,48 +54,48 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
 /// belongs to a removed node. Node 1 gets its id before the log has an entry for it, so every node
 /// is accepted until the founding entry is applied.
 #[must_use]
-pub fn counts(state: &State, node: NodeId) -> bool {
+pub fn is_accepted_node(state: &State, node: NodeId) -> bool {
     state.cluster.is_empty() || state.members.contains_key(&node) || node.0 > state.applied
 }
 
 /// An interceptor that admits authenticated callers, and stores the [`Caller`] in the request's
 /// extensions.
 #[derive(Clone)]
-pub struct Gate<M> {
+pub struct Authenticator<M> {
     cluster: Arc<str>,
     only_nodes: bool,
     is_member: M,
-    refusals: Arc<Refusals>,
+    refusals: Arc<RefusalLog>,
 }
 
 impl Identity {
     /// An interceptor that admits only nodes for which `is_member` is true (see
     /// [`is_accepted_node`]). It checks every call, so a removed node is refused at once, even on
     /// open connections.
-    pub fn require_node<M>(&self, is_member: M) -> Gate<M>
+    pub fn require_node<M>(&self, is_member: M) -> Authenticator<M>
     where
         M: Fn(NodeId) -> bool + Clone,
     {
-        self.gate(true, is_member)
+        self.authenticator(true, is_member)
     }
 
     /// An interceptor that admits nodes for which `is_member` is true, clients, and the control
     /// socket.
-    pub fn require_any<M>(&self, is_member: M) -> Gate<M>
+    pub fn require_any<M>(&self, is_member: M) -> Authenticator<M>
     where
         M: Fn(NodeId) -> bool + Clone,
     {
-        self.gate(false, is_member)
+        self.authenticator(false, is_member)
     }
 
-    fn gate<M>(&self, only_nodes: bool, is_member: M) -> Gate<M> {
+    fn authenticator<M>(&self, only_nodes: bool, is_member: M) -> Authenticator<M> {
         let refusals = Arc::default();
-        Gate { cluster: self.cluster.as_str().into(), only_nodes, is_member, refusals }
+        Authenticator { cluster: self.cluster.as_str().into(), only_nodes, is_member, refusals }
     }
 }
 
-impl<M: Fn(NodeId) -> bool> Gate<M> {
-    fn judge<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+impl<M: Fn(NodeId) -> bool> Authenticator<M> {
+    fn authenticate<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let caller = caller(request, &self.cluster)?;
         match &caller {
             Caller::Node(node) if (self.is_member)(*node) => Ok(caller),
@@ -111,9 +111,9 @@ impl<M: Fn(NodeId) -> bool> Gate<M> {
     }
 }
 
-impl<M: Fn(NodeId) -> bool> Interceptor for Gate<M> {
+impl<M: Fn(NodeId) -> bool> Interceptor for Authenticator<M> {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        match self.judge(&request) {
+        match self.authenticate(&request) {
             Ok(caller) => {
                 request.extensions_mut().insert(caller);
                 Ok(request)
@@ -129,7 +129,7 @@ impl<M: Fn(NodeId) -> bool> Interceptor for Gate<M> {
 /// Rate-limits the logging of refused callers, so that an unauthenticated caller cannot fill the
 /// log.
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<Recent>);
+pub struct RefusalLog(Mutex<Recent>);
 
 #[derive(Debug, Default)]
 struct Recent {
@@ -137,8 +137,8 @@ struct Recent {
     unlogged: u64,
 }
 
-impl Refusals {
-    const QUIET: Duration = Duration::from_secs(10);
+impl RefusalLog {
+    const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
     fn log(&self, from: Option<SocketAddr>, status: &Status, now: Instant) {
         if let Some(unlogged) = self.due(now) {
@@ -150,7 +150,7 @@ impl Refusals {
     /// If a line may be logged now, returns the number of refusals suppressed since the last line.
     pub fn due(&self, now: Instant) -> Option<u64> {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if recent.logged.is_some_and(|last| now.duration_since(last) < Self::QUIET) {
+        if recent.logged.is_some_and(|last| now.duration_since(last) < Self::LOG_INTERVAL) {
             recent.unlogged += 1;
             return None;
         }
@@ -167,7 +167,7 @@ mod unit {
 
     #[test]
     fn refusals_are_logged_at_most_every_ten_seconds() {
-        let refusals = Refusals::default();
+        let refusals = RefusalLog::default();
         let start = Instant::now();
         assert_eq!(refusals.due(start), Some(0));
         assert_eq!(refusals.due(start + Duration::from_secs(1)), None);
@@ -179,12 +179,15 @@ mod unit {
     fn an_unknown_node_is_refused_only_if_its_id_has_been_applied() {
         let entry = |command| Entry { at_unix_ms: 0, command };
         let mut state = State { applied: 1, ..State::default() };
-        assert!(counts(&state, NodeId(1)), "the founder, to one who has not read of it yet");
+        assert!(
+            is_accepted_node(&state, NodeId(1)),
+            "the founder, to one who has not read of it yet"
+        );
         let (cluster, name) = ("0123456789abcdef".to_owned(), "ds1".to_owned());
         let found = Command::Found { cluster, name, address: "192.0.2.1:7400".to_owned() };
         assert_eq!(state.apply(2, &entry(found)), Outcome::Done);
-        assert!(counts(&state, NodeId(1)), "the founder");
-        assert!(!counts(&state, NodeId(2)), "removed, or never there");
-        assert!(counts(&state, NodeId(3)), "not heard of yet");
+        assert!(is_accepted_node(&state, NodeId(1)), "the founder");
+        assert!(!is_accepted_node(&state, NodeId(2)), "removed, or never there");
+        assert!(is_accepted_node(&state, NodeId(3)), "not heard of yet");
     }
 }

@@ -7,8 +7,8 @@ use super::Identity;
 use crate::network::{ChannelError, Channels};
 
 impl Channels for Identity {
-    fn place(&self, node: NodeId, address: &str) -> String {
-        Self::place(self, node, address)
+    fn peer_address(&self, node: NodeId, address: &str) -> String {
+        Self::peer_address(self, node, address)
     }
 
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError> {

@@ -24,8 +24,8 @@ use leasehold_raft_core::model::{NodeId, Role};
 use rustls::pki_types::CertificateDer;
 use tokio::net::UnixListener;
 
+use super::addresses::PeerAddresses;
 use super::files::Lock;
-use super::places::Places;
 use super::{Authority, Error, Fingerprint, Settings, files, pem, tls};
 
 pub(super) const SETTINGS: &str = "node.json";
@@ -101,7 +101,7 @@ impl Directory {
     }
 
     /// Reloads the settings and the identity from disk.
-    pub(super) fn reread(&mut self) -> Result<(), Error> {
+    pub(super) fn reload(&mut self) -> Result<(), Error> {
         let (settings, identity) = read(&self.path)?;
         (self.settings, self.identity) = (settings, Arc::new(identity));
         Ok(())
@@ -129,10 +129,10 @@ impl Directory {
     /// After an interrupted wipe, no daemon starts from the directory.
     pub fn wipe(self) -> Result<(), Error> {
         let store = self.store();
-        gone(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
+        ignore_not_found(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
         for name in [SOCKET, GUARD_LOCK, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK] {
             let path = self.path.join(name);
-            gone(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
+            ignore_not_found(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Directory {
 }
 
 /// Treats a file that is already missing as removed.
-fn gone(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
@@ -166,7 +166,7 @@ pub struct Identity {
     pub(super) certificate_pem: String,
     pub(super) key_pem: String,
     pub(super) authority: Option<Authority>,
-    pub(super) places: Mutex<Places>,
+    pub(super) peer_addresses: Mutex<PeerAddresses>,
 }
 
 impl Identity {
@@ -212,7 +212,7 @@ fn require_node(dir: &Path) -> Result<(), Error> {
     let path = dir.join(SETTINGS);
     match fs::metadata(&path) {
         Ok(_) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => match first_remainder(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => match first_leftover(dir) {
             Some(name) => {
                 Err(Error::damaged(&path, format!("it is missing, although `{name}` exists")))
             }
@@ -223,7 +223,7 @@ fn require_node(dir: &Path) -> Result<(), Error> {
 }
 
 /// The name of a file that shows that a node has run in `dir`, if there is one.
-fn first_remainder(dir: &Path) -> Option<&'static str> {
+fn first_leftover(dir: &Path) -> Option<&'static str> {
     ["store"].into_iter().find(|name| dir.join(name).exists())
 }
 
@@ -255,9 +255,17 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
         }
         Role::Director | Role::Witness => None,
     };
-    let places = Mutex::new(Places::noted(settings.moved.clone()));
-    let identity =
-        Identity { cluster, node, ca_pem, ca, certificate_pem, key_pem, authority, places };
+    let places = Mutex::new(PeerAddresses::new(settings.moved.clone()));
+    let identity = Identity {
+        cluster,
+        node,
+        ca_pem,
+        ca,
+        certificate_pem,
+        key_pem,
+        authority,
+        peer_addresses: places,
+    };
     Ok((settings, identity))
 }
 

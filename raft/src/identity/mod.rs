@@ -4,6 +4,7 @@
 //! the node id. Roles and membership are in the replicated state, so a removed node is refused
 //! without a certificate revocation list.
 
+mod addresses;
 mod authority;
 mod caller;
 mod channels;
@@ -13,7 +14,6 @@ mod files;
 mod join;
 mod names;
 mod pem;
-mod places;
 mod renewal;
 mod rights;
 mod settings;
@@ -25,11 +25,11 @@ mod token;
 mod tests;
 
 pub use authority::{Authority, ClientCertificate, SigningRequest};
-pub use caller::{Caller, Gate, Refusals, caller, counts};
+pub use caller::{Authenticator, Caller, RefusalLog, caller, is_accepted_node};
 pub use directory::{Directory, Identity};
 pub use error::Error;
 pub use join::{Founded, PendingJoin, answer_join, complete_join, found, prepare_join};
-pub use renewal::Ends;
+pub use renewal::Expiry;
 pub use rights::Rights;
 pub use settings::{KnownPeer, Moved, Settings, check_address, check_name};
 pub use tls::any_node_endpoint;

@@ -17,16 +17,16 @@ const ZONE: &str = "leasehold";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subject {
     pub(super) cluster: String,
-    pub(super) who: Who,
+    pub(super) principal: Principal,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum Principal {
     Node(NodeId),
     Client(String, Rights),
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node {node}"),
@@ -91,16 +91,16 @@ fn parse(text: &str) -> Option<Subject> {
         return None;
     }
     let who = match label.split_once('-')? {
-        ("node", id) => {
-            Who::Node(NodeId(id.parse().ok().filter(|parsed: &u64| parsed.to_string() == id)?))
-        }
+        ("node", id) => Principal::Node(NodeId(
+            id.parse().ok().filter(|parsed: &u64| parsed.to_string() == id)?,
+        )),
         (prefix, name) => {
             let rights = Rights::ALL.into_iter().find(|rights| rights.prefix() == prefix)?;
             check_client(name).ok()?;
-            Who::Client(name.to_owned(), rights)
+            Principal::Client(name.to_owned(), rights)
         }
     };
-    Some(Subject { cluster: cluster.to_owned(), who })
+    Some(Subject { cluster: cluster.to_owned(), principal: who })
 }
 
 #[cfg(test)]
@@ -110,10 +110,12 @@ mod unit {
     #[test]
     fn only_names_in_the_exact_form_are_parsed() {
         let cluster = "0123456789abcdef";
-        let node7 = Subject { cluster: cluster.into(), who: Who::Node(NodeId(7)) };
+        let node7 = Subject { cluster: cluster.into(), principal: Principal::Node(NodeId(7)) };
         assert_eq!(parse(&node(cluster, NodeId(7))), Some(node7));
-        let ops =
-            |rights| Subject { cluster: cluster.into(), who: Who::Client("ops-1".into(), rights) };
+        let ops = |rights| Subject {
+            cluster: cluster.into(),
+            principal: Principal::Client("ops-1".into(), rights),
+        };
         for rights in Rights::ALL {
             assert_eq!(parse(&client(cluster, "ops-1", rights)), Some(ops(rights)));
         }

@@ -16,21 +16,21 @@ const RENEWED_BEFORE: Duration = Duration::from_secs(5 * 365 * 24 * 60 * 60);
 
 /// When the node's and the CA's certificates expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct Expiry {
     pub node: SystemTime,
     pub ca: SystemTime,
 }
 
 impl Identity {
     #[must_use]
-    pub fn ends(&self) -> Ends {
-        Ends { node: end_of(&self.certificate_pem), ca: end(&self.ca) }
+    pub fn expiry(&self) -> Expiry {
+        Expiry { node: pem_expiry(&self.certificate_pem), ca: der_expiry(&self.ca) }
     }
 
     /// Whether the node's certificate is due for renewal.
     #[must_use]
-    pub fn is_due(&self, now: SystemTime) -> bool {
-        self.ends().node < now + RENEWED_BEFORE
+    pub fn renewal_is_due(&self, now: SystemTime) -> bool {
+        self.expiry().node < now + RENEWED_BEFORE
     }
 
     /// A request to a director for a new certificate for the same key.
@@ -45,24 +45,25 @@ impl Directory {
     /// before the identity is in use.
     pub fn renew(&mut self, now: SystemTime) -> Result<bool, Error> {
         let identity = self.identity();
-        let Some(authority) = identity.authority.as_ref().filter(|_| identity.is_due(now)) else {
+        let Some(authority) = identity.authority.as_ref().filter(|_| identity.renewal_is_due(now))
+        else {
             return Ok(false);
         };
         let key = KeyPair::from_pem(&identity.key_pem)?;
-        self.take_certificate(&authority.node_certificate(&key, identity.node)?)?;
-        self.reread()?;
+        self.install_certificate(&authority.node_certificate(&key, identity.node)?)?;
+        self.reload()?;
         Ok(true)
     }
 
     /// Stores a new certificate for the same key. Existing users of the identity keep the old
     /// certificate until the next start.
-    pub fn take_certificate(&mut self, pem: &str) -> Result<(), Error> {
+    pub fn install_certificate(&mut self, pem: &str) -> Result<(), Error> {
         let identity = self.identity();
         let key = KeyPair::from_pem(&identity.key_pem)?;
         tls::check_certificate(pem, &key, &identity.ca_pem, &identity.cluster, identity.node)
             .map_err(Error::Renewal)?;
         // This can happen if the signer's clock is wrong.
-        if end_of(pem) <= identity.ends().node {
+        if pem_expiry(pem) <= identity.expiry().node {
             return Err(Error::Renewal("it expires no later than the current one".to_owned()));
         }
         self.write(CERTIFICATE, pem)
@@ -70,11 +71,11 @@ impl Directory {
 }
 
 /// The expiry of an already checked certificate, or the Unix epoch if it can't be parsed.
-fn end_of(pem: &str) -> SystemTime {
-    CertificateDer::from_pem_slice(pem.as_bytes()).map_or(UNIX_EPOCH, |der| end(&der))
+fn pem_expiry(pem: &str) -> SystemTime {
+    CertificateDer::from_pem_slice(pem.as_bytes()).map_or(UNIX_EPOCH, |der| der_expiry(&der))
 }
 
-fn end(certificate: &CertificateDer<'_>) -> SystemTime {
+fn der_expiry(certificate: &CertificateDer<'_>) -> SystemTime {
     let read = X509Certificate::from_der(certificate).ok();
     let end =
         read.and_then(|(_, parsed)| u64::try_from(parsed.validity().not_after.timestamp()).ok());
@@ -96,9 +97,9 @@ mod tests {
         let mut directory = found_in(temp.path()).directory;
         let (now, identity) = (SystemTime::now(), directory.identity());
         assert!(!directory.renew(now + 4 * YEAR).unwrap());
-        assert!(identity.is_due(now + 6 * YEAR));
+        assert!(identity.renewal_is_due(now + 6 * YEAR));
 
-        let mut refused = |pem: &str| directory.take_certificate(pem).unwrap_err().to_string();
+        let mut refused = |pem: &str| directory.install_certificate(pem).unwrap_err().to_string();
         let same = refused(&identity.certificate_pem);
         assert!(same.contains("it expires no later"), "{same}");
         let key = KeyPair::from_pem(&identity.key_pem).unwrap();

@@ -65,7 +65,7 @@ impl Directory {
             return Ok(());
         }
         self.write(CA, &format!("{}{}", identity.ca_pem, new.certificate_pem()))?;
-        self.reread()
+        self.reload()
     }
 
     /// Step 2: switches to a certificate signed by the successor. If this is interrupted, the node
@@ -83,7 +83,7 @@ impl Directory {
         }
         let key = KeyPair::from_pem(&identity.key_pem)?;
         self.write(CERTIFICATE, &new.node_certificate(&key, identity.node)?)?;
-        self.reread()
+        self.reload()
     }
 
     /// Step 3: trusts only the CA that signed this node's certificate. Returns how many other CAs
@@ -102,7 +102,7 @@ impl Directory {
         let (kept, forgotten): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|(_, certificate)| Fingerprint::of(certificate) == own);
         self.write(CA, &kept.into_iter().map(|(section, _)| section).collect::<String>())?;
-        self.reread()?;
+        self.reload()?;
         Ok(forgotten.len())
     }
 }

@@ -15,7 +15,7 @@ use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, ServerTlsConfig};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::names::Who;
+use super::names::Principal;
 use super::{ClientCertificate, Error, Fingerprint, Identity, names, pem};
 
 /// Bounds the wait for a peer that stalls in the middle of a handshake.
@@ -46,7 +46,7 @@ impl Identity {
             .ca_certificate(Certificate::from_pem(&self.ca_pem))
             .identity(own)
             .timeout(HANDSHAKE_TIMEOUT);
-        let place = self.place(expected, address);
+        let place = self.peer_address(expected, address);
         Ok(Endpoint::from_shared(format!("https://{place}"))?.tls_config(tls)?)
     }
 
@@ -122,9 +122,9 @@ impl ServerCertVerifier for AnyNode {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
-        match names::of_certificate(end_entity).map(|subject| subject.who) {
-            Some(Who::Node(_)) => Ok(ServerCertVerified::assertion()),
-            Some(Who::Client(..)) | None => Err(refuse("the server has no node certificate")),
+        match names::of_certificate(end_entity).map(|subject| subject.principal) {
+            Some(Principal::Node(_)) => Ok(ServerCertVerified::assertion()),
+            Some(Principal::Client(..)) | None => Err(refuse("the server has no node certificate")),
         }
     }
 
@@ -174,9 +174,10 @@ pub(super) fn check_certificate(
         return Err("it was not signed by the CA in ca.pem".to_owned());
     };
     match names::of_certificate(&der) {
-        Some(subject) if subject.cluster == cluster && subject.who == Who::Node(node) => {}
+        Some(subject)
+            if subject.cluster == cluster && subject.principal == Principal::Node(node) => {}
         Some(subject) => {
-            let (theirs, who) = (subject.cluster, subject.who);
+            let (theirs, who) = (subject.cluster, subject.principal);
             return Err(format!(
                 "it is for {who} of cluster {theirs}, not for node {node} of cluster {cluster}"
             ));

@@ -25,7 +25,7 @@ pub trait Channels: Send + Sync + 'static {
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError>;
 
     /// The current address of `node`, which Raft's membership lists at `address`.
-    fn place(&self, node: NodeId, address: &str) -> String {
+    fn peer_address(&self, node: NodeId, address: &str) -> String {
         let _ = node;
         address.to_owned()
     }
@@ -33,13 +33,13 @@ pub trait Channels: Send + Sync + 'static {
     /// Makes a transport that connects on first use, and again after a failure.
     fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
         let _ = node;
-        over(endpoint.connect_lazy())
+        into_transport(endpoint.connect_lazy())
     }
 }
 
 /// Wraps a tonic channel as a `Transport`.
 #[must_use]
-pub fn over(channel: Channel) -> Transport {
+pub fn into_transport(channel: Channel) -> Transport {
     Transport::new(channel.map_err(|error| Status::from_error(Box::new(error))))
 }
 
@@ -75,7 +75,7 @@ impl Connections {
         timeout: Duration,
     ) -> Result<Transport, ChannelError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let address = self.channels.place(node, address);
+        let address = self.channels.peer_address(node, address);
         if let Some((at, tuned_with, transport)) = open.get(&node)
             && (at, *tuned_with) == (&address, timeout)
         {
@@ -111,7 +111,7 @@ pub(crate) struct Peers {
     runtime: Handle,
     /// Indexed by [`Lane`].
     lanes: [Connections; 4],
-    silence: Duration,
+    timeout: Duration,
 }
 
 impl Peers {
@@ -119,11 +119,7 @@ impl Peers {
     /// close its connections, and TCP alone would wait for minutes.
     pub(crate) fn new(channels: Arc<dyn Channels>, timeout: Duration) -> Arc<Self> {
         let lane = |_| Connections::new(channels.clone(), tuned);
-        Arc::new(Self {
-            runtime: Handle::current(),
-            lanes: std::array::from_fn(lane),
-            silence: timeout,
-        })
+        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), timeout })
     }
 
     pub(crate) fn channel(
@@ -133,7 +129,7 @@ impl Peers {
         lane: Lane,
     ) -> Result<Transport, ChannelError> {
         let _entered = self.runtime.enter();
-        self.lanes[lane as usize].to(node, address, self.silence)
+        self.lanes[lane as usize].to(node, address, self.timeout)
     }
 
     /// Drops the connections to a node that has left the cluster.

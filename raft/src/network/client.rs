@@ -28,7 +28,7 @@ use crate::{Entry, TypeConfig};
 type RpcError = RPCError<TypeConfig>;
 
 /// The pause between probes of a member that is down and needs a snapshot.
-const KNOCK_EVERY: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes openraft's clients.
 #[derive(Debug)]
@@ -84,13 +84,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn way(&self, lane: Lane) -> Result<Transport, RpcError> {
+    fn transport(&self, lane: Lane) -> Result<Transport, RpcError> {
         let transport = self.peers.channel(self.target, &self.address, lane);
         transport.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
     fn service(&self, lane: Lane) -> Result<RaftClient<Transport>, RpcError> {
-        Ok(RaftClient::new(self.way(lane)?)
+        Ok(RaftClient::new(self.transport(lane)?)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT))
     }
@@ -101,13 +101,17 @@ impl Client {
 
     /// Builds a message for `payload`. A large payload is first sent as a chunked upload, and the
     /// message carries only the upload's id.
-    async fn carry(&self, action: RPCTypes, payload: Vec<u8>) -> Result<RaftMessage, RpcError> {
+    async fn upload_if_large(
+        &self,
+        action: RPCTypes,
+        payload: Vec<u8>,
+    ) -> Result<RaftMessage, RpcError> {
         if payload.len() <= self.pace.unpaced() {
             return Ok(self.message(payload));
         }
-        let failed = |status| self.refusal(action, self.append_limit, &status);
+        let failed = |status| self.rpc_error(action, self.append_limit, &status);
         let (chunked, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
-        let upload = chunked.upload(self.way(self.lane)?, self.pace, self.append_limit);
+        let upload = chunked.upload(self.transport(self.lane)?, self.pace, self.append_limit);
         Ok(match upload.await.map_err(failed)? {
             None => self.message(payload),
             id => RaftMessage { parcel: id, ..self.message(Vec::new()) },
@@ -119,9 +123,9 @@ impl Client {
         rpc: &AppendEntriesRequest<TypeConfig>,
         limit: Duration,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let message = self.carry(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
+        let message = self.upload_if_large(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
         let mut service = self.service(self.lane)?;
-        self.answer(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
+        self.await_reply(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
     }
 
     /// Removes large entries of earlier terms from `rpc` if the peer already has them.
@@ -152,20 +156,25 @@ impl Client {
     }
 
     /// Checks whether the peer responds, by uploading an empty piece.
-    async fn knock(&self) -> Result<(), RpcError> {
+    async fn probe(&self) -> Result<(), RpcError> {
         let (action, limit) = (RPCTypes::InstallSnapshot, self.append_limit);
         let mut service = self.service(self.lane)?;
         match tokio::time::timeout(limit, service.upload(Piece::default())).await {
             Ok(Ok(_)) => Ok(()),
             // The peer is up, but runs a version without chunked uploads.
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
-            Ok(Err(status)) => Err(self.refusal(action, limit, &status)),
+            Ok(Err(status)) => Err(self.rpc_error(action, limit, &status)),
             Err(_) => Err(RPCError::Timeout(self.timeout(action, limit))),
         }
     }
 
     /// Awaits `call` for at most `limit` and decodes the reply.
-    async fn answer<A, F>(&self, action: RPCTypes, limit: Duration, call: F) -> Result<A, RpcError>
+    async fn await_reply<A, F>(
+        &self,
+        action: RPCTypes,
+        limit: Duration,
+        call: F,
+    ) -> Result<A, RpcError>
     where
         A: DeserializeOwned,
         F: Future<Output = Result<Response<RaftMessage>, Status>>,
@@ -173,7 +182,7 @@ impl Client {
         let Ok(response) = tokio::time::timeout(limit, call).await else {
             return Err(RPCError::Timeout(self.timeout(action, limit)));
         };
-        let payload = response.map_err(|status| self.refusal(action, limit, &status))?;
+        let payload = response.map_err(|status| self.rpc_error(action, limit, &status))?;
         wire::decode(&payload.into_inner().payload)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
@@ -182,7 +191,7 @@ impl Client {
         openraft::error::Timeout { action, id: self.me.0, target: self.target.0, timeout: limit }
     }
 
-    fn refusal(&self, action: RPCTypes, limit: Duration, status: &Status) -> RpcError {
+    fn rpc_error(&self, action: RPCTypes, limit: Duration, status: &Status) -> RpcError {
         match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => {
                 RPCError::Timeout(self.timeout(action, limit))
@@ -238,7 +247,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut service = self.service(Lane::Urgent)?;
         let call = service.vote(self.request(&rpc));
-        self.answer(RPCTypes::Vote, option.hard_ttl(), call).await
+        self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
     }
 
     async fn pre_vote(
@@ -248,7 +257,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut service = self.service(Lane::Urgent)?;
         let call = service.pre_vote(self.request(&rpc));
-        self.answer(RPCTypes::Vote, option.hard_ttl(), call).await
+        self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
     }
 
     async fn transfer_leader(
@@ -258,7 +267,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let mut service = self.service(Lane::Urgent)?;
         let call = service.transfer_leader(self.request(&rpc));
-        self.answer(RPCTypes::TransferLeader, option.hard_ttl(), call).await
+        self.await_reply(RPCTypes::TransferLeader, option.hard_ttl(), call).await
     }
 
     async fn full_snapshot(
@@ -275,14 +284,14 @@ impl RaftNetworkV2<TypeConfig> for Client {
             // After each error, openraft rereads the snapshot, which would then be compressed
             // again. So delay the error until the peer is back. The retry then sends the newest
             // snapshot.
-            if let Err(absent) = self.knock().await {
+            if let Err(absent) = self.probe().await {
                 drop(bytes);
-                while self.knock().await.is_err() {
-                    tokio::time::sleep(KNOCK_EVERY).await;
+                while self.probe().await.is_err() {
+                    tokio::time::sleep(PROBE_INTERVAL).await;
                 }
                 return Err(absent);
             }
-            let body = self.carry(RPCTypes::InstallSnapshot, bytes).await?;
+            let body = self.upload_if_large(RPCTypes::InstallSnapshot, bytes).await?;
             let mut all = vec![self.message(head)];
             all.extend(
                 body.payload.chunks(SNAPSHOT_CHUNK).map(|chunk| self.message(chunk.to_vec())),
@@ -290,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             all.extend(Some(body).filter(|body| body.parcel.is_some()));
             let mut service = self.service(Lane::Snapshot)?;
             let call = service.snapshot(stream::iter(all));
-            self.answer(RPCTypes::InstallSnapshot, option.hard_ttl(), call).await
+            self.await_reply(RPCTypes::InstallSnapshot, option.hard_ttl(), call).await
         };
         tokio::select! {
             closed = cancel => Err(closed.into()),

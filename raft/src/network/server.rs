@@ -26,45 +26,45 @@ use crate::clock::boot_now;
 use crate::node::{Engine, LeaderDiscovery};
 
 /// Returns the member that a connection belongs to, or the reason to refuse it.
-pub type Caller = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
+pub type CallerLookup = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
 
 /// The gRPC service `Raft`, to be added to the node's server.
-pub type RaftService = RaftServer<Served>;
+pub type RaftService = RaftServer<RaftHandler>;
 
 /// The idle time after which the server sends a keepalive ping.
-const QUIET: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout of a keepalive ping. It is long, because an operator may be far away or be sending a
 /// large file.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server builder for nodes and operators alike. Clients set their own timeouts, as members do
 /// with [`tuned`](super::tuned); the server's keepalive only drops dead connections.
 pub fn server_builder() -> Server {
     Server::builder()
         .tcp_nodelay(true)
-        .http2_keepalive_interval(Some(QUIET))
-        .http2_keepalive_timeout(Some(ANSWERS_WITHIN))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
 }
 
 /// The handler behind [`RaftService`].
-pub struct Served {
+pub struct RaftHandler {
     pub(crate) me: NodeId,
     pub(crate) engines: watch::Receiver<Arc<Engine>>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
-    pub(crate) reach: Arc<LeaderDiscovery>,
-    pub(crate) caller: Option<Caller>,
+    pub(crate) discovery: Arc<LeaderDiscovery>,
+    pub(crate) caller: Option<CallerLookup>,
 }
 
-impl std::fmt::Debug for Served {
+impl std::fmt::Debug for RaftHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Served").field("me", &self.me).finish_non_exhaustive()
     }
 }
 
-impl Served {
+impl RaftHandler {
     pub(crate) fn into_service(self) -> RaftService {
         RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_LIMIT)
@@ -76,7 +76,7 @@ impl Served {
     }
 
     /// If the message refers to a chunked upload, sets its payload to the uploaded data.
-    async fn unwrap_parcel(&self, message: &mut RaftMessage) -> Result<(), Status> {
+    async fn resolve_upload(&self, message: &mut RaftMessage) -> Result<(), Status> {
         if let Some(id) = message.parcel {
             message.payload = self.inbox.collect(id).await?;
         }
@@ -117,7 +117,7 @@ impl Served {
         }
     }
 
-    fn answer<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
+    fn reply<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
         Response::new(RaftMessage { to: 0, payload: wire::encode(message), parcel: None })
     }
 }
@@ -127,7 +127,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 #[tonic::async_trait]
-impl RaftRpc for Served {
+impl RaftRpc for RaftHandler {
     async fn upload(&self, request: Request<Piece>) -> Result<Response<Received>, Status> {
         if let Some(caller) = &self.caller {
             caller(request.extensions())?;
@@ -140,7 +140,7 @@ impl RaftRpc for Served {
         &self,
         mut request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
-        self.unwrap_parcel(request.get_mut()).await?;
+        self.resolve_upload(request.get_mut()).await?;
         let rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
@@ -152,7 +152,7 @@ impl RaftRpc for Served {
             | AppendEntriesResponse::PartialSuccess(_)
             | AppendEntriesResponse::Conflict => drop(ack),
         }
-        Ok(self.answer(&answer))
+        Ok(self.reply(&answer))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
@@ -161,7 +161,7 @@ impl RaftRpc for Served {
         if !rpc.leadership_transfer {
             self.may_vote()?;
         }
-        Ok(self.answer(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
+        Ok(self.reply(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
     }
 
     async fn pre_vote(
@@ -172,10 +172,10 @@ impl RaftRpc for Served {
         self.check(request.extensions(), &rpc.vote)?;
         // No candidate uses term 0, so this request comes from `query_leader`.
         if rpc.vote.leader_id.term == 0 {
-            self.reach.note_asker(NodeId(rpc.vote.leader_id.voted_for), boot_now());
+            self.discovery.record_query(NodeId(rpc.vote.leader_id.voted_for), boot_now());
         }
         self.may_vote()?;
-        Ok(self.answer(&self.engine().raft.pre_vote(rpc).await.map_err(stopped)?))
+        Ok(self.reply(&self.engine().raft.pre_vote(rpc).await.map_err(stopped)?))
     }
 
     async fn transfer_leader(
@@ -185,7 +185,7 @@ impl RaftRpc for Served {
         let rpc: TransferLeaderRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), rpc.from_leader())?;
         let answer = self.engine().raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
-        Ok(self.answer(&answer))
+        Ok(self.reply(&answer))
     }
 
     async fn snapshot(
@@ -203,7 +203,7 @@ impl RaftRpc for Served {
         }
         let mut bytes = Vec::new();
         while let Some(mut piece) = pieces.message().await? {
-            self.unwrap_parcel(&mut piece).await?;
+            self.resolve_upload(&mut piece).await?;
             bytes.extend_from_slice(&piece.payload);
             if bytes.len() as u64 > head.length {
                 return Err(Status::invalid_argument("the snapshot is longer than announced"));
@@ -220,6 +220,6 @@ impl RaftRpc for Served {
         if answer.vote.leader_id.term > term {
             ack.refused();
         }
-        Ok(self.answer(&answer))
+        Ok(self.reply(&answer))
     }
 }

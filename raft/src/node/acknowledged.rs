@@ -60,7 +60,7 @@ pub struct Acknowledged {
 impl Acknowledged {
     /// A majority of every voter set has answered.
     #[must_use]
-    pub fn is_enough(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         is_quorum(&self.voter_sets, |node| self.answers.iter().any(|answer| answer.node == node))
     }
 }
@@ -110,7 +110,7 @@ impl RaftNode {
         }
         let mut collected = Acknowledged { term, voter_sets, answers: Vec::new() };
         let collect = async {
-            while !collected.is_enough() {
+            while !collected.has_quorum() {
                 match asking.join_next().await {
                     Some(answer) => collected.answers.extend(answer.ok()),
                     // The remaining voters were removed. Wait for the timeout, or a caller that

@@ -20,7 +20,7 @@ impl RaftNode {
     /// Whether the leader and a majority of the voters each sync a write within half of
     /// `election_max`, the time after which the log counts as stalled. `own` probes this node's
     /// disk.
-    pub async fn disks_are_quick(&self, own: &Probe) -> bool {
+    pub async fn disks_are_responsive(&self, own: &Probe) -> bool {
         let Some(leader) = self.leadership().borrow().leader else { return false };
         let members = self.members();
         let mut probes = JoinSet::new();

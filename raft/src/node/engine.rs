@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::heartbeat::{self, LastRound};
-use super::lent::Lent;
+use super::lent::LentStateMachine;
 use super::round::Round;
 use super::{
     Inner, LeaderDiscovery, Leadership, Raft, RaftNode, RaftSettings, StartError, compact,
@@ -45,14 +45,14 @@ pub(crate) struct Engine {
 }
 
 /// The state that the successive engines of a Raft node share.
-pub(super) struct Frame {
+pub(super) struct EngineContext {
     pub(super) log: LogStore,
     pub(super) compact: watch::Receiver<u64>,
     pub(super) channels: Arc<dyn Channels>,
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) removed: watch::Sender<bool>,
     pub(super) acks: Arc<Acks>,
-    pub(super) reach: Arc<LeaderDiscovery>,
+    pub(super) discovery: Arc<LeaderDiscovery>,
 }
 
 impl Engine {
@@ -68,7 +68,7 @@ impl Engine {
     }
 }
 
-impl Frame {
+impl EngineContext {
     /// Starts an engine. The returned receiver gets `machine` back when the engine has stopped.
     pub(super) async fn start(
         &mut self,
@@ -81,14 +81,14 @@ impl Frame {
             Some(vote) if vote.committed => Instant::now() + timing.election_max,
             Some(_) | None => Instant::now(),
         };
-        let peers = Peers::new(Arc::clone(&self.channels), settings.silence());
+        let peers = Peers::new(Arc::clone(&self.channels), settings.connection_timeout());
         let network = Network {
             me: settings.node,
             peers: Arc::clone(&peers),
             append_limit: timing.election_max,
             pace: Pace::new(timing.heartbeat),
         };
-        let (machine, returned) = Lent::new(machine);
+        let (machine, returned) = LentStateMachine::new(machine);
         let raft = Raft::new(settings.node.0, config, network, self.log.clone(), machine)
             .await
             .map_err(|error| StartError::Start(error.to_string()))?;
@@ -97,7 +97,7 @@ impl Frame {
         let (stalled, watch_progress) = progress::watch(&raft, &settings);
         let (acks, removed) = (Arc::clone(&self.acks), self.removed.clone());
         let discover_leader =
-            leader_discovery::watch(&raft, &settings, &peers, &acks, &self.reach, removed);
+            leader_discovery::watch(&raft, &settings, &peers, &acks, &self.discovery, removed);
         let (last, leadership) = (LastRound::new(), self.leadership.subscribe());
         let beat = heartbeat::run(raft.clone(), leadership, last.clone(), timing.round_interval());
         let limit = settings.confirm_limit();
@@ -146,7 +146,7 @@ impl Frame {
             // restarts.
             let pause = running.election_max.max(wanted.election_max);
             tokio::time::sleep(pause).await;
-            RaftNode { inner: inner.upgrade()? }.make_way(pause).await;
+            RaftNode { inner: inner.upgrade()? }.hand_over_before_restart(pause).await;
             let timing = state.borrow().timing(running);
             if timing == running {
                 continue;
@@ -196,7 +196,7 @@ impl Frame {
 impl RaftNode {
     /// On the leader, waits for the followers to restart, and then transfers the leadership to one
     /// of them.
-    async fn make_way(&self, pause: Duration) {
+    async fn hand_over_before_restart(&self, pause: Duration) {
         if !self.leadership().borrow().is_leader {
             return;
         }

@@ -18,7 +18,7 @@ impl LastRound {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
 
-    pub(super) fn note(&self) {
+    pub(super) fn record(&self) {
         *self.lock() = Instant::now();
     }
 
@@ -40,7 +40,7 @@ pub(super) async fn run(
         if Instant::now() < due {
             tokio::time::sleep_until(due).await;
         } else {
-            last.note();
+            last.record();
             raft.trigger().heartbeat().await.ok()?;
         }
     }

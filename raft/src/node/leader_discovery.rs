@@ -29,50 +29,50 @@ use super::{Raft, RaftNode, RaftSettings, status};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::network::{Peers, Place, whom_do_you_follow};
+use crate::network::{LeaderReply, Peers, query_leader};
 
 /// This member's record of connectivity between the members and the leader.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderDiscovery {
     /// When each member last asked this node who leads. A member asks when it gets no heartbeats,
     /// or cannot reach its leader.
-    askers: Mutex<BTreeMap<NodeId, BootNanos>>,
+    queries: Mutex<BTreeMap<NodeId, BootNanos>>,
     /// For each member: when its last renewal arrived, and which members had asked it who leads.
-    calls: Mutex<BTreeMap<NodeId, Call>>,
+    renewals: Mutex<BTreeMap<NodeId, LastRenewal>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
-    answered: AtomicU64,
+    leader_replied_at: AtomicU64,
     /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not reply to the last query. Queries repeat until they do.
-    silent: watch::Sender<BTreeSet<NodeId>>,
+    unresponsive: watch::Sender<BTreeSet<NodeId>>,
     /// Notified when this node must query its peers immediately.
-    unreached: Notify,
+    query_requested: Notify,
 }
 
-type Call = (BootNanos, BTreeSet<NodeId>);
+type LastRenewal = (BootNanos, BTreeSet<NodeId>);
 
 impl LeaderDiscovery {
-    pub(crate) fn note_asker(&self, node: NodeId, now: BootNanos) {
-        self.askers().insert(node, now);
+    pub(crate) fn record_query(&self, node: NodeId, now: BootNanos) {
+        self.queries().insert(node, now);
     }
 
-    fn note_answer(&self) {
-        self.answered.store(boot_now().0, Ordering::Relaxed);
+    fn record_leader_reply(&self) {
+        self.leader_replied_at.store(boot_now().0, Ordering::Relaxed);
     }
 
     /// Makes this node ask its peers who leads, even if it gets heartbeats. Used when it cannot
     /// reach the leader: the peers record the query and report it to the leader.
-    pub(super) fn ask(&self) {
-        self.unreached.notify_one();
+    pub(super) fn request_query(&self) {
+        self.query_requested.notify_one();
     }
 
-    pub(super) fn calls(&self) -> MutexGuard<'_, BTreeMap<NodeId, Call>> {
+    pub(super) fn renewals(&self) -> MutexGuard<'_, BTreeMap<NodeId, LastRenewal>> {
         // The lock is never poisoned, because no code panics while holding it.
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.renewals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn askers(&self) -> MutexGuard<'_, BTreeMap<NodeId, BootNanos>> {
-        self.askers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn queries(&self) -> MutexGuard<'_, BTreeMap<NodeId, BootNanos>> {
+        self.queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -85,13 +85,13 @@ pub(super) fn watch(
     discovery: &Arc<LeaderDiscovery>,
     removed: watch::Sender<bool>,
 ) -> impl Future<Output = ()> + Send + 'static + use<> {
-    let asker = Asker {
+    let asker = LeaderPoller {
         raft: raft.clone(),
         me: settings.node,
         peers: Arc::clone(peers),
         acks: Arc::clone(acks),
-        reach: Arc::clone(discovery),
-        patience: settings.election_limit(),
+        discovery: Arc::clone(discovery),
+        timeout: settings.election_limit(),
     };
     async move {
         asker.run().await;
@@ -103,35 +103,38 @@ pub(super) fn watch(
     }
 }
 
-struct Asker {
+struct LeaderPoller {
     raft: Raft,
     me: NodeId,
     peers: Arc<Peers>,
     acks: Arc<Acks>,
-    reach: Arc<LeaderDiscovery>,
+    discovery: Arc<LeaderDiscovery>,
     /// After this long without a leader's message, a member asks its peers every half of this time.
-    patience: Duration,
+    timeout: Duration,
 }
 
-impl Asker {
+impl LeaderPoller {
     /// Ends when this node has been removed.
     async fn run(&self) {
         loop {
             let requested =
-                tokio::time::timeout(self.patience / 2, self.reach.unreached.notified());
-            if requested.await.is_err() && self.is_led() && self.reach.silent.borrow().is_empty() {
+                tokio::time::timeout(self.timeout / 2, self.discovery.query_requested.notified());
+            if requested.await.is_err()
+                && self.is_led()
+                && self.discovery.unresponsive.borrow().is_empty()
+            {
                 continue;
             }
             let (mut asking, mut unresponsive) = (self.ask_all(), BTreeSet::new());
             while let Some(answer) = asking.join_next().await {
                 match answer {
-                    Ok((_, Some(Place::Removed))) => return,
-                    Ok((peer, Some(Place::Follows(vote)))) => self.follow(peer, vote).await,
+                    Ok((_, Some(LeaderReply::Removed))) => return,
+                    Ok((peer, Some(LeaderReply::Follows(vote)))) => self.follow(peer, vote).await,
                     Ok((peer, None)) => drop(unresponsive.insert(peer)),
                     Err(_) => {}
                 }
             }
-            self.reach.silent.send_replace(unresponsive);
+            self.discovery.unresponsive.send_replace(unresponsive);
         }
     }
 
@@ -142,22 +145,22 @@ impl Asker {
         let metrics = metrics.borrow_watched();
         if metrics.state == ServerState::Leader {
             let acked = metrics.last_quorum_acked;
-            return alone || acked.is_some_and(|at| at.into_inner().elapsed() < self.patience);
+            return alone || acked.is_some_and(|at| at.into_inner().elapsed() < self.timeout);
         }
-        boot_now().since(self.acks.latest_before(u64::MAX)) < self.patience
+        boot_now().since(self.acks.latest_before(u64::MAX)) < self.timeout
     }
 
-    fn ask_all(&self) -> JoinSet<(NodeId, Option<Place>)> {
+    fn ask_all(&self) -> JoinSet<(NodeId, Option<LeaderReply>)> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let mut asking = JoinSet::new();
         for (id, peer) in metrics.membership_config.membership().nodes() {
             let (peers, me, node, limit) =
-                (Arc::clone(&self.peers), self.me, NodeId(*id), self.patience);
+                (Arc::clone(&self.peers), self.me, NodeId(*id), self.timeout);
             if node != me {
                 let address = peer.address.clone();
                 asking.spawn(async move {
-                    (node, whom_do_you_follow(&peers, me, node, &address, limit).await)
+                    (node, query_leader(&peers, me, node, &address, limit).await)
                 });
             }
         }
@@ -171,7 +174,7 @@ impl Asker {
         }
         // Only the leader's own reply counts: other peers may still name a dead leader.
         if peer == leader {
-            self.reach.note_answer();
+            self.discovery.record_leader_reply();
         }
         let known = self.raft.with_raft_state(|state| *state.vote_ref()).await;
         if known.is_ok_and(|known| vote <= known) {
@@ -201,30 +204,30 @@ impl RaftNode {
 
     /// The members that did not reply to this node's latest leader query.
     #[must_use]
-    pub fn silent_peers(&self) -> BTreeSet<NodeId> {
-        self.inner.reach.silent.borrow().clone()
+    pub fn unreachable_peers(&self) -> BTreeSet<NodeId> {
+        self.inner.discovery.unresponsive.borrow().clone()
     }
 
     /// Records that the leader has replied to a renewal from this node.
-    pub fn note_answer(&self) {
-        self.inner.reach.note_answer();
+    pub fn record_leader_reply(&self) {
+        self.inner.discovery.record_leader_reply();
     }
 
     /// When a leader last replied to this node.
-    pub(super) fn leader_answered(&self) -> BootNanos {
-        BootNanos(self.inner.reach.answered.load(Ordering::Relaxed))
+    pub(super) fn last_leader_reply(&self) -> BootNanos {
+        BootNanos(self.inner.discovery.leader_replied_at.load(Ordering::Relaxed))
     }
 
     /// On the leader: whether `node` has replied during the last `within`.
     #[must_use]
     pub fn reaches(&self, node: NodeId, within: Duration) -> bool {
-        let answered = || self.answered().get(&node).copied();
+        let answered = || self.last_replies().get(&node).copied();
         node == self.node() || answered().is_some_and(|at| boot_now().since(at) < within)
     }
 
     /// Whether the leader of `term` has sent this node a message during the last `within`.
     #[must_use]
-    pub fn is_told(&self, term: u64, within: Duration) -> bool {
+    pub fn leader_sent_within(&self, term: u64, within: Duration) -> bool {
         let last_message = self.inner.acks.latest_of(term);
         last_message.is_some_and(|at| boot_now().since(at) < within)
     }
@@ -232,14 +235,14 @@ impl RaftNode {
     /// The members that have asked this node who leads since the time `from`.
     #[must_use]
     pub fn asked_for_leader(&self, from: BootNanos) -> BTreeSet<NodeId> {
-        let mut asked = self.inner.reach.askers();
+        let mut asked = self.inner.discovery.queries();
         asked.retain(|_, at| *at >= from);
         asked.keys().copied().collect()
     }
 
     /// On the leader: for each other member, the send time of the latest message that it replied
     /// to.
-    pub(super) fn answered(&self) -> BTreeMap<NodeId, BootNanos> {
+    pub(super) fn last_replies(&self) -> BTreeMap<NodeId, BootNanos> {
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         let now = boot_now();

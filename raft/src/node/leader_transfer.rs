@@ -39,21 +39,21 @@ impl RaftNode {
             }
             let (now, leader) = (boot_now(), leadership.borrow().clone());
             if !leader.is_leader {
-                let answered = self.leader_answered().max(leader.since);
+                let answered = self.last_leader_reply().max(leader.since);
                 if now.since(answered) > timing.ttl && self.has_leader() {
-                    self.inner.reach.ask();
+                    self.inner.discovery.request_query();
                 }
                 continue;
             }
             let (sets, contacts) = (self.members().voter_sets, self.contacts());
-            if let Some(to) = reachability.look(leader.term, &sets, &contacts, now) {
+            if let Some(to) = reachability.poll(leader.term, &sets, &contacts, now) {
                 tracing::error!(
                     to = %self.state().borrow().name_of(to),
                     "transferring the leadership, because running members cannot reach this \
                      leader; check that this machine's firewall accepts their connections"
                 );
                 let until = now.after(AVOIDS_LEADING);
-                self.inner.reach.avoids_leading_until.store(until.0, Ordering::Relaxed);
+                self.inner.discovery.avoids_leading_until.store(until.0, Ordering::Relaxed);
                 self.hand_over(to, timing.heartbeat).await;
             }
         }
@@ -72,20 +72,24 @@ impl RaftNode {
                         "the leadership transfer failed; the other members will elect a leader"
                     );
                 }
-                Err(_) => self.inner.reach.ask(),
+                Err(_) => self.inner.discovery.request_query(),
             }
         }
     }
 
     fn contacts(&self) -> BTreeMap<NodeId, Contact> {
-        let calls = self.inner.reach.calls();
-        let answered = self.answered();
+        let calls = self.inner.discovery.renewals();
+        let answered = self.last_replies();
         let contact = |node: &NodeId| {
             let (last_request, queried_by) = calls.get(node).cloned().unzip();
             let answered = answered.get(node).copied();
             (
                 *node,
-                Contact { answered, heard: last_request, hears: queried_by.unwrap_or_default() },
+                Contact {
+                    last_reply: answered,
+                    last_request,
+                    queried_by: queried_by.unwrap_or_default(),
+                },
             )
         };
         let state = self.inner.state.borrow();
@@ -95,12 +99,12 @@ impl RaftNode {
     /// Whether this node recently gave up the leadership because members could not reach it.
     #[must_use]
     pub fn avoids_leading(&self) -> bool {
-        boot_now().0 < self.inner.reach.avoids_leading_until.load(Ordering::Relaxed)
+        boot_now().0 < self.inner.discovery.avoids_leading_until.load(Ordering::Relaxed)
     }
 
     /// Records a renewal from `from`. `queried_by` lists the members that recently asked `from` who
     /// leads.
-    pub fn note_call(&self, from: NodeId, queried_by: BTreeSet<NodeId>) {
-        self.inner.reach.calls().insert(from, (boot_now(), queried_by));
+    pub fn record_renewal(&self, from: NodeId, queried_by: BTreeSet<NodeId>) {
+        self.inner.discovery.renewals().insert(from, (boot_now(), queried_by));
     }
 }

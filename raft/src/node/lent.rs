@@ -12,9 +12,9 @@ use crate::TypeConfig as C;
 use crate::store::StateMachine;
 
 /// A state machine that is sent back to its owner on drop. The option is `None` only during `drop`.
-pub(crate) struct Lent(Option<(StateMachine, oneshot::Sender<StateMachine>)>);
+pub(crate) struct LentStateMachine(Option<(StateMachine, oneshot::Sender<StateMachine>)>);
 
-impl Lent {
+impl LentStateMachine {
     pub(super) fn new(machine: StateMachine) -> (Self, oneshot::Receiver<StateMachine>) {
         let (owner, returned) = oneshot::channel();
         (Self(Some((machine, owner))), returned)
@@ -25,7 +25,7 @@ impl Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for LentStateMachine {
     fn drop(&mut self) {
         if let Some((machine, owner)) = self.0.take() {
             // The send fails only if the Raft node has shut down.
@@ -34,7 +34,7 @@ impl Drop for Lent {
     }
 }
 
-impl RaftStateMachine<C> for Lent {
+impl RaftStateMachine<C> for LentStateMachine {
     type SnapshotData = Vec<u8>;
     type SnapshotBuilder = <StateMachine as RaftStateMachine<C>>::SnapshotBuilder;
 

@@ -20,7 +20,7 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
 /// A member that lags by at most this many entries has nearly caught up.
-const NEARLY: u64 = 100;
+const MAX_LAG: u64 = 100;
 
 /// The latest membership in this node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl RaftNode {
     pub async fn add_learner(&self, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let engine = self.engine();
         let added = engine.raft.add_learner(node.0, peer, false);
-        self.settle(added).await
+        self.await_change(added).await
     }
 
     /// Makes a learner a voter, once it has caught up with the log.
@@ -83,11 +83,11 @@ impl RaftNode {
 
     /// Whether a member lags by at most `MAX_LAG` entries.
     #[must_use]
-    pub fn has_nearly_all(&self, node: NodeId) -> bool {
+    pub fn is_nearly_caught_up(&self, node: NodeId) -> bool {
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&node.0)?.as_ref());
-        matched.is_some_and(|id| id.index + NEARLY >= metrics.last_log_index.unwrap_or_default())
+        matched.is_some_and(|id| id.index + MAX_LAG >= metrics.last_log_index.unwrap_or_default())
     }
 
     /// Makes a voter a learner.
@@ -111,7 +111,7 @@ impl RaftNode {
     }
 
     /// Finishes a change that was interrupted between its two steps.
-    pub async fn settle_members(&self) -> Result<(), MembershipError> {
+    pub async fn finish_membership_change(&self) -> Result<(), MembershipError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
@@ -124,7 +124,7 @@ impl RaftNode {
         change: ChangeMembers<u64, Peer>,
         retain: bool,
     ) -> Result<(), MembershipError> {
-        self.settle(self.engine().raft.change_membership(change, retain)).await
+        self.await_change(self.engine().raft.change_membership(change, retain)).await
     }
 
     /// Waits until `node` has the log up to its current end. A voter that lags would raise the
@@ -164,7 +164,7 @@ impl RaftNode {
         })
     }
 
-    async fn settle(
+    async fn await_change(
         &self,
         change: impl Future<
             Output = Result<

@@ -28,9 +28,9 @@ pub(super) enum Stall {
 /// The index of the oldest entry known not to be written and applied yet, and since when it has
 /// waited.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Oldest(Option<(u64, Instant)>);
+pub(super) struct OldestPending(Option<(u64, Instant)>);
 
-impl Oldest {
+impl OldestPending {
     /// The log ends at `last`, and is written and applied up to `done`.
     fn handle_progress(&mut self, last: Option<u64>, done: Option<u64>, now: Instant) {
         self.0 = match (self.0, last) {
@@ -72,7 +72,7 @@ pub(super) fn watch(
 async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall>>) {
     let mut metrics = raft.data_metrics();
     let mut written = raft.watch_log_progress();
-    let mut oldest = Oldest::default();
+    let mut oldest = OldestPending::default();
     let mut on_disk = None;
     let mut offered: Option<Instant> = None;
     let mut led = None;
@@ -92,7 +92,7 @@ async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall
         let term = leads(&raft);
         if term != led {
             led = term;
-            oldest = Oldest::default();
+            oldest = OldestPending::default();
         }
         if led.is_some() {
             oldest.handle_progress(last, applied.min(on_disk), now);
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn an_entry_is_overdue_only_after_the_limit() {
         let start = Instant::now();
-        let mut oldest = Oldest::default();
+        let mut oldest = OldestPending::default();
         oldest.handle_progress(Some(5), Some(5), start);
         assert!(!oldest.is_overdue(LIMIT, start + LIMIT * 10));
         oldest.handle_progress(Some(6), Some(5), start);
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_log_that_moves_is_never_overdue() {
         let start = Instant::now();
-        let mut oldest = Oldest::default();
+        let mut oldest = OldestPending::default();
         for step in 0..100_u32 {
             let now = start + LIMIT / 2 * step;
             oldest.handle_progress(Some(u64::from(step) + 2), Some(u64::from(step)), now);
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_truncated_entry_is_not_waited_for() {
         let start = Instant::now();
-        let mut oldest = Oldest::default();
+        let mut oldest = OldestPending::default();
         oldest.handle_progress(Some(9), Some(5), start);
         oldest.handle_progress(Some(6), Some(6), start + LIMIT);
         assert!(!oldest.is_overdue(LIMIT, start + LIMIT * 2));
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn the_disk_is_the_cause_only_for_an_unwritten_entry() {
-        let oldest = Oldest(Some((6, Instant::now())));
+        let oldest = OldestPending(Some((6, Instant::now())));
         assert_eq!(oldest.cause(Some(5), Some(6)), Stall::Disk);
         assert_eq!(oldest.cause(Some(6), Some(5)), Stall::Peers);
         assert_eq!(oldest.cause(Some(6), Some(6)), Stall::Applying);
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn newer_entries_do_not_hide_an_old_one() {
         let start = Instant::now();
-        let mut oldest = Oldest::default();
+        let mut oldest = OldestPending::default();
         oldest.handle_progress(Some(6), Some(5), start);
         oldest.handle_progress(Some(9), Some(5), start + LIMIT / 2);
         assert!(oldest.is_overdue(LIMIT, start + LIMIT));

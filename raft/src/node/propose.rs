@@ -165,7 +165,7 @@ impl RaftNode {
         command: Command,
         until: Instant,
     ) -> Result<Proposed, ProposeError> {
-        if let Some(why) = self.inner.state.borrow().not_understood(&command) {
+        if let Some(why) = self.inner.state.borrow().unsupported_reason(&command) {
             return Err(ProposeError::Rejected(why));
         }
         let proposal = Proposal::new(Entry { at_unix_ms: unix_ms(), command });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId};
-use leasehold_raft_core::state::{CHANGES, Command, Note, Outcome, State, Then, is_small};
+use leasehold_raft_core::state::{CHANGES, Command, NextStep, Note, Outcome, State, is_small};
 use tonic::Status;
 
 use super::{ProposeError, Proposed, RaftNode};
@@ -16,7 +16,7 @@ impl RaftNode {
     /// it reads `base`. The change is abandoned if `is_wanted` returns false between entries.
     ///
     /// [`Outcome::Stale`] means that the change ended early and had no effect.
-    pub async fn revise(
+    pub async fn propose_config(
         &self,
         base: Arc<State>,
         next: Config,
@@ -27,8 +27,11 @@ impl RaftNode {
             let outcome = Outcome::Applied { revision: base.revision, changed: false };
             return Ok(Proposed { outcome, index: base.applied });
         }
-        if base.format_read() < CHANGES || is_small(&next) {
-            return match self.propose_local(Command::whole(next, Some(base.revision), note)).await {
+        if base.common_format() < CHANGES || is_small(&next) {
+            return match self
+                .propose_local(Command::apply_whole(next, Some(base.revision), note))
+                .await
+            {
                 Err(ProposeError::NotLeader { .. }) => {
                     Ok(Proposed { outcome: Outcome::Stale, index: 0 })
                 }
@@ -41,7 +44,7 @@ impl RaftNode {
         let mut follows = None;
         for mut part in parts.into_iter().take_while(|_| is_wanted()) {
             part.follows = follows;
-            let is_last = matches!(part.then, Then::Commit { .. });
+            let is_last = matches!(part.then, NextStep::Commit { .. });
             match self.propose_local(Command::Revise(part)).await {
                 Ok(Proposed { outcome: Outcome::Done, index }) => follows = Some(index),
                 // Only the last part can change the current configuration.

@@ -49,7 +49,7 @@ impl Round {
         // A sole voter confirms itself without sending a message, so its learners still need
         // heartbeats.
         if !status::votes_alone(&self.raft) {
-            self.last.note();
+            self.last.record();
         }
         let read_index =
             LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.limit);

@@ -17,7 +17,7 @@ const ENTRIES_KEPT: u64 = 1000;
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// A busy machine needs this long for a TLS handshake.
-const SILENCE_MIN: Duration = Duration::from_millis(70);
+const CONNECTION_TIMEOUT_MIN: Duration = Duration::from_millis(70);
 
 /// This node's identity and timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,8 +94,8 @@ impl RaftSettings {
 
     /// How long a connection may go without a response before it is closed.
     #[must_use]
-    pub fn silence(&self) -> Duration {
-        self.timing.election_max.max(self.timing.heartbeat * 4).max(SILENCE_MIN)
+    pub fn connection_timeout(&self) -> Duration {
+        self.timing.election_max.max(self.timing.heartbeat * 4).max(CONNECTION_TIMEOUT_MIN)
     }
 }
 

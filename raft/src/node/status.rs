@@ -44,14 +44,14 @@ impl RaftNode {
     /// elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        self.leader_heard_ago().is_some_and(|ago| ago < self.engine().settings.election_limit())
+        self.since_leader_contact().is_some_and(|ago| ago < self.engine().settings.election_limit())
     }
 
     /// On a follower, the time since the last contact with the leader. On the leader, the time
     /// since a quorum last acknowledged it, which is zero for a sole voter. `None` if no leader is
     /// known, or if this node has only just been elected.
     #[must_use]
-    pub fn leader_heard_ago(&self) -> Option<Duration> {
+    pub fn since_leader_contact(&self) -> Option<Duration> {
         let leadership = self.inner.leadership.borrow().clone();
         if leadership.is_leader && votes_alone(&self.engine().raft) {
             return Some(Duration::ZERO);
@@ -60,7 +60,7 @@ impl RaftNode {
             return self.status().millis_since_quorum_ack.map(Duration::from_millis);
         }
         // A leader that cannot connect to this node may still answer its requests.
-        let last_contact = self.inner.acks.latest_before(u64::MAX).max(self.leader_answered());
+        let last_contact = self.inner.acks.latest_before(u64::MAX).max(self.last_leader_reply());
         leadership.leader.map(|_| boot_now().since(last_contact))
     }
 }
@@ -74,7 +74,7 @@ pub(super) fn term(raft: &Raft) -> u64 {
     raft.server_metrics().borrow_watched().vote.leader_id.term
 }
 
-pub(super) async fn died(raft: &Raft) -> String {
+pub(super) async fn wait_for_fatal(raft: &Raft) -> String {
     let mut metrics = raft.metrics();
     loop {
         if let Err(fatal) = &metrics.borrow_watched().running_state {

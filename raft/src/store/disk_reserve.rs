@@ -43,7 +43,7 @@ impl DiskReserve {
 
     /// Tops up the reserve. If the disk is too full to accept another configuration, returns the
     /// remedy to show to the operator.
-    pub fn keep(&self) -> io::Result<Option<String>> {
+    pub fn top_up(&self) -> io::Result<Option<String>> {
         let free = reserve(&self.log)?;
         let missing = SPARE.saturating_sub(free).div_ceil(1 << 20);
         Ok((missing > 0).then(|| format!("free up {missing} MiB in {}", self.dir.display())))
@@ -73,7 +73,7 @@ pub(super) fn reserve(log: &File) -> io::Result<u64> {
 }
 
 /// Frees the reserved blocks: a start on a full disk needs space before it writes to the log.
-pub(super) fn give_back(log: &File) -> io::Result<()> {
+pub(super) fn release(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }
 
@@ -89,7 +89,7 @@ mod tests {
         let now = file.metadata().unwrap();
         assert_eq!(now.len(), 1 << 20);
         assert!(now.blocks() * BLOCK >= (2 << 20) + SPARE, "{} blocks", now.blocks());
-        give_back(&file).unwrap();
+        release(&file).unwrap();
         let now = file.metadata().unwrap();
         assert_eq!(now.len(), 1 << 20);
         assert!(now.blocks() * BLOCK <= 1 << 20, "{} blocks", now.blocks());

@@ -50,7 +50,7 @@ impl StoreError {
     }
 
     /// Advises a reboot first: the damage may be only in the page cache, not on the disk.
-    pub(super) fn of_what_is_read(mut self) -> Self {
+    pub(super) fn advise_reboot(mut self) -> Self {
         if let Self::Damaged { todo, .. } = &mut self
             && *todo == REJOIN
         {
@@ -76,7 +76,7 @@ impl StoreError {
         move |error| match error {
             EngineError::Io(source) => Self::Io { path, action, source },
             EngineError::Corrupt(what) => Self::damaged(&path, what),
-            EngineError::Doubtful(what) => Self::damaged(&path, what).of_what_is_read(),
+            EngineError::Doubtful(what) => Self::damaged(&path, what).advise_reboot(),
             EngineError::InUse => Self::InUse { path },
         }
     }

@@ -11,7 +11,7 @@ const HEADER: usize = 9;
 
 /// Why a frame cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Broken {
+pub(super) enum FrameError {
     /// Intact, but in a format that this version does not read.
     Version(u8),
     Damaged(String),
@@ -41,32 +41,38 @@ pub(super) fn seal(frame: &mut [u8]) {
     frame[5..HEADER].copy_from_slice(&crc.to_le_bytes());
 }
 
-pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, Broken> {
+pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, FrameError> {
     verify(frame)?;
     serde_json::from_slice(&frame[HEADER..])
-        .map_err(|error| Broken::Damaged(format!("its content cannot be parsed: {error}")))
+        .map_err(|error| FrameError::Damaged(format!("its content cannot be parsed: {error}")))
 }
 
 /// Checks length, checksum and format.
-pub(super) fn verify(frame: &[u8]) -> Result<(), Broken> {
+pub(super) fn verify(frame: &[u8]) -> Result<(), FrameError> {
     let whole = total(frame)?;
     if frame.len() != whole {
-        return Err(Broken::Damaged(format!("its length is {} instead of {whole}", frame.len())));
+        return Err(FrameError::Damaged(format!(
+            "its length is {} instead of {whole}",
+            frame.len()
+        )));
     }
     let stored = u32::from_le_bytes([frame[5], frame[6], frame[7], frame[8]]);
     if stored != checksum(frame) {
-        return Err(Broken::Damaged("its checksum is wrong".to_owned()));
+        return Err(FrameError::Damaged("its checksum is wrong".to_owned()));
     }
     if !(FIRST..=state::FORMAT).contains(&frame[0]) {
-        return Err(Broken::Version(frame[0]));
+        return Err(FrameError::Version(frame[0]));
     }
     Ok(())
 }
 
 /// The length of the whole frame, according to its header.
-fn total(start: &[u8]) -> Result<usize, Broken> {
+fn total(start: &[u8]) -> Result<usize, FrameError> {
     if start.len() < HEADER {
-        return Err(Broken::Damaged(format!("its length, {}, is less than a header", start.len())));
+        return Err(FrameError::Damaged(format!(
+            "its length, {}, is less than a header",
+            start.len()
+        )));
     }
     Ok(HEADER + u32::from_le_bytes([start[1], start[2], start[3], start[4]]) as usize)
 }
@@ -78,7 +84,7 @@ fn checksum(frame: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-impl std::fmt::Display for Broken {
+impl std::fmt::Display for FrameError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Version(version) => {
@@ -101,7 +107,7 @@ mod tests {
         for bit in 0..frame.len() * 8 {
             let mut flipped = frame.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(decode::<String>(&flipped), Err(Broken::Damaged(_))), "bit {bit}");
+            assert!(matches!(decode::<String>(&flipped), Err(FrameError::Damaged(_))), "bit {bit}");
         }
     }
 
@@ -110,14 +116,14 @@ mod tests {
         let mut frame = encode(&1).unwrap();
         frame[0] = state::FORMAT + 1;
         seal(&mut frame);
-        assert_eq!(decode::<u8>(&frame), Err(Broken::Version(state::FORMAT + 1)));
+        assert_eq!(decode::<u8>(&frame), Err(FrameError::Version(state::FORMAT + 1)));
     }
 
     #[test]
     fn a_torn_frame_is_found() {
         let frame = encode(&"torn").unwrap();
         for length in 0..frame.len() {
-            assert!(matches!(decode::<String>(&frame[..length]), Err(Broken::Damaged(_))));
+            assert!(matches!(decode::<String>(&frame[..length]), Err(FrameError::Damaged(_))));
         }
     }
 }

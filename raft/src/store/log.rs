@@ -46,7 +46,7 @@ pub struct LogReader {
 
 struct Shared {
     path: PathBuf,
-    known: Mutex<Known>,
+    known: Mutex<LogCache>,
     committed: Arc<Committed>,
     /// `None` only during `drop`, like `thread`.
     jobs: Option<mpsc::Sender<Job>>,
@@ -55,7 +55,7 @@ struct Shared {
 
 /// The log's metadata and newest entries, kept in memory.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct LogCache {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
@@ -79,9 +79,9 @@ impl LogStore {
         engine: Box<dyn Engine>,
         path: PathBuf,
         mark: Mark,
-        known: Known,
+        known: LogCache,
     ) -> io::Result<LogStore> {
-        let (mut shared, writer) = wire(engine, path, mark, known);
+        let (mut shared, writer) = build_shared(engine, path, mark, known);
         let (jobs, thread) = writer::start(writer)?;
         (shared.jobs, shared.thread) = (Some(jobs), Some(thread));
         Ok(Self { shared: Arc::new(shared) })
@@ -92,41 +92,46 @@ impl LogStore {
         engine: Box<dyn Engine>,
         path: PathBuf,
         mark: Mark,
-        known: Known,
+        known: LogCache,
     ) -> (LogStore, impl Future<Output = ()> + Send) {
-        let (mut shared, writer) = wire(engine, path, mark, known);
+        let (mut shared, writer) = build_shared(engine, path, mark, known);
         let (jobs, task) = writer::task(writer);
         shared.jobs = Some(jobs);
         (Self { shared: Arc::new(shared) }, task)
     }
 
-    async fn write(&self, ops: Vec<Op>, change: impl FnOnce(&mut Known)) -> io::Result<()> {
+    async fn write(&self, ops: Vec<Op>, change: impl FnOnce(&mut LogCache)) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
         let slot = self.shared.slot().await?;
         change(&mut self.shared.known());
         slot.send(Job::Write { ops, done: Done::Waiter(done) });
-        durable.await.map_err(|_| self.shared.gone())?
+        durable.await.map_err(|_| self.shared.writer_exited())?
     }
 }
 
 /// Builds the handles' shared state and the writer. The caller connects them with a job queue.
-fn wire(engine: Box<dyn Engine>, path: PathBuf, mark: Mark, known: Known) -> (Shared, Writer) {
+fn build_shared(
+    engine: Box<dyn Engine>,
+    path: PathBuf,
+    mark: Mark,
+    known: LogCache,
+) -> (Shared, Writer) {
     let committed = Arc::<Committed>::default();
     let writer = Writer::new(engine, path.clone(), mark, &known, Arc::clone(&committed));
     (Shared { path, known: Mutex::new(known), committed, jobs: None, thread: None }, writer)
 }
 
 impl Shared {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, LogCache> {
         self.known.lock().expect("nothing that holds this lock panics")
     }
 
     async fn slot(&self) -> io::Result<mpsc::Permit<'_, Job>> {
-        let jobs = self.jobs.as_ref().ok_or_else(|| self.gone())?;
-        jobs.reserve().await.map_err(|_| self.gone())
+        let jobs = self.jobs.as_ref().ok_or_else(|| self.writer_exited())?;
+        jobs.reserve().await.map_err(|_| self.writer_exited())
     }
 
-    fn gone(&self) -> io::Error {
+    fn writer_exited(&self) -> io::Error {
         let path = self.path.display();
         io::Error::other(format!("{path}: the Raft log writer thread has exited"))
     }
@@ -147,7 +152,7 @@ impl Shared {
         };
         let (done, records) = oneshot::channel();
         self.slot().await?.send(Job::Read { from, to, done });
-        let records = records.await.map_err(|_| self.gone())??;
+        let records = records.await.map_err(|_| self.writer_exited())??;
         records.iter().map(|(index, record)| self.decode(*index, record)).collect()
     }
 
@@ -177,7 +182,7 @@ impl Drop for Shared {
     }
 }
 
-impl Known {
+impl LogCache {
     /// The first entry that does not fit into a message that begins at `start`.
     fn end_of_batch(&self, start: u64) -> Option<u64> {
         let mut bytes = 0;

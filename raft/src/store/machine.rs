@@ -76,8 +76,8 @@ impl StateMachine {
     fn apply_one(&mut self, entry: &Entry) -> Answer {
         // Watchers still hold the previous batch's state, so the first entry of a batch copies it.
         let state = Arc::make_mut(&mut self.state);
-        let answer = follow(state, entry);
-        tell_grants(state, entry.log_id.index);
+        let answer = apply_entry(state, entry);
+        log_grants(state, entry.log_id.index);
         if let EntryPayload::Membership(membership) = &entry.payload {
             self.last_membership = StoredMembership::new(Some(entry.log_id), membership.clone());
         }
@@ -196,7 +196,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Applies one entry to `state`, and returns the answer for its proposer.
-pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
+pub(super) fn apply_entry(state: &mut State, entry: &Entry) -> Answer {
     let index = entry.log_id.index;
     match &entry.payload {
         EntryPayload::Normal(proposal) => {
@@ -211,7 +211,7 @@ pub(super) fn follow(state: &mut State, entry: &Entry) -> Answer {
 }
 
 /// Logs every grant and release, because watchers see only the state at the end of a batch.
-fn tell_grants(state: &State, index: u64) {
+fn log_grants(state: &State, index: u64) {
     if !tracing::enabled!(target: GRANTS, tracing::Level::DEBUG) {
         return;
     }

@@ -38,5 +38,5 @@ pub use self::machine::{SnapshotBuilder, StateMachine, StoredSnapshot};
 pub use self::open::{Opened, exists, open, open_existing, open_on};
 pub use self::panics::take_damage_behind_panic;
 pub use self::probe::Probe;
-pub use self::recover::{Survey, last_state, survey, transplant};
+pub use self::recover::{StoreContents, create_recovered, inspect, last_state};
 pub use self::redb::RedbEngine;

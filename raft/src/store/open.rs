@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use super::engine::{Engine, Meta, Op};
 use super::error::{EngineError, StoreError};
-use super::frame::{self, Broken, FIRST};
-use super::log::{Known, LogStore, Tail};
+use super::frame::{self, FIRST, FrameError};
+use super::log::{LogCache, LogStore, Tail};
 use super::machine::StateMachine;
 use super::mark::Mark;
 use super::redb::RedbEngine;
@@ -45,13 +45,13 @@ pub fn open(dir: &Path) -> Result<Opened, StoreError> {
 
 /// Opens the store in `dir`. Fails if there is none.
 pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
-    open_by(dir, |path, content, marked| {
-        keep_names(dir)?;
+    open_with(dir, |path, content, marked| {
+        sync_directories(dir)?;
         let mut refused = None;
         let opened = RedbEngine::open_where(path, |copy| {
-            trust(copy, path, content, marked).map(drop).map_err(|error| {
+            validate(copy, path, content, marked).map(drop).map_err(|error| {
                 let what = error.to_string();
-                refused = Some(error.of_what_is_read());
+                refused = Some(error.advise_reboot());
                 EngineError::Corrupt(what)
             })
         });
@@ -62,13 +62,13 @@ pub fn open_existing(dir: &Path) -> Result<Opened, StoreError> {
 }
 
 /// Opens the store for inspection, without changing the log.
-pub(super) fn look_into(dir: &Path) -> Result<Opened, StoreError> {
-    open_by(dir, |path, _, _| {
-        RedbEngine::look(path).map_err(StoreError::engine(path, "read the Raft log"))
+pub(super) fn open_read_only(dir: &Path) -> Result<Opened, StoreError> {
+    open_with(dir, |path, _, _| {
+        RedbEngine::open_read_only(path).map_err(StoreError::engine(path, "read the Raft log"))
     })
 }
 
-fn open_by(
+fn open_with(
     dir: &Path,
     open: impl FnOnce(&Path, Option<&Content>, Option<u64>) -> Result<RedbEngine, StoreError>,
 ) -> Result<Opened, StoreError> {
@@ -80,7 +80,7 @@ fn open_by(
     let (file, content) = SnapshotFile::open(&root)?;
     let (mark, marked) = Mark::open(&root).map_err(StoreError::io(&root, "open the mark file"))?;
     let engine = open(&path, content.as_ref(), marked)?;
-    let known = trust(&engine, &path, content.as_ref(), marked)?;
+    let known = validate(&engine, &path, content.as_ref(), marked)?;
     let log = LogStore::start(Box::new(engine), path.clone(), mark, known)
         .map_err(StoreError::io(&path, "start the log writer thread"))?;
     let (state_machine, state) = StateMachine::start(file, content);
@@ -88,12 +88,12 @@ fn open_by(
 }
 
 /// Checks the whole log, also against the snapshot and the mark.
-fn trust(
+fn validate(
     engine: &RedbEngine,
     path: &Path,
     content: Option<&Content>,
     marked: Option<u64>,
-) -> Result<Known, StoreError> {
+) -> Result<LogCache, StoreError> {
     let known = check(engine, path, content)?;
     if let Some(marked) = marked
         && known.written < marked
@@ -169,14 +169,14 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
     });
     made.map_err(StoreError::engine(&unfinished, "create the store"))?;
     fs::rename(&unfinished, &path).map_err(io(&path))?;
-    keep_names(dir)?;
+    sync_directories(dir)?;
     Ok(root)
 }
 
 /// Syncs the store's directory, the data directory and its parent: a power cut that lost a new
 /// directory entry would make the node forget its vote. Runs at every start, because the process
 /// that created the store may have died before syncing.
-fn keep_names(dir: &Path) -> Result<(), StoreError> {
+fn sync_directories(dir: &Path) -> Result<(), StoreError> {
     let io = |path: &Path| StoreError::io(path, "sync the directory");
     let whole = dir.canonicalize().map_err(io(dir))?;
     let device = |path: &Path| fs::metadata(path).map(|meta| meta.dev()).map_err(io(path));
@@ -204,14 +204,18 @@ pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
 }
 
 /// Reads and checks the whole log, so that damage is found at startup and not during an election.
-fn check(engine: &dyn Engine, path: &Path, content: Option<&Content>) -> Result<Known, StoreError> {
-    let checked = Checked { engine, path };
+fn check(
+    engine: &dyn Engine,
+    path: &Path,
+    content: Option<&Content>,
+) -> Result<LogCache, StoreError> {
+    let checked = LogValidator { engine, path };
     let Some(_) = checked.meta::<u8>(Meta::Format)? else {
         return Err(StoreError::damaged(path, "the format record is missing"));
     };
     let purged = checked.meta(Meta::Purged)?;
     let mut sizes = BTreeMap::new();
-    let known = Known {
+    let known = LogCache {
         vote: checked.meta(Meta::Vote)?,
         committed: checked.meta::<Option<LogId>>(Meta::Committed)?.flatten(),
         purged,
@@ -263,12 +267,12 @@ fn show(id: Option<LogId>) -> String {
     )
 }
 
-struct Checked<'a> {
+struct LogValidator<'a> {
     engine: &'a dyn Engine,
     path: &'a Path,
 }
 
-impl Checked<'_> {
+impl LogValidator<'_> {
     fn meta<T: DeserializeOwned>(&self, key: Meta) -> Result<Option<T>, StoreError> {
         let record =
             self.engine.meta(key).map_err(StoreError::engine(self.path, "read the Raft log"))?;
@@ -321,8 +325,10 @@ impl Checked<'_> {
         name: impl Fn() -> String,
     ) -> Result<T, StoreError> {
         frame::decode(record).map_err(|broken| match broken {
-            Broken::Version(_) => StoreError::newer(self.path, format!("{} has {broken}", name())),
-            Broken::Damaged(what) => self.damaged(format!("{}: {what}", name())),
+            FrameError::Version(_) => {
+                StoreError::newer(self.path, format!("{} has {broken}", name()))
+            }
+            FrameError::Damaged(what) => self.damaged(format!("{}: {what}", name())),
         })
     }
 

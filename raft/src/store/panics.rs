@@ -49,7 +49,7 @@ pub fn take_damage_behind_panic(message: &str) -> Option<StoreError> {
     let message = message.split_whitespace().collect::<Vec<_>>().join(" ");
     let damage =
         StoreError::damaged(&origin.path, format!("the storage engine panicked: {message}"));
-    Some(if origin.is_in_doubt { damage.of_what_is_read() } else { damage })
+    Some(if origin.is_in_doubt { damage.advise_reboot() } else { damage })
 }
 
 #[cfg(test)]

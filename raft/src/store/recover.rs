@@ -10,14 +10,14 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use super::engine::{Engine, Meta, Op};
 use super::error::StoreError;
-use super::open::{create, log_path, look_into, open_engine, open_existing};
+use super::open::{create, log_path, open_engine, open_existing, open_read_only};
 use super::snapshot::{Content, SnapshotFile};
 use super::{frame, machine};
 use crate::{LogId, Peer, SnapshotMeta, StoredMembership, Vote};
 
 /// The contents of a stopped member's store.
 #[derive(Clone, Debug)]
-pub struct Survey {
+pub struct StoreContents {
     /// The state after every entry in the log. This includes entries not known to be committed,
     /// because the lost majority may have acknowledged them.
     pub state: State,
@@ -27,10 +27,10 @@ pub struct Survey {
 }
 
 /// Reads the store of a member that is down.
-pub async fn survey(dir: &Path) -> Result<Survey, StoreError> {
+pub async fn inspect(dir: &Path) -> Result<StoreContents, StoreError> {
     let (state, last, committed) = read(dir).await?;
     let last = last.ok_or_else(|| StoreError::damaged(dir, "the log is empty"))?;
-    Ok(Survey { state, last, committed })
+    Ok(StoreContents { state, last, committed })
 }
 
 /// The state after every entry in a stopped member's log, committed or not. It is empty if no
@@ -40,7 +40,7 @@ pub async fn last_state(dir: &Path) -> Result<State, StoreError> {
 }
 
 async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
-    let mut opened = look_into(dir)?;
+    let mut opened = open_read_only(dir)?;
     let unreadable = |source| StoreError::io(dir, "read the Raft log")(source);
     let (applied, _) = opened.state_machine.applied_state().await.map_err(unreadable)?;
     let from = applied.map_or(0, |id| id.index + 1);
@@ -53,7 +53,7 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     // Bypass the state machine, which logs the grants it applies: these may never be committed.
     let mut state = State::clone(&opened.state.borrow());
     for entry in &entries {
-        machine::follow(&mut state, entry);
+        machine::apply_entry(&mut state, entry);
     }
     let committed = opened.log.read_committed().await.map_err(unreadable)?;
     let committed = committed.max(applied).map_or(0, |id| id.index);
@@ -62,7 +62,7 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
 
 /// Creates a store with `state` as its snapshot, an empty log, and `node` as the only voter. `last`
 /// is the last entry in the survivor's log.
-pub fn transplant(
+pub fn create_recovered(
     dir: &Path,
     (node, peer): (NodeId, Peer),
     last: LogId,

@@ -10,7 +10,7 @@ use redb::{
 use super::engine::{Engine, Meta, Op};
 use super::error::EngineError;
 use super::panics::Origin;
-use super::synced::{self, Held};
+use super::synced::{self, LockedLog};
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
@@ -27,7 +27,7 @@ pub struct RedbEngine {
 impl RedbEngine {
     /// Creates the log file, which must not exist yet.
     pub fn create(path: &Path) -> Result<Self, EngineError> {
-        let database = database(Held::new(path)?.create()?)?;
+        let database = database(LockedLog::new(path)?.create()?)?;
         let transaction = begin(&database)?;
         transaction.open_table(LOG)?;
         transaction.open_table(META)?;
@@ -46,36 +46,36 @@ impl RedbEngine {
         path: &Path,
         is_good: impl FnOnce(&Self) -> Result<(), EngineError>,
     ) -> Result<Self, EngineError> {
-        let held = Held::new(path)?;
+        let held = LockedLog::new(path)?;
         if held.is_in_doubt() {
             let bytes = held.bytes()?;
-            let seen =
-                Self::of(&bytes, Origin::doubtful_file(path)).and_then(|copy| is_good(&copy));
+            let seen = Self::from_bytes(&bytes, Origin::doubtful_file(path))
+                .and_then(|copy| is_good(&copy));
             seen.map_err(|error| match error {
                 EngineError::Corrupt(what) => EngineError::Doubtful(what),
                 EngineError::Doubtful(_) | EngineError::Io(_) | EngineError::InUse => error,
             })?;
-            held.renew(&bytes)?;
+            held.rewrite(&bytes)?;
         }
         if std::fs::metadata(path)?.len() == 0 {
             return Err(EngineError::Corrupt("the file is empty".to_owned()));
         }
-        Self::whole(held.open()?, Origin::file(path))
+        Self::open_verified(held.open()?, Origin::file(path))
     }
 
     /// Opens an in-memory copy for inspection: nothing is changed on the disk.
-    pub(super) fn look(path: &Path) -> Result<Self, EngineError> {
-        Self::of(&synced::look(path)?, Origin::file(path))
+    pub(super) fn open_read_only(path: &Path) -> Result<Self, EngineError> {
+        Self::from_bytes(&synced::read_log(path)?, Origin::file(path))
     }
 
-    fn of(bytes: &[u8], origin: Origin) -> Result<Self, EngineError> {
+    fn from_bytes(bytes: &[u8], origin: Origin) -> Result<Self, EngineError> {
         if bytes.is_empty() {
             return Err(EngineError::Corrupt("the file is empty".to_owned()));
         }
-        Self::whole(synced::in_memory(bytes)?, origin)
+        Self::open_verified(synced::in_memory(bytes)?, origin)
     }
 
-    fn whole(backend: impl StorageBackend, origin: Origin) -> Result<Self, EngineError> {
+    fn open_verified(backend: impl StorageBackend, origin: Origin) -> Result<Self, EngineError> {
         let database = origin.enter(|| {
             let mut database = database(backend)?;
             if !database.check_integrity()? {

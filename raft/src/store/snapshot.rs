@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::StoreError;
-use super::frame::{self, Broken};
+use super::frame::{self, FrameError};
 use super::open::remove;
 use crate::SnapshotMeta;
 
@@ -60,7 +60,7 @@ impl Content {
     }
 }
 
-fn invalid(broken: &Broken) -> io::Error {
+fn invalid(broken: &FrameError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("cannot read the snapshot: {broken}"))
 }
 
@@ -88,8 +88,12 @@ impl SnapshotFile {
             Err(error) => return Err(StoreError::io(&path, "read the snapshot")(error)),
         };
         let content: Content = frame::decode(&frame).map_err(|broken| match broken {
-            Broken::Version(_) => StoreError::newer(&path, format!("the snapshot has {broken}")),
-            Broken::Damaged(what) => StoreError::damaged(&path, format!("the snapshot: {what}")),
+            FrameError::Version(_) => {
+                StoreError::newer(&path, format!("the snapshot has {broken}"))
+            }
+            FrameError::Damaged(what) => {
+                StoreError::damaged(&path, format!("the snapshot: {what}"))
+            }
         })?;
         let file = Self { dir: dir.to_owned(), meta: Some(content.meta.clone()) };
         Ok((file, Some(content)))

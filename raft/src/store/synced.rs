@@ -31,18 +31,18 @@ const NO: &str = "no!\n";
 
 /// A log that is locked against other processes.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct LockedLog {
     path: PathBuf,
-    note: File,
+    marker: File,
 }
 
-impl Held {
-    pub(super) fn new(path: &Path) -> Result<Held, EngineError> {
+impl LockedLog {
+    pub(super) fn new(path: &Path) -> Result<LockedLog, EngineError> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let note = options.open(path.with_file_name(NAME))?;
         lock(&note)?;
-        Ok(Held { path: path.to_owned(), note })
+        Ok(LockedLog { path: path.to_owned(), marker: note })
     }
 
     /// Whether the log is not known to have been closed cleanly.
@@ -58,7 +58,7 @@ impl Held {
     }
 
     /// Replaces the log with a durable copy of `bytes`.
-    pub(super) fn renew(&self, bytes: &[u8]) -> Result<(), EngineError> {
+    pub(super) fn rewrite(&self, bytes: &[u8]) -> Result<(), EngineError> {
         let path = self.path.display();
         tracing::info!(
             "{path}: rewriting the Raft log, because it was not closed cleanly and may not be \
@@ -77,7 +77,7 @@ impl Held {
         let from = OpenOptions::new().read(true).write(true).open(&self.path)?;
         // Lock the log too, because older versions do not lock the marker file.
         lock(&from)?;
-        disk_reserve::give_back(&from)?;
+        disk_reserve::release(&from)?;
         let mut to = File::create(unfinished)?;
         let owner = from.metadata()?;
         fchown(&to, Some(owner.uid()), Some(owner.gid()))?;
@@ -89,33 +89,33 @@ impl Held {
     }
 
     /// Opens the log for writing.
-    pub(super) fn open(self) -> Result<Watched, EngineError> {
+    pub(super) fn open(self) -> Result<TrackedFile, EngineError> {
         remove(&self.path.with_added_extension("new"))?;
-        self.say(NO)?;
+        self.write_marker(NO)?;
         let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        disk_reserve::give_back(&file)?;
-        Watched::new(file, self)
+        disk_reserve::release(&file)?;
+        TrackedFile::new(file, self)
     }
 
     /// Creates the log and opens it for writing.
-    pub(super) fn create(self) -> Result<Watched, EngineError> {
-        self.say(NO)?;
+    pub(super) fn create(self) -> Result<TrackedFile, EngineError> {
+        self.write_marker(NO)?;
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create_new(true).open(&self.path)?;
-        Watched::new(file, self)
+        TrackedFile::new(file, self)
     }
 
-    fn say(&self, text: &str) -> io::Result<()> {
-        self.note.write_all_at(text.as_bytes(), 0)?;
-        self.note.set_len(text.len() as u64)?;
-        self.note.sync_all()?;
+    fn write_marker(&self, text: &str) -> io::Result<()> {
+        self.marker.write_all_at(text.as_bytes(), 0)?;
+        self.marker.set_len(text.len() as u64)?;
+        self.marker.sync_all()?;
         // The marker file may be new, so sync its directory entry too.
         sync_directory(&self.path)
     }
 }
 
 /// Reads the log for inspection: nothing is created or changed on the disk.
-pub(super) fn look(path: &Path) -> Result<Vec<u8>, EngineError> {
+pub(super) fn read_log(path: &Path) -> Result<Vec<u8>, EngineError> {
     let note = match File::open(path.with_file_name(NAME)) {
         Ok(note) => Some(note),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -146,21 +146,26 @@ fn lock(file: &File) -> Result<(), EngineError> {
 
 /// A redb backend for the log file that records whether any write or sync has failed.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct TrackedFile {
     file: FileBackend,
     /// A second handle on the file, for reserving space.
     reserved: File,
-    held: Held,
+    locked: LockedLog,
     failed: AtomicBool,
 }
 
-impl Watched {
-    fn new(file: File, held: Held) -> Result<Watched, EngineError> {
+impl TrackedFile {
+    fn new(file: File, held: LockedLog) -> Result<TrackedFile, EngineError> {
         let reserved = file.try_clone()?;
-        Ok(Watched { file: FileBackend::new(file)?, reserved, held, failed: false.into() })
+        Ok(TrackedFile {
+            file: FileBackend::new(file)?,
+            reserved,
+            locked: held,
+            failed: false.into(),
+        })
     }
 
-    fn watch<T>(&self, result: io::Result<T>) -> io::Result<T> {
+    fn track<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if result.is_err() {
             self.failed.store(true, Ordering::SeqCst);
         }
@@ -169,18 +174,18 @@ impl Watched {
 
     /// Marks the log as closed cleanly if no write or sync failed. If this fails, the log stays
     /// marked as in use, and the next start rewrites it.
-    fn settle(&self) -> io::Result<()> {
+    fn mark_clean(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
             return Ok(());
         }
-        self.watch(self.file.sync_data())?;
-        self.held.say(YES)
+        self.track(self.file.sync_data())?;
+        self.locked.write_marker(YES)
     }
 }
 
-impl StorageBackend for Watched {
+impl StorageBackend for TrackedFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.watch(self.file.set_len(len))?;
+        self.track(self.file.set_len(len))?;
         // Shrinking the file releases the reserved blocks, so reserve them again. `DiskReserve`
         // reports any lack of space.
         let _ = disk_reserve::reserve(&self.reserved);
@@ -188,16 +193,16 @@ impl StorageBackend for Watched {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.watch(self.file.write(offset, data))
+        self.track(self.file.write(offset, data))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.watch(self.file.sync_data())
+        self.track(self.file.sync_data())
     }
 
     /// redb calls this once, after all other calls.
     fn close(&self) -> io::Result<()> {
-        let settled = self.settle();
+        let settled = self.mark_clean();
         self.file.close().and(settled)
     }
 

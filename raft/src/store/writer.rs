@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::engine::{Engine, Meta, Op};
 use super::error::EngineError;
 use super::frame;
-use super::log::Known;
+use super::log::LogCache;
 use super::mark::Mark;
 use crate::{LogId, TypeConfig};
 
@@ -25,7 +25,7 @@ const BATCH_JOBS: usize = 256;
 const BATCH_BYTES: usize = 4 << 20;
 /// The commit index is normally stored with the next write. If no write follows within this time,
 /// the index is written on its own.
-const COMMITTED_WAITS: Duration = Duration::from_millis(20);
+const COMMIT_INDEX_DELAY: Duration = Duration::from_millis(20);
 
 pub(super) type Records = Vec<(u64, Vec<u8>)>;
 
@@ -50,7 +50,7 @@ pub(super) enum Done {
 }
 
 impl Done {
-    fn tell(self, result: io::Result<()>) {
+    fn notify(self, result: io::Result<()>) {
         match self {
             Self::Callback(callback) => callback.io_completed(result),
             // The send fails only if the caller has stopped waiting.
@@ -71,7 +71,7 @@ struct Latest {
     id: Option<LogId>,
     /// The writer will poll again without being woken. May be wrongly false, but never wrongly
     /// true.
-    will_look: bool,
+    will_poll: bool,
 }
 
 impl Committed {
@@ -80,14 +80,14 @@ impl Committed {
     pub(super) fn put(&self, id: LogId) -> bool {
         let mut latest = self.lock();
         latest.id = Some(id);
-        !std::mem::replace(&mut latest.will_look, true)
+        !std::mem::replace(&mut latest.will_poll, true)
     }
 
     /// Takes the commit index if the local log reaches it: a quorum may commit entries before they
     /// are written here. `will_poll` records for `put` whether the writer will poll again.
     fn take(&self, end: u64, will_poll: bool) -> Option<LogId> {
         let mut latest = self.lock();
-        latest.will_look = will_poll;
+        latest.will_poll = will_poll;
         latest.id.take_if(|id| id.index < end)
     }
 
@@ -128,7 +128,7 @@ pub(super) struct Writer {
     end: u64,
     committed: Arc<Committed>,
     /// When to check `committed`, unless a write comes first.
-    look: Option<Instant>,
+    poll_at: Option<Instant>,
 }
 
 impl Writer {
@@ -136,22 +136,22 @@ impl Writer {
         engine: Box<dyn Engine>,
         path: PathBuf,
         mark: Mark,
-        known: &Known,
+        known: &LogCache,
         committed: Arc<Committed>,
     ) -> Self {
         let end = known.last.map_or(0, |last| last.index + 1);
         let written = known.written;
-        Self { engine, path, mark, written, failed: None, end, committed, look: None }
+        Self { engine, path, mark, written, failed: None, end, committed, poll_at: None }
     }
 
     async fn run(&mut self, mut jobs: mpsc::Receiver<Job>) {
         loop {
-            let job = match self.look {
+            let job = match self.poll_at {
                 None => jobs.recv().await,
                 Some(until) => match tokio::time::timeout_at(until, jobs.recv()).await {
                     Ok(job) => job,
                     Err(_) => {
-                        self.look = None;
+                        self.poll_at = None;
                         self.commit(Batch::default(), false);
                         continue;
                     }
@@ -159,7 +159,7 @@ impl Writer {
             };
             let Some(job) = job else { break };
             if self.serve(job, &mut jobs) {
-                self.look = Some(Instant::now() + COMMITTED_WAITS);
+                self.poll_at = Some(Instant::now() + COMMIT_INDEX_DELAY);
             }
         }
         self.commit(Batch::default(), false);
@@ -205,7 +205,7 @@ impl Writer {
             self.failed = Some((error.kind(), error.to_string()));
         }
         for done in batch.waiting {
-            done.tell(self.check());
+            done.notify(self.check());
         }
     }
 
@@ -295,7 +295,7 @@ mod tests {
         let (mark, _) = Mark::open(dir.path()).unwrap();
         let committed = Arc::<Committed>::default();
         let engine = Box::new(Writing(|_: &[Op]| Ok(())));
-        let (path, known) = (dir.path().join("log"), Known::default());
+        let (path, known) = (dir.path().join("log"), LogCache::default());
         let mut writer = Writer::new(engine, path, mark, &known, Arc::clone(&committed));
         let (sender, mut jobs) = mpsc::channel(QUEUE);
         let (done, _) = oneshot::channel();

@@ -17,7 +17,7 @@ use std::process::{Child, Command, Stdio};
 
 use leasehold_raft::store::take_damage_behind_panic;
 use leasehold_random::Random;
-use promises::Promises;
+use promises::DurableWrites;
 use tempfile::TempDir;
 use trace::Event;
 
@@ -66,10 +66,10 @@ fn acknowledged_writes_survive_kill_9() {
         return write_as_child(&orders);
     }
     let dir = TempDir::new().unwrap();
-    let mut promises = Promises::default();
+    let mut promises = DurableWrites::default();
     for seed in 0..KILLS {
         let child = writer(dir.path(), usize::MAX, seed).spawn().unwrap();
-        promises.hear(&kill_later(child, &mut Random::new(seed)));
+        promises.parse_output(&kill_later(child, &mut Random::new(seed)));
         block_on(promises.check(dir.path())).unwrap_or_else(|lost| panic!("kill {seed}: {lost}"));
     }
     assert!(promises.terms.len() > 100, "{} entries prove little", promises.terms.len());
@@ -97,7 +97,7 @@ fn record(steps: usize, seed: u64) -> (PathBuf, Vec<Event>) {
     (store, trace::read(&trace))
 }
 
-fn heard(events: &[Event]) -> Promises {
+fn durable_writes(events: &[Event]) -> DurableWrites {
     let output = |event: &Event| match event {
         Event::Say { text } => Some(text.clone()),
         Event::Write { .. }
@@ -109,8 +109,8 @@ fn heard(events: &[Event]) -> Promises {
         | Event::Rename { .. }
         | Event::Unlink { .. } => None,
     };
-    let mut promises = Promises::default();
-    promises.hear(&events.iter().filter_map(output).collect::<String>());
+    let mut promises = DurableWrites::default();
+    promises.parse_output(&events.iter().filter_map(output).collect::<String>());
     promises
 }
 
@@ -128,7 +128,7 @@ fn acknowledged_writes_survive_power_cuts() {
             let until = random.below(events.len() + 1);
             let disk = TempDir::new().unwrap();
             trace::power_cut(&events[..until], &root, disk.path(), &mut random);
-            block_on(heard(&events[..until]).check(disk.path())).unwrap_or_else(|lost| {
+            block_on(durable_writes(&events[..until]).check(disk.path())).unwrap_or_else(|lost| {
                 let total = events.len();
                 panic!("trace {trace_seed}, seed {seed}, event {until}/{total}: {lost}");
             });
@@ -150,7 +150,7 @@ fn a_disk_that_ignores_syncs_is_detected() {
         let until = events.len() / 2 + random.below(events.len() / 2);
         let disk = TempDir::new().unwrap();
         trace::power_cut(&events[..until], &root, disk.path(), &mut random);
-        let check = || block_on(heard(&events[..until]).check(disk.path())).is_err();
+        let check = || block_on(durable_writes(&events[..until]).check(disk.path())).is_err();
         // The storage engine panics on some of these disks, which the daemon reports as damage.
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or_else(|_| {
             take_damage_behind_panic("see above").expect("a panic outside the storage engine");

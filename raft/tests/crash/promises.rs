@@ -10,7 +10,7 @@ use crate::writer::entry;
 
 /// The writes that were acknowledged, which the store must contain.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Promises {
+pub(crate) struct DurableWrites {
     /// The term of each acknowledged entry.
     pub(crate) terms: BTreeMap<u64, u64>,
     vote: u64,
@@ -18,9 +18,9 @@ pub(crate) struct Promises {
     purged: Option<u64>,
 }
 
-impl Promises {
+impl DurableWrites {
     /// Parses the writer's output. A line truncated by the kill is ignored.
-    pub(crate) fn hear(&mut self, output: &str) {
+    pub(crate) fn parse_output(&mut self, output: &str) {
         let whole = output.rsplit_once('\n').map_or("", |(whole, _)| whole);
         for line in whole.lines() {
             let mut words = line.split(' ');

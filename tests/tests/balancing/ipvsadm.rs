@@ -175,7 +175,7 @@ fn saved(cluster: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn what_is_set_is_what_ipvsadm_reads() -> Result<()> {
+fn ipvsadm_lists_exactly_the_configured_services() -> Result<()> {
     with_module("ip_vs", || {
         let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
         let v4 = "192.168.1.100".parse().expect("an address");

@@ -180,7 +180,7 @@ fn weight_of_first(site: &NatSite, holder: usize) -> Option<String> {
 }
 
 #[test]
-fn one_that_is_removed_finishes_what_it_began() -> Result<()> {
+fn a_removed_real_server_finishes_its_connections() -> Result<()> {
     with_module("ip_vs", || {
         let site = NatSite::start()?;
         let first = "{ address = \"10.9.0.1:80\", weight = 1 }, ";

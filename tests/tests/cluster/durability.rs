@@ -67,7 +67,7 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() -> Result<()> {
     let mut cluster = Cluster::start(&plan)?;
     for round in 0..6_u8 {
         let victim = usize::from(round % 3);
-        set_syncs(&cluster, victim, Syncs::FailForGood)?;
+        set_syncs(&cluster, victim, Syncs::FailPermanently)?;
         cluster.wait_longer_for("a daemon to find that its disk fails", SOON, || {
             // The result is ignored: it is uncertain if the victim leads. The victim only has to
             // attempt a write.

@@ -94,10 +94,16 @@ fn changes_from_all_members_at_once_are_all_made_and_can_be_rolled_back() -> Res
     let first = cluster.cli(0, &["export"])?;
     let set = |nth: usize| {
         let server = format!("192.0.2.1:{}", nth + 1);
-        cluster.desk(nth % 3).send(&["rs", "set", &server, "192.0.2.7", "weight=9"])
+        cluster.member_cli(nth % 3).run_in_background(&[
+            "rs",
+            "set",
+            &server,
+            "192.0.2.7",
+            "weight=9",
+        ])
     };
     for command in (0..40).map(set).collect::<Vec<_>>() {
-        command.answer(SOON).expect("in time")?;
+        command.result(SOON).expect("in time")?;
     }
     assert_eq!(cluster.cli(1, &["export"])?.matches("weight = 9").count(), 40);
     let late =

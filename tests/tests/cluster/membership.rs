@@ -44,7 +44,7 @@ fn an_unreachable_leader_transfers_leadership() -> Result<()> {
         assert!(explained.contains("is held by"), "{explained}");
     }
     // Watch long enough for leadership to be rebalanced, and for a second attempt at that.
-    observer.wait_for_silence(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
+    observer.wait_for_outage(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
     let status = cluster.status(others[0]).expect("it answers");
     assert_ne!(leader(&status), Some(name.as_str()), "after {next}");
     let seen = observer.stop()?;

@@ -47,7 +47,7 @@ fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> 
     assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
     let outage_ms = seen
         .worst_outage(begun)
-        .map_or(0, |outage| outage.length_ns.saturating_sub(outage.unasked_ns))
+        .map_or(0, |outage| outage.length_ns.saturating_sub(outage.probe_gap_ns))
         / 1_000_000;
     assert!(outage_ms < 500, "silent for {outage_ms} ms");
     assert!((0..3).all(|index| cluster.is_up(index)));
@@ -119,7 +119,7 @@ fn clocks_that_are_set_back_and_forward_by_an_hour() -> Result<()> {
         let jumps = [-HOUR_NS, 2 * HOUR_NS].into_iter().flat_map(|by| [(0, by), (1, by), (2, by)]);
         for (servers, (index, by)) in (1..).zip(jumps) {
             let clock = cluster.nodes()[index].wall_clock().expect("the plan gave it one");
-            assert!(clock.is_of(cluster.daemon(index)?.pid()));
+            assert!(clock.is_loaded_by(cluster.daemon(index)?.pid()));
             clock.shift(by)?;
             is_changed_and_renewed(cluster, servers)?;
         }

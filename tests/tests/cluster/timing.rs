@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, try_fault};
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, measure_fault};
 use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
 use leasehold_tests::{INSTANCE, serving, settings};
 use serde_json::Value;
@@ -44,11 +44,11 @@ fn a_change_moves_no_vip_and_decides_how_long_a_link_cut_takes() -> Result<()> {
     let events = cluster.cli(0, &["events"])?;
     assert!(events.contains("set the timing to relaxed (ttl 1000 ms)"), "{events}");
 
-    let slow = try_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
+    let slow = measure_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
     assert!(slow.outage_ms() > 4500.0 && slow.duplicates == 0, "{slow:?}");
     cluster.wait_for("a shorter ttl", |this| this.cli(0, &["timing", "relaxed"]).ok())?;
     wait_for(&cluster, "relaxed")?;
-    let quick = try_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
+    let quick = measure_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
     assert!(quick.outage_ms() < 4500.0 && quick.duplicates == 0, "{quick:?}");
     Ok(())
 }

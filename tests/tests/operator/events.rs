@@ -115,9 +115,10 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     assert_eq!(metric(&host, "leasehold_instance_held"), Some(0.0));
     assert_eq!(get(&host, "/readyz").map(|answer| answer.0), Some(503));
     assert_eq!(get(&host, "/healthz").map(|answer| answer.0), Some(200));
-    let desk = cluster.desk(holder);
-    let [explain, history] = [desk.send(&["explain", INSTANCE]), desk.send(&["history"])]
-        .map(|command| command.answer(SOON).expect("an answer").unwrap_err().to_string());
+    let desk = cluster.member_cli(holder);
+    let [explain, history] =
+        [desk.run_in_background(&["explain", INSTANCE]), desk.run_in_background(&["history"])]
+            .map(|command| command.result(SOON).expect("an answer").unwrap_err().to_string());
     assert!(
         explain.contains("no director can hold VI_1 without a quorum: 1 of 3 voters"),
         "{explain}"
@@ -212,8 +213,7 @@ fn events_wait_for_stalled_disks_and_cost_no_lease() -> Result<()> {
     let disks = || cluster.nodes().iter().filter_map(|node| node.disk());
     disks().try_for_each(|disk| disk.slow_syncs(Duration::from_secs(4)))?;
     cluster.nodes()[0].host.ip(&format!("address delete {vip}/24 dev eth0"))?;
-    let outage =
-        observer.wait_for_silence(vip, Duration::from_millis(1500), Duration::from_secs(4));
+    let outage = observer.wait_for_outage(vip, Duration::from_millis(1500), Duration::from_secs(4));
     assert!(outage.is_err(), "the VIP fell silent");
     disks().try_for_each(|disk| disk.slow_syncs(Duration::ZERO))?;
     wait_for_event(&cluster, 1, &["ds1", "192.168.1.100"]).map(drop)

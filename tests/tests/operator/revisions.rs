@@ -228,7 +228,7 @@ const WRITES: usize = 4;
 /// Each writer exports the document, adds a real server and applies the result. It retries after a
 /// conflict.
 #[test]
-fn of_many_writers_at_once_none_loses_an_update() -> Result<()> {
+fn concurrent_writers_lose_no_update() -> Result<()> {
     let session = Session::new()?;
     let first = session.apply(0, &document(1, ""), "first")?;
     let conflicts = AtomicUsize::new(0);

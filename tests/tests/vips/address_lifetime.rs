@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, try_fault};
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, measure_fault};
 use leasehold_lab::{Result, find_binary};
 
 const INSTANCE: &str = "VI_1";
@@ -18,11 +18,11 @@ fn an_expiring_address_has_one_answerer() -> Result<()> {
     let run = vec!["--fence", "address-lifetime"];
     let mut cluster = Cluster::start(&Plan { profile: PROFILE, run, ..Plan::new(find_binary()?) })?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    let loss = try_fault(&mut cluster, Fault::KillLeader, INSTANCE, vip)?;
+    let loss = measure_fault(&mut cluster, Fault::KillLeader, INSTANCE, vip)?;
     assert_eq!((&loss.before, loss.duplicates), (&loss.after, 0), "{loss:?}");
     assert!(loss.outage_ms() < 1000.0, "a leader's loss costs no holder its address: {loss:?}");
     for fault in [Fault::Move, Fault::KillDaemon, Fault::KillAll, Fault::Partition] {
-        let outcome = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+        let outcome = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
         assert_ne!(outcome.before, outcome.after, "{outcome:?}");
     }
@@ -50,7 +50,7 @@ fn the_bpf_fence_of_an_earlier_run_is_removed() -> Result<()> {
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     assert!(cluster.pin_dir(0)?.exists(), "the fence is left");
-    observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
+    observer.wait_for_outage(vip, Duration::from_secs(1), SOON)?;
     cluster.run_with(0, &["--fence", "address-lifetime"])?;
     assert!(!cluster.pin_dir(0)?.exists(), "the fence is taken down");
     observer.wait_for(vip, mac, SOON)?;

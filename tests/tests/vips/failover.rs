@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{
-    Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, try_fault,
+    Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, measure_fault,
 };
 use leasehold_lab::{Result, Returns, find_binary};
 use leasehold_tests::{INSTANCE, serving};
@@ -20,7 +20,7 @@ const MAX_OUTAGE_MS: f64 = 5000.0;
 fn assert_survives(faults: &[Fault]) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     for fault in faults {
-        let outcome = try_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
+        let outcome = measure_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
         assert!(outcome.ungranted.is_empty(), "{outcome:#?}");
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
         assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
@@ -50,7 +50,7 @@ fn the_vip_does_not_move_when_the_leader_dies_and_another_holds() -> Result<()> 
 }
 
 #[test]
-fn a_minority_holds_nothing_and_a_majority_takes_it_up_again() -> Result<()> {
+fn a_minority_holds_nothing_and_a_majority_serves_again() -> Result<()> {
     let (mut cluster, vip) = serving()?;
     let holder = cluster.wait_for_holder(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
@@ -59,7 +59,7 @@ fn a_minority_holds_nothing_and_a_majority_takes_it_up_again() -> Result<()> {
     for index in &others {
         cluster.daemon(*index)?.kill_tree()?;
     }
-    observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
+    observer.wait_for_outage(vip, Duration::from_secs(1), SOON)?;
     cluster.mark_down(others[0]);
     cluster.run(others[0])?;
     observer.wait_for(vip, None, SOON)?;
@@ -83,7 +83,7 @@ fn a_pause_of_all_ends_no_daemon() -> Result<()> {
         }
         // Only the kernel's fence can stop the replies. The pause then lasts well beyond the
         // guard's timeout.
-        observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
+        observer.wait_for_outage(vip, Duration::from_secs(1), SOON)?;
         for index in 0..3 {
             cluster.daemon(index)?.thaw_tree();
         }
@@ -156,7 +156,7 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     cluster.apply("toml", &instance(INSTANCE, 6, &[vip]).replace("/24", "/64"))?;
     cluster.wait_for_holder(INSTANCE)?;
     for fault in [Fault::KillDaemon, Fault::KillAll, Fault::Move] {
-        let outcome = try_fault(&mut cluster, fault, INSTANCE, vip)?;
+        let outcome = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
         assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
     }
@@ -169,7 +169,7 @@ fn the_default_profile_survives_a_link_cut() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &(instance("web", 88, &[vip]) + "preempt = false\n"))?;
-    let outcome = try_fault(&mut cluster, Fault::CutLink, "web", vip)?;
+    let outcome = measure_fault(&mut cluster, Fault::CutLink, "web", vip)?;
     assert!(outcome.outage_ms() < MAX_OUTAGE_MS && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }
@@ -179,7 +179,7 @@ fn a_killed_holder_answers_until_a_long_lease_ends() -> Result<()> {
     let mut cluster = Cluster::start(&Plan { profile: "wan", ..Plan::new(find_binary()?) })?;
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &instance("web", 88, &[vip]))?;
-    let outcome = try_fault(&mut cluster, Fault::KillAll, "web", vip)?;
+    let outcome = measure_fault(&mut cluster, Fault::KillAll, "web", vip)?;
     assert!(outcome.outage_ms() < 1500.0 && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }

@@ -92,7 +92,7 @@ impl Site {
     /// The time of the first reply from `director` at or after `from_ns`.
     fn first_answer(&self, seen: &Observation, director: usize, from_ns: u64) -> Option<u64> {
         let mac = self.cluster.nodes()[director].port.mac;
-        let answers = &seen.records[&self.vip].answers;
+        let answers = &seen.records[&self.vip].replies;
         let mut after = answers.iter().filter(|answer| answer.received_ns >= from_ns);
         after.find(|answer| answer.mac == mac).map(|answer| answer.received_ns)
     }

@@ -88,7 +88,7 @@ fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<
     let why = cluster.cli(second, &["explain", INSTANCE])?;
     assert!(why.contains("script chk exited with 1"), "{why}");
     (0..3).filter(|index| *index != first).for_each(|index| site.raise_flag(index));
-    observer.wait_for_silence(site.vip, Duration::from_secs(1), SOON)?;
+    observer.wait_for_outage(site.vip, Duration::from_secs(1), SOON)?;
     site.lower_flag(first);
     site.wait_for_holder(first)?;
     observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
@@ -207,7 +207,7 @@ fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Resul
     let second = site.wait_for_other(first)?;
     observer.wait_for(site.vip, Some(cluster.nodes()[second].port.mac), SOON)?;
     fs::write(&file, "1\n").expect("the file can be written");
-    observer.wait_for_silence(site.vip, Duration::from_secs(1), SOON)?;
+    observer.wait_for_outage(site.vip, Duration::from_secs(1), SOON)?;
     fs::remove_file(&file).expect("it was written");
     observer.wait_for(site.vip, None, SOON)?;
     assert_ne!(cluster.wait_for_holder(INSTANCE)?, first, "its link is down still");

@@ -43,8 +43,10 @@ fn the_macvlan_follows_the_lease_and_is_never_left_behind() -> Result<()> {
     cluster.apply("toml", &(instance(INSTANCE, VRID, &[vip]) + "use_vmac = true\n"))?;
     let first = wait_until_only(&cluster, None, None)?;
     let askers = cluster.lan.unused(ASKERS, &[vip]);
-    let observer =
-        Observer::start(&cluster.client, Settings { askers, ..Settings::new("eth0", &[vip]) })?;
+    let observer = Observer::start(
+        &cluster.client,
+        Settings { senders: askers, ..Settings::new("eth0", &[vip]) },
+    )?;
     observer.wait_for(vip, Some(VIRTUAL), SOON)?;
     sniffer.wait_for_line("VRRPv2, Advertisement, vrid 88, prio 100", SOON)?;
 
@@ -70,7 +72,7 @@ fn the_macvlan_follows_the_lease_and_is_never_left_behind() -> Result<()> {
 
     let seen = observer.stop()?;
     assert_eq!(seen.duplicates(vip, Returns::AtMost(0)), []);
-    let reigns = seen.reigns(vip);
+    let reigns = seen.reply_runs(vip);
     assert!(reigns.iter().all(|reign| reign.mac == VIRTUAL), "{reigns:?}");
     let output = sniffer.output();
     let adverts = output.iter().filter(|line| line.contains("vrid 88") && !line.contains("prio 0"));

@@ -179,7 +179,7 @@ fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
         .iter()
         .filter(|duplicate| duplicate.mac != theirs && duplicate.holder != theirs)
         .collect();
-    assert!(among_ours.is_empty(), "{}: {among_ours:#?}\n{:#?}", kind.name, seen.reigns(vip));
+    assert!(among_ours.is_empty(), "{}: {among_ours:#?}\n{:#?}", kind.name, seen.reply_runs(vip));
     Ok(())
 }
 

@@ -73,13 +73,13 @@ mod tests {
     use super::*;
     use crate::frame::ArpOperation;
 
-    const GREETING: Hello = Hello { cluster: 0x0102_0304, director: NodeId(70_003), start: 80_000 };
+    const HELLO: Hello = Hello { cluster: 0x0102_0304, director: NodeId(70_003), start: 80_000 };
 
     #[test]
     fn a_hello_round_trips_and_fills_the_smallest_frame() {
-        let frame = GREETING.frame(Mac([2, 0, 0, 0, 0, 1]));
+        let frame = HELLO.frame(Mac([2, 0, 0, 0, 0, 1]));
         assert_eq!(frame.len(), 60);
-        assert_eq!(Hello::parse(&frame), Some(GREETING));
+        assert_eq!(Hello::parse(&frame), Some(HELLO));
         for length in 0..frame.len() {
             assert_eq!(Hello::parse(&frame[..length]), None, "cut at {length}");
         }
@@ -88,7 +88,7 @@ mod tests {
     /// RFC 5227, 2.1.1: a probe has no sender address, so it updates no ARP cache.
     #[test]
     fn other_hosts_see_a_hello_as_an_arp_probe_for_no_address() {
-        let arp = Arp::parse(&GREETING.frame(Mac([2, 0, 0, 0, 0, 1]))).unwrap();
+        let arp = Arp::parse(&HELLO.frame(Mac([2, 0, 0, 0, 0, 1]))).unwrap();
         assert_eq!(arp.operation, ArpOperation::Request);
         assert_eq!((arp.sender, arp.target), (Ipv4Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED));
         assert_eq!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::{Backoff, BootNanos, Check, CheckKind};
 
-use super::{Answer, Effect, Verdict};
+use super::{Effect, ProbeResult, Verdict};
 
 /// The first retry delay of a check that has never passed. It doubles up to the normal interval.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub struct Checker {
     rise: u32,
     alpha: bool,
     verdict: Option<Verdict>,
-    asked: bool,
+    probed: bool,
     effect: Effect,
     /// The number of consecutive failures.
     failures: u32,
@@ -44,7 +44,7 @@ pub struct Checker {
     /// reached the normal interval.
     early_retries: Option<u32>,
     /// The first full `delay_loop` wait is shortened by this much, to stagger the checks.
-    early: Duration,
+    stagger: Duration,
     next: BootNanos,
     suspended: bool,
 }
@@ -84,12 +84,12 @@ impl Checker {
             rise: check.rise,
             alpha,
             verdict: None,
-            asked: false,
+            probed: false,
             effect: Effect::None,
             failures: 0,
             successes: 0,
             early_retries: Some(0),
-            early,
+            stagger: early,
             next: now.after(warmup),
             suspended: false,
         }
@@ -127,8 +127,8 @@ impl Checker {
 
     /// Whether any probe has finished, even with an unknown result.
     #[must_use]
-    pub fn has_asked(&self) -> bool {
-        self.asked
+    pub fn has_probed(&self) -> bool {
+        self.probed
     }
 
     #[must_use]
@@ -150,15 +150,15 @@ impl Checker {
     }
 
     /// Records a probe's result. Returns true if the verdict or the effect changed.
-    pub fn handle_answer(&mut self, result: Answer, now: BootNanos) -> bool {
+    pub fn handle_result(&mut self, result: ProbeResult, now: BootNanos) -> bool {
         let before = (self.verdict, self.effect);
-        self.asked = true;
+        self.probed = true;
         let wait = match result {
-            Answer::Passed(effect) => self.pass(effect),
-            Answer::Failed => self.fail(),
-            Answer::Unknown => self.soon(self.delay_loop),
+            ProbeResult::Passed(effect) => self.pass(effect),
+            ProbeResult::Failed => self.fail(),
+            ProbeResult::Unknown => self.next_delay(self.delay_loop),
         };
-        let early = if wait < self.delay_loop { Duration::ZERO } else { take(&mut self.early) };
+        let early = if wait < self.delay_loop { Duration::ZERO } else { take(&mut self.stagger) };
         self.next = now.after(wait.saturating_sub(early));
         before != (self.verdict, self.effect)
     }
@@ -193,11 +193,11 @@ impl Checker {
         }
         self.verdict = Some(Verdict::Down);
         self.effect = Effect::None;
-        self.soon(self.delay_down)
+        self.next_delay(self.delay_down)
     }
 
     /// The delay until the next probe: `usual`, or a shorter backoff before the first pass.
-    fn soon(&mut self, usual: Duration) -> Duration {
+    fn next_delay(&mut self, usual: Duration) -> Duration {
         let backoff = Backoff::new(FIRST_WAIT, usual);
         let delay = self.early_retries.map_or(usual, |retries| backoff.delay(retries));
         self.early_retries =

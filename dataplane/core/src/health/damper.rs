@@ -9,7 +9,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Damping};
 
 /// The upper bound on `flaps`, since the time of each flap is stored.
-const MOST_FLAPS: u32 = 1000;
+const MAX_FLAPS: u32 = 1000;
 
 /// Counts the falls of one real server. A fall is a change from up to down.
 ///
@@ -35,7 +35,7 @@ impl Damper {
     /// Changes the settings. Earlier falls still count, and a running hold keeps its end time.
     pub fn handle_damping(&mut self, damping: Damping) {
         self.damping = damping;
-        self.forget();
+        self.trim_falls();
     }
 
     /// Records whether the checks report the server as up.
@@ -50,7 +50,7 @@ impl Damper {
         let window = millis(self.damping.window_ms);
         self.falls.retain(|fall| now.since(*fall) <= window);
         let too_many = self.falls.len() > self.flaps();
-        self.forget();
+        self.trim_falls();
         if too_many || self.until.is_some() {
             self.until = Some(now.after(millis(self.damping.hold_ms)));
         }
@@ -73,10 +73,10 @@ impl Damper {
     }
 
     fn flaps(&self) -> usize {
-        usize::try_from(self.damping.flaps.clamp(1, MOST_FLAPS)).unwrap_or(usize::MAX)
+        usize::try_from(self.damping.flaps.clamp(1, MAX_FLAPS)).unwrap_or(usize::MAX)
     }
 
-    fn forget(&mut self) {
+    fn trim_falls(&mut self) {
         let most = self.flaps().saturating_add(1);
         let surplus = self.falls.len().saturating_sub(most);
         self.falls.drain(..surplus);

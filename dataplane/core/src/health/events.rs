@@ -25,7 +25,7 @@ use std::net::SocketAddr;
 
 use leasehold_model::{Config, Overrides, RealServer, Script, Service, VirtualServer};
 
-use super::{Health, Name, Standing, has_alpha};
+use super::{Health, Name, RealServerState, has_alpha};
 
 /// The state from which all events are derived.
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +47,9 @@ pub enum Subject {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The real server entered this state.
-    Standing(Standing),
+    State(RealServerState),
     /// The quorum's initial state on this director.
-    Began,
+    Initial,
     /// The quorum was gained or lost.
     Quorum,
     /// The server was removed from the configuration.
@@ -74,7 +74,7 @@ pub struct Event {
 
 /// The last reported state of a real server or quorum, and how to report it down once removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct LastReport {
     up: bool,
     on_down: Option<Box<Script>>,
     smtp_alert: Option<bool>,
@@ -82,15 +82,15 @@ pub(super) struct Told {
 
 /// The last reported states of one virtual server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Page {
-    pub(super) real: BTreeMap<SocketAddr, Told>,
-    quorum: Option<Told>,
+pub(super) struct ServerReports {
+    pub(super) real: BTreeMap<SocketAddr, LastReport>,
+    quorum: Option<LastReport>,
 }
 
 /// Remembers the last reported states, and yields an event for each change.
 #[derive(Clone, Debug, Default)]
 pub struct Reporter {
-    pub(super) told: BTreeMap<Name, Page>,
+    pub(super) reported: BTreeMap<Name, ServerReports>,
     pub(super) queue: VecDeque<Event>,
 }
 
@@ -98,8 +98,8 @@ impl Reporter {
     /// Reports the virtual servers `names`, which were removed from the configuration, as down.
     pub fn handle_removed(&mut self, names: &BTreeSet<Name>) {
         for name in names {
-            let mut reports = self.told.remove(name).unwrap_or_default();
-            self.close(name, &mut reports, Cause::Removed);
+            let mut reports = self.reported.remove(name).unwrap_or_default();
+            self.report_all_down(name, &mut reports, Cause::Removed);
         }
     }
 
@@ -114,18 +114,18 @@ impl Reporter {
     /// Queues events for changes in one virtual server and all its real servers.
     pub fn handle_server(&mut self, facts: &Facts<'_>, server: &VirtualServer) {
         let configured: BTreeSet<_> = server.real_servers.iter().map(|real| real.address).collect();
-        self.turn(server.key(), |this, name, reports| {
+        self.update_reports(server.key(), |this, name, reports| {
             let gone = reports.real.extract_if(.., |address, _| !configured.contains(address));
-            let mut gone = Page { real: gone.collect(), quorum: None };
-            this.close(name, &mut gone, Cause::Removed);
+            let mut gone = ServerReports { real: gone.collect(), quorum: None };
+            this.report_all_down(name, &mut gone, Cause::Removed);
             if server.omega && !facts.served.contains(name) {
-                this.close(name, reports, Cause::GivenUp);
+                this.report_all_down(name, reports, Cause::GivenUp);
                 return;
             }
             for real in &server.real_servers {
-                this.tell_real_server(facts, server, real, name, reports);
+                this.report_real_server(facts, server, real, name, reports);
             }
-            this.tell_quorum(facts, server, name, reports);
+            this.report_quorum(facts, server, name, reports);
         });
     }
 
@@ -141,9 +141,9 @@ impl Reporter {
         if server.omega && !facts.served.contains(&name) {
             return;
         }
-        self.turn(name, |this, name, reports| {
-            this.tell_real_server(facts, server, real, name, reports);
-            this.tell_quorum(facts, server, name, reports);
+        self.update_reports(name, |this, name, reports| {
+            this.report_real_server(facts, server, real, name, reports);
+            this.report_quorum(facts, server, name, reports);
         });
     }
 
@@ -152,21 +152,25 @@ impl Reporter {
         self.queue.pop_front()
     }
 
-    fn turn(&mut self, name: Name, change: impl FnOnce(&mut Self, &Name, &mut Page)) {
-        let mut reports = self.told.remove(&name).unwrap_or_default();
+    fn update_reports(
+        &mut self,
+        name: Name,
+        change: impl FnOnce(&mut Self, &Name, &mut ServerReports),
+    ) {
+        let mut reports = self.reported.remove(&name).unwrap_or_default();
         change(self, &name, &mut reports);
-        self.told.insert(name, reports);
+        self.reported.insert(name, reports);
     }
 
-    fn tell_real_server(
+    fn report_real_server(
         &mut self,
         facts: &Facts<'_>,
         server: &VirtualServer,
         real: &RealServer,
         name: &Name,
-        reports: &mut Page,
+        reports: &mut ServerReports,
     ) {
-        let state = facts.health.effective(server, real, facts.overrides).standing;
+        let state = facts.health.effective(server, real, facts.overrides).state;
         let last = reports.real.get(&real.address).map(|report| report.up);
         let Some(up) = next(last, state) else { return };
         // A server's initial up state is reported only with `alpha`.
@@ -176,21 +180,21 @@ impl Reporter {
                 server: name.clone(),
                 subject: Subject::RealServer(real.address),
                 up,
-                cause: Cause::Standing(state),
+                cause: Cause::State(state),
                 script: script.clone(),
                 smtp_alert: real.smtp_alert,
             });
         }
         let (on_down, smtp_alert) = (real.notify_down.clone().map(Box::new), real.smtp_alert);
-        reports.real.insert(real.address, Told { up, on_down, smtp_alert });
+        reports.real.insert(real.address, LastReport { up, on_down, smtp_alert });
     }
 
-    fn tell_quorum(
+    fn report_quorum(
         &mut self,
         facts: &Facts<'_>,
         server: &VirtualServer,
         name: &Name,
-        reports: &mut Page,
+        reports: &mut ServerReports,
     ) {
         let up = facts.health.has_quorum(server);
         let last = reports.quorum.as_ref().map(|report| report.up);
@@ -200,17 +204,17 @@ impl Reporter {
                 server: name.clone(),
                 subject: Subject::VirtualServer,
                 up,
-                cause: if last.is_none() { Cause::Began } else { Cause::Quorum },
+                cause: if last.is_none() { Cause::Initial } else { Cause::Quorum },
                 script: script.clone(),
                 smtp_alert: server.smtp_alert,
             });
         }
         let (on_down, smtp_alert) = (server.quorum_down.clone().map(Box::new), server.smtp_alert);
-        reports.quorum = Some(Told { up, on_down, smtp_alert });
+        reports.quorum = Some(LastReport { up, on_down, smtp_alert });
     }
 
     /// Reports as down every server in `reports` that was last reported up.
-    fn close(&mut self, name: &Name, reports: &mut Page, cause: Cause) {
+    fn report_all_down(&mut self, name: &Name, reports: &mut ServerReports, cause: Cause) {
         let real = reports.real.iter_mut().map(|(at, report)| (Subject::RealServer(*at), report));
         let quorum = reports.quorum.iter_mut().map(|report| (Subject::VirtualServer, report));
         for (subject, report) in real.chain(quorum) {
@@ -229,11 +233,11 @@ impl Reporter {
 }
 
 /// Whether to report the server as up. `None`: its state is not known yet.
-fn next(last: Option<bool>, state: Standing) -> Option<bool> {
+fn next(last: Option<bool>, state: RealServerState) -> Option<bool> {
     match state {
-        Standing::Up | Standing::Drained => Some(true),
-        Standing::Failed | Standing::Held | Standing::Disabled => Some(false),
-        Standing::Unproven => last.map(|_| false),
+        RealServerState::Up | RealServerState::Drained => Some(true),
+        RealServerState::Failed | RealServerState::Held | RealServerState::Disabled => Some(false),
+        RealServerState::Unproven => last.map(|_| false),
     }
 }
 
@@ -242,13 +246,13 @@ impl Event {
     #[must_use]
     pub fn mail_subject(&self) -> String {
         let Self { server, subject, .. } = self;
-        let server = server_words(server);
+        let server = format_virtual_server(server);
         match subject {
             Subject::RealServer(at) => {
-                let real = real_words(*at, &self.server);
-                format!("Realserver {real} of virtual server {server} - {}", self.word())
+                let real = format_real_server(*at, &self.server);
+                format!("Realserver {real} of virtual server {server} - {}", self.state_name())
             }
-            Subject::VirtualServer => format!("Virtualserver {server} - {}", self.word()),
+            Subject::VirtualServer => format!("Virtualserver {server} - {}", self.state_name()),
         }
     }
 
@@ -257,11 +261,11 @@ impl Event {
     pub fn is_last(&self) -> bool {
         match self.cause {
             Cause::Removed => true,
-            Cause::Standing(_) | Cause::Began | Cause::Quorum | Cause::GivenUp => false,
+            Cause::State(_) | Cause::Initial | Cause::Quorum | Cause::GivenUp => false,
         }
     }
 
-    fn word(&self) -> &'static str {
+    fn state_name(&self) -> &'static str {
         if self.up { "UP" } else { "DOWN" }
     }
 }
@@ -269,13 +273,13 @@ impl Event {
 impl fmt::Display for Event {
     /// The line written to a FIFO, without the newline (`notify_fifo_rs`, `notify_fifo_vs`).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let server = server_words(&self.server);
+        let server = format_virtual_server(&self.server);
         match self.subject {
             Subject::RealServer(at) => {
-                let real = real_words(at, &self.server);
-                write!(f, "RS {real} {server} {}", self.word())
+                let real = format_real_server(at, &self.server);
+                write!(f, "RS {real} {server} {}", self.state_name())
             }
-            Subject::VirtualServer => write!(f, "VS {server} {}", self.word()),
+            Subject::VirtualServer => write!(f, "VS {server} {}", self.state_name()),
         }
     }
 }
@@ -283,12 +287,12 @@ impl fmt::Display for Event {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Standing(Standing::Up | Standing::Drained) => "its checks pass",
-            Self::Standing(Standing::Unproven) => "its checks have not passed yet",
-            Self::Standing(Standing::Failed) => "a health check failed",
-            Self::Standing(Standing::Held) => "it went up and down too often",
-            Self::Standing(Standing::Disabled) => "an operator disabled it",
-            Self::Began => "initial state on this director",
+            Self::State(RealServerState::Up | RealServerState::Drained) => "its checks pass",
+            Self::State(RealServerState::Unproven) => "its checks have not passed yet",
+            Self::State(RealServerState::Failed) => "a health check failed",
+            Self::State(RealServerState::Held) => "it went up and down too often",
+            Self::State(RealServerState::Disabled) => "an operator disabled it",
+            Self::Initial => "initial state on this director",
             Self::Quorum => "the total weight of the healthy real servers changed",
             Self::Removed => "it was removed from the configuration",
             Self::GivenUp => "this director stopped serving it",
@@ -297,9 +301,9 @@ impl fmt::Display for Cause {
 }
 
 /// Formats a virtual server as keepalived does (`format_vs` in `check_data.c`).
-fn server_words((service, protocol): &Name) -> String {
+fn format_virtual_server((service, protocol): &Name) -> String {
     match service {
-        Service::Address(at) => trio(*at, protocol.name()),
+        Service::Address(at) => format_endpoint(*at, protocol.name()),
         Service::Fwmark(fwmark) => format!("FWM {}", fwmark.mark),
         // A virtual server group has no port of its own.
         Service::Group(name) => format!("[{name}]:0"),
@@ -307,13 +311,13 @@ fn server_words((service, protocol): &Name) -> String {
 }
 
 /// Formats a real server as keepalived does (`format_rs`).
-fn real_words(at: SocketAddr, (service, protocol): &Name) -> String {
+fn format_real_server(at: SocketAddr, (service, protocol): &Name) -> String {
     match service {
-        Service::Fwmark(_) => trio(at, "none"),
-        Service::Address(_) | Service::Group(_) => trio(at, protocol.name()),
+        Service::Fwmark(_) => format_endpoint(at, "none"),
+        Service::Address(_) | Service::Group(_) => format_endpoint(at, protocol.name()),
     }
 }
 
-fn trio(at: SocketAddr, protocol: &str) -> String {
+fn format_endpoint(at: SocketAddr, protocol: &str) -> String {
     format!("[{}]:{protocol}:{}", at.ip(), at.port())
 }

@@ -19,25 +19,25 @@ pub type Findings = BTreeMap<(Name, SocketAddr), Finding>;
 
 /// The current state of one check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Said {
+pub struct CheckState {
     /// `None`: the check has no verdict yet.
     pub verdict: Option<Verdict>,
     pub effect: Effect,
     /// The check must pass before the real server counts as up.
     pub alpha: bool,
     /// See [`Checker::has_probed`].
-    pub asked: bool,
+    pub probed: bool,
 }
 
 impl Finding {
     /// Combines the checks of one real server. The server is down if any check is down. Otherwise
     /// it has no verdict until every `alpha` check has a verdict.
     #[must_use]
-    pub fn of(checks: impl IntoIterator<Item = Said>) -> Self {
+    pub fn of(checks: impl IntoIterator<Item = CheckState>) -> Self {
         let (mut up, mut down, mut unproven) = (false, false, false);
         let mut adjustment = Adjustment::default();
         let mut complete = true;
-        for Said { verdict, effect, alpha, asked } in checks {
+        for CheckState { verdict, effect, alpha, probed: asked } in checks {
             complete &= asked;
             match verdict {
                 Some(Verdict::Up) => up = true,
@@ -61,13 +61,13 @@ impl From<Verdict> for Finding {
     }
 }
 
-impl From<&Checker> for Said {
+impl From<&Checker> for CheckState {
     fn from(checker: &Checker) -> Self {
         Self {
             verdict: checker.verdict(),
             effect: checker.effect(),
             alpha: checker.is_alpha(),
-            asked: checker.has_asked(),
+            probed: checker.has_probed(),
         }
     }
 }

@@ -5,12 +5,12 @@
 //! servers and quorums, and [`Reporter`] reports each change once. The rules are keepalived's
 //! (`keepalived/check/` in its source), except where noted.
 
-mod answer;
 mod checker;
 mod damper;
 mod events;
 mod finding;
-mod standing;
+mod probe_result;
+mod state;
 mod suspend;
 mod view;
 pub mod wire;
@@ -20,12 +20,12 @@ mod tests;
 
 use leasehold_model::{Check, RealServer, ServerKey, VirtualServer};
 
-pub use answer::{Adjustment, Answer, Effect};
 pub use checker::Checker;
 pub use damper::Damper;
 pub use events::{Cause, Event, Facts, Reporter, Subject};
-pub use finding::{Finding, Findings, Said};
-pub use standing::{Effective, Standing};
+pub use finding::{CheckState, Finding, Findings};
+pub use probe_result::{Adjustment, Effect, ProbeResult};
+pub use state::{Effective, RealServerState};
 pub use suspend::{served, suspended};
 pub use view::Health;
 

@@ -15,7 +15,7 @@ pub fn served(
     groups: &BTreeMap<String, GroupId>,
     open: &BTreeSet<GroupId>,
 ) -> BTreeSet<Name> {
-    let homes = config.homes();
+    let homes = config.vip_index();
     let is_open = |instance: Option<&str>| {
         instance.and_then(|name| groups.get(name)).is_some_and(|group| open.contains(group))
     };
@@ -39,7 +39,7 @@ pub fn suspended(
     groups: &BTreeMap<String, GroupId>,
     open: &BTreeSet<GroupId>,
 ) -> BTreeSet<Name> {
-    let homes = config.homes();
+    let homes = config.vip_index();
     let mut names = BTreeSet::new();
     for server in config.virtual_servers.iter().filter(|server| server.ha_suspend) {
         let mut addresses = 0;

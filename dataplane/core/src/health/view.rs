@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use leasehold_model::{BootNanos, Config, Keyed, Overrides, RealServer, Sorted, VirtualServer};
 
-use super::standing::said;
+use super::state::override_for;
 use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
 
 /// The health of every configured real server. An unchecked server is up, as in keepalived, unless
@@ -20,41 +20,41 @@ use super::{Damper, Effective, Finding, Findings, Name, Verdict, has_alpha};
 /// which may be newer than this view when the kernel's table is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    pub(super) servers: Sorted<View>,
+    pub(super) servers: Sorted<VirtualServerHealth>,
     /// When the hold of each damped real server ends.
     pub(super) holds: BTreeSet<(BootNanos, Name, SocketAddr)>,
 }
 
 /// The health of one virtual server and its real servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct View {
+pub(super) struct VirtualServerHealth {
     name: Name,
     /// The values are boxed, because a `BTreeMap` allocates space for 11 entries even if it holds
     /// one.
-    pub(super) real: BTreeMap<SocketAddr, Box<Known>>,
+    pub(super) real: BTreeMap<SocketAddr, Box<RealServerHealth>>,
     /// The sum of the real servers' effective weights.
     live: u64,
     /// The sum of the configured weights of the real servers that are not pending.
     total: u64,
     /// The number of pending real servers.
-    trials: usize,
+    pending_count: usize,
     quorum: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct RealServerHealth {
     finding: Finding,
     /// The checks' verdict, or the configured initial state until there is one.
     up: bool,
     /// The server is new, and gets no traffic until it has passed its checks.
-    on_trial: bool,
+    pending: bool,
     /// `None`: no flap damping is configured.
     pub(super) damper: Option<Damper>,
     /// The weight that this server contributes to `View::live`.
     counted: u64,
 }
 
-impl Keyed for View {
+impl Keyed for VirtualServerHealth {
     type Key = Name;
 
     fn key(&self) -> Name {
@@ -62,27 +62,27 @@ impl Keyed for View {
     }
 }
 
-impl Known {
+impl RealServerHealth {
     fn new(server: &VirtualServer, real: &RealServer, others_serve: bool) -> Self {
         let pending = others_serve && !real.checks.is_empty();
         let up = !pending && !has_alpha(server, real);
-        Self { finding: Finding::default(), up, on_trial: pending, damper: None, counted: 0 }
+        Self { finding: Finding::default(), up, pending, damper: None, counted: 0 }
     }
 
     /// Records `finding`. If replaced checks have no verdict yet, a server that was up stays up
     /// (`migrate_checkers` of `ipwrapper.c`).
-    fn find(&mut self, server: &VirtualServer, real: &RealServer, finding: Finding) {
+    fn record(&mut self, server: &VirtualServer, real: &RealServer, finding: Finding) {
         self.finding = finding;
-        self.on_trial &= !finding.complete && finding.verdict != Some(Verdict::Down);
-        self.judge(server, real);
+        self.pending &= !finding.complete && finding.verdict != Some(Verdict::Down);
+        self.update_up(server, real);
     }
 
-    fn judge(&mut self, server: &VirtualServer, real: &RealServer) {
+    fn update_up(&mut self, server: &VirtualServer, real: &RealServer) {
         let up = match self.finding.verdict {
             Some(verdict) => verdict == Verdict::Up,
             None => self.up || !has_alpha(server, real),
         };
-        self.up = up && !self.on_trial;
+        self.up = up && !self.pending;
     }
 
     fn is_held(&self) -> bool {
@@ -94,34 +94,34 @@ impl Known {
     }
 }
 
-impl View {
+impl VirtualServerHealth {
     /// Within the hysteresis band, a new virtual server starts with its quorum met. keepalived
     /// differs: after a restart it may use the sorry server while other directors use real servers.
     fn new(
         server: &VirtualServer,
         before: Option<bool>,
-        real: BTreeMap<SocketAddr, Box<Known>>,
+        real: BTreeMap<SocketAddr, Box<RealServerHealth>>,
         overrides: &Overrides,
     ) -> Self {
         let (name, quorum) = (server.key(), before.unwrap_or(true));
-        let mut view = Self { name, real, live: 0, total: 0, trials: 0, quorum };
+        let mut view = Self { name, real, live: 0, total: 0, pending_count: 0, quorum };
         view.count_all(server, overrides);
         view
     }
 
     fn count_all(&mut self, server: &VirtualServer, overrides: &Overrides) {
-        (self.live, self.total, self.trials) = (0, 0, 0);
+        (self.live, self.total, self.pending_count) = (0, 0, 0);
         for real in &server.real_servers {
             let Some(known) = self.real.get_mut(&real.address) else { continue };
             known.counted = u64::from(effective(server, real, known, overrides).weight);
             self.live += known.counted;
-            if known.on_trial {
-                self.trials += 1;
+            if known.pending {
+                self.pending_count += 1;
             } else {
                 self.total += u64::from(real.weight);
             }
         }
-        self.settle(server, overrides);
+        self.update_pending_and_quorum(server, overrides);
     }
 
     /// Updates `live` and the quorum for one real server's new effective weight.
@@ -137,21 +137,21 @@ impl View {
             let before = std::mem::replace(&mut known.counted, counted);
             self.live = self.live - before + counted;
         }
-        self.settle(server, overrides);
+        self.update_pending_and_quorum(server, overrides);
     }
 
     /// Updates the quorum. Pending servers stop waiting if no real server is serving and there is
     /// no sorry server.
-    fn settle(&mut self, server: &VirtualServer, overrides: &Overrides) {
-        if self.trials == 0 || self.live > 0 || server.sorry_server.is_some() {
-            self.judge_quorum(server);
+    fn update_pending_and_quorum(&mut self, server: &VirtualServer, overrides: &Overrides) {
+        if self.pending_count == 0 || self.live > 0 || server.sorry_server.is_some() {
+            self.update_quorum(server);
             return;
         }
         for real in &server.real_servers {
-            let known = self.real.get_mut(&real.address).filter(|known| known.on_trial);
+            let known = self.real.get_mut(&real.address).filter(|known| known.pending);
             if let Some(known) = known {
-                known.on_trial = false;
-                known.judge(server, real);
+                known.pending = false;
+                known.update_up(server, real);
             }
         }
         self.count_all(server, overrides);
@@ -164,7 +164,7 @@ impl View {
     /// Unlike in keepalived, the threshold for gaining the quorum is also capped at that sum, so it
     /// can always be reached. Pending servers are not in the sum, so adding servers never loses a
     /// quorum.
-    fn judge_quorum(&mut self, server: &VirtualServer) {
+    fn update_quorum(&mut self, server: &VirtualServer) {
         let total = self.total.max(1);
         let quorum = u64::from(server.quorum).clamp(1, total);
         let slack = u64::from(server.hysteresis).min(quorum - 1);
@@ -218,15 +218,15 @@ impl Health {
             let mut all = BTreeMap::new();
             for real in &server.real_servers {
                 let before = known.remove(&real.address);
-                let mut entry =
-                    before.unwrap_or_else(|| Known::new(server, real, others_serve).into());
+                let mut entry = before
+                    .unwrap_or_else(|| RealServerHealth::new(server, real, others_serve).into());
                 let place = (name.clone(), real.address);
-                entry.find(server, real, findings.get(&place).copied().unwrap_or_default());
+                entry.record(server, real, findings.get(&place).copied().unwrap_or_default());
                 entry.damper = damper(server, &entry, now);
                 self.holds.extend(entry.hold().map(|until| (until, place.0, place.1)));
                 all.insert(real.address, entry);
             }
-            self.servers.put(View::new(server, quorum, all, overrides));
+            self.servers.put(VirtualServerHealth::new(server, quorum, all, overrides));
         }
     }
 
@@ -254,8 +254,8 @@ impl Health {
         let Some(known) = view.real.get_mut(&real.address) else { return false };
         let before = effective(server, real, known, overrides);
         let (hold, was) = (known.hold(), (known.up, known.is_held()));
-        let pending = known.on_trial;
-        known.find(server, real, finding);
+        let pending = known.pending;
+        known.record(server, real, finding);
         if let Some(damper) = &mut known.damper {
             damper.handle_state(known.up, now);
         }
@@ -263,8 +263,8 @@ impl Health {
         let after = effective(server, real, known, overrides);
         let moved = was != (known.up, known.is_held());
         let quorum = view.quorum;
-        if pending && !known.on_trial {
-            view.trials -= 1;
+        if pending && !known.pending {
+            view.pending_count -= 1;
             view.total += u64::from(real.weight);
         }
         view.count(server, real.address, after, overrides);
@@ -330,13 +330,13 @@ impl Health {
         }
         // The configuration is newer than this view: use the state that the server will start in.
         let others_serve = view.is_some_and(|view| view.is_served(server));
-        effective(server, real, &Known::new(server, real, others_serve), overrides)
+        effective(server, real, &RealServerHealth::new(server, real, others_serve), overrides)
     }
 
     /// Whether the real server would be up without any operator override.
     #[must_use]
     pub fn is_up(&self, server: &VirtualServer, real: &RealServer) -> bool {
-        self.effective(server, real, &Overrides::new()).standing.is_up()
+        self.effective(server, real, &Overrides::new()).state.is_up()
     }
 
     /// Whether the quorum is met. If not, the sorry server, if there is one, serves alone.
@@ -349,15 +349,15 @@ impl Health {
 fn effective(
     server: &VirtualServer,
     real: &RealServer,
-    known: &Known,
+    known: &RealServerHealth,
     overrides: &Overrides,
 ) -> Effective {
-    let overridden = said(overrides, server, real.address);
+    let overridden = override_for(overrides, server, real.address);
     Effective::of(real, known.finding, known.up, known.is_held(), overridden)
 }
 
 /// The server's existing damper, or a new one, updated with its current state.
-fn damper(server: &VirtualServer, known: &Known, now: BootNanos) -> Option<Damper> {
+fn damper(server: &VirtualServer, known: &RealServerHealth, now: BootNanos) -> Option<Damper> {
     let damping = server.damping?;
     let mut damper = known.damper.clone().unwrap_or_else(|| Damper::new(damping, known.up));
     damper.handle_damping(damping);

@@ -135,7 +135,7 @@ pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
 /// The VIPs that are present only as the machine's own addresses. Renewing such an address would
 /// give it our lifetime, and it would expire with the lease.
 #[must_use]
-pub fn lent(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
+pub fn served_by_own(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     let wanted = by_vip(desired);
     let (mut ours, mut served) = (BTreeSet::new(), BTreeSet::new());
     for bound in actual {

@@ -72,8 +72,8 @@ impl Announcements {
 
     /// Announces the VIPs again, because neighbours may have cached another MAC address: a link
     /// came back up, or another router advertised.
-    pub fn handle_doubt(&mut self, doubted: &[Announced<'_>], now: BootNanos) {
-        self.schedule(doubted, now, doubt);
+    pub fn handle_reannounce(&mut self, doubted: &[Announced<'_>], now: BootNanos) {
+        self.schedule(doubted, now, reannounce);
     }
 
     /// The VIPs to announce now, with one entry per announcement. VIPs not in `held` are dropped.
@@ -127,7 +127,7 @@ fn takeover(garp: &Garp, usual: &[Duration]) -> Bursts {
     plan
 }
 
-fn doubt(garp: &Garp, usual: &[Duration]) -> Bursts {
+fn reannounce(garp: &Garp, usual: &[Duration]) -> Bursts {
     let repeat = garp.lower_prio_repeat.or(garp.master_repeat);
     bursts(repeat, garp.lower_prio_delay_s.or(garp.master_delay_s), usual)
 }
@@ -158,7 +158,7 @@ mod tests {
 
     const SIX: Zoned = Zoned { address: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), zone: 0 };
 
-    fn one(vip: Zoned, garp: Garp) -> Announced<'static> {
+    fn announced(vip: Zoned, garp: Garp) -> Announced<'static> {
         Announced { vip, interface: "eth0", garp, apart: Duration::ZERO }
     }
 
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn by_default_an_announcement_is_repeated_four_times() {
         let mut all = Announcements::default();
-        all.handle_taken(&[one(A, Garp::default())], at(0));
+        all.handle_taken(&[announced(A, Garp::default())], at(0));
         assert_eq!(sent(&mut all, 60_000), [(100, 1), (500, 1), (2000, 1), (5000, 1)]);
     }
 
@@ -189,10 +189,10 @@ mod tests {
     fn garp_options_produce_keepaliveds_bursts() {
         let mut all = Announcements::default();
         let garp = Garp { master_repeat: Some(3), ..Garp::default() };
-        all.handle_taken(&[one(A, garp)], at(0));
+        all.handle_taken(&[announced(A, garp)], at(0));
         assert_eq!(sent(&mut all, 60_000), [(0, 2), (5000, 3)], "the first is out already");
         let garp = Garp { master_delay_s: Some(0), ..Garp::default() };
-        all.handle_taken(&[one(A, garp)], at(0));
+        all.handle_taken(&[announced(A, garp)], at(0));
         assert_eq!(sent(&mut all, 60_000), [(0, 4)], "0 is no second burst");
     }
 
@@ -200,14 +200,15 @@ mod tests {
     fn a_refresh_repeats_while_the_vip_is_held() {
         let mut all = Announcements::default();
         let refresh = Some(10);
-        let garp = Garp { master_refresh_s: refresh, master_refresh_repeat: Some(2), ..silent() };
-        all.handle_taken(&[one(A, garp)], at(0));
+        let garp =
+            Garp { master_refresh_s: refresh, master_refresh_repeat: Some(2), ..no_repeats() };
+        all.handle_taken(&[announced(A, garp)], at(0));
         assert_eq!(sent(&mut all, 30_000), [(10_000, 2), (20_000, 2), (30_000, 2)]);
         assert_eq!(all.take_due(&[B].into(), at(40_000)), Vec::<Zoned>::new());
         assert_eq!(all.poll_timeout(), None);
     }
 
-    fn silent() -> Garp {
+    fn no_repeats() -> Garp {
         Garp { master_delay_s: Some(0), master_repeat: Some(1), ..Garp::default() }
     }
 
@@ -216,7 +217,7 @@ mod tests {
         let mut all = Announcements::default();
         let garp = Garp { master_delay_s: Some(0), master_repeat: Some(2), ..Garp::default() };
         let apart = Duration::from_millis(10);
-        let both = [A, B].map(|address| Announced { apart, ..one(address, garp) });
+        let both = [A, B].map(|address| Announced { apart, ..announced(address, garp) });
         all.handle_taken(&both, at(0));
         assert_eq!(sent(&mut all, 1000), [(0, 1), (10, 1)]);
     }
@@ -224,22 +225,22 @@ mod tests {
     #[test]
     fn overdue_announcements_are_dropped() {
         let mut all = Announcements::default();
-        all.handle_taken(&[one(A, Garp::default())], at(0));
+        all.handle_taken(&[announced(A, Garp::default())], at(0));
         assert_eq!(all.take_due(&[A].into(), at(5500)), [A], "the last one alone");
     }
 
     #[test]
     fn another_routers_advert_triggers_announcements_at_once() {
         let mut all = Announcements::default();
-        let garp = Garp { lower_prio_repeat: Some(2), lower_prio_delay_s: Some(0), ..silent() };
-        all.handle_doubt(&[one(A, garp)], at(0));
+        let garp = Garp { lower_prio_repeat: Some(2), lower_prio_delay_s: Some(0), ..no_repeats() };
+        all.handle_reannounce(&[announced(A, garp)], at(0));
         assert_eq!(sent(&mut all, 60_000), [(0, 2)]);
     }
 
     #[test]
     fn an_ipv6_address_is_announced_three_times() {
         let mut all = Announcements::default();
-        all.handle_taken(&[one(SIX, Garp::default())], at(0));
+        all.handle_taken(&[announced(SIX, Garp::default())], at(0));
         assert_eq!(sent(&mut all, 60_000), [(1000, 1), (2000, 1)]);
     }
 }

@@ -5,7 +5,7 @@
 
 mod address;
 mod announce;
-mod home;
+mod local_network;
 mod macvlan;
 mod route;
 mod route_lookup;
@@ -13,10 +13,14 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use address::{AddressOp, Binding, Bound, ahead_of_own, diff, lent, missing, scope_number};
+pub use address::{
+    AddressOp, Binding, Bound, ahead_of_own, diff, missing, scope_number, served_by_own,
+};
 pub use announce::{Announced, Announcements};
-pub use home::{Home, homes};
+pub use local_network::{LocalNetwork, local_networks};
 pub use macvlan::Macvlan;
 pub use route::{KernelRoute, KernelRule, Routing, RoutingOps, routing_diff};
-pub use route_lookup::{ClientRoutes, RouteLookup, Shortfall, beside, elsewhere};
+pub use route_lookup::{
+    ClientRoutes, RouteLookup, RoutingProblem, neighbour_address, remote_address,
+};
 pub use source::{SourceChoice, SourceTable};

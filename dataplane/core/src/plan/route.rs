@@ -123,7 +123,7 @@ impl KernelRoute {
 
     /// The route's key: the kernel holds one route per key.
     #[must_use]
-    pub fn place(&self) -> (Family, Option<Network>, u32, u32) {
+    pub fn key(&self) -> (Family, Option<Network>, u32, u32) {
         (self.family, self.to, self.table, self.metric)
     }
 
@@ -163,11 +163,11 @@ impl KernelRule {
 pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
     let mut places = BTreeSet::new();
     // Of several routes with the same key, the first wins.
-    let wanted = desired.routes.iter().filter(|route| places.insert(route.place()));
-    let (gone, new) = parted(wanted, &actual.routes, KernelRoute::is);
+    let wanted = desired.routes.iter().filter(|route| places.insert(route.key()));
+    let (gone, new) = partition(wanted, &actual.routes, KernelRoute::is);
     let mut rules = BTreeSet::new();
     let wanted = desired.rules.iter().filter(|rule| rules.insert(*rule));
-    let (gone_rules, new_rules) = parted(wanted, &actual.rules, KernelRule::is);
+    let (gone_rules, new_rules) = partition(wanted, &actual.rules, KernelRule::is);
     RoutingOps {
         remove: Routing { routes: gone, rules: gone_rules },
         add: Routing { routes: new, rules: new_rules },
@@ -175,7 +175,7 @@ pub fn routing_diff(desired: &Routing, actual: &Routing) -> RoutingOps {
 }
 
 /// Returns the entries of `actual` that are not wanted, and the wanted entries that are missing.
-fn parted<'a, T: Clone + 'a>(
+fn partition<'a, T: Clone + 'a>(
     wanted: impl Iterator<Item = &'a T>,
     actual: &[T],
     is: impl Fn(&T, &T) -> bool,
@@ -212,7 +212,7 @@ mod tests {
         }
     }
 
-    fn wish(route: Route) -> KernelRoute {
+    fn desired_route(route: Route) -> KernelRoute {
         Routing::of(&instance(vec![route], vec![]), "d1").routes.remove(0)
     }
 
@@ -222,14 +222,18 @@ mod tests {
 
     #[test]
     fn omitted_attributes_get_the_kernels_defaults() {
-        let v4 = wish(over("10.0.0.1"));
+        let v4 = desired_route(over("10.0.0.1"));
         assert_eq!((v4.family, v4.table, v4.metric, v4.scope), (Family::Inet, MAIN, 0, 0));
-        let on_link = wish(Route { dev: Some("eth9".into()), ..Route::default() });
+        let on_link = desired_route(Route { dev: Some("eth9".into()), ..Route::default() });
         assert_eq!((on_link.scope, on_link.dev.as_deref()), (253, Some("eth9")));
-        let v6 = wish(Route { to: network("::/0"), dev: Some("eth9".into()), ..Route::default() });
+        let v6 = desired_route(Route {
+            to: network("::/0"),
+            dev: Some("eth9".into()),
+            ..Route::default()
+        });
         assert_eq!((v6.family, v6.to, v6.metric, v6.scope), (Family::Inet6, None, METRIC_V6, 0));
         let hole = Route { kind: RouteKind::Blackhole, dev: Some("lo".into()), ..Route::default() };
-        assert_eq!((wish(hole.clone()).dev, wish(hole).scope), (None, 0));
+        assert_eq!((desired_route(hole.clone()).dev, desired_route(hole).scope), (None, 0));
     }
 
     #[test]
@@ -244,7 +248,7 @@ mod tests {
 
     #[test]
     fn only_the_difference_is_requested() {
-        let route = wish(over("10.0.0.1"));
+        let route = desired_route(over("10.0.0.1"));
         let there = KernelRoute { dev: Some("eth0".into()), ..route.clone() };
         let rule = KernelRule::of(&Rule { table: 7, ..Rule::default() }, &String::clone);
         let ruled = KernelRule { priority: Some(32765), ..rule.clone() };
@@ -264,8 +268,8 @@ mod tests {
 
     #[test]
     fn the_first_route_with_a_key_wins() {
-        let (first, second) = (wish(over("10.0.0.1")), wish(over("10.0.0.2")));
-        let third = wish(Route { metric: Some(5), ..over("10.0.0.2") });
+        let (first, second) = (desired_route(over("10.0.0.1")), desired_route(over("10.0.0.2")));
+        let third = desired_route(Route { metric: Some(5), ..over("10.0.0.2") });
         let routes = vec![first.clone(), second, third.clone()];
         let ops = routing_diff(&Routing { routes, rules: vec![] }, &Routing::default());
         assert_eq!(ops.add.routes, [first, third]);

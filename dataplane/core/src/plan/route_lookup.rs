@@ -19,17 +19,17 @@ pub struct RouteLookup {
 /// A routing problem that keeps a director from replying to clients, ordered from least to most
 /// severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Shortfall {
+pub enum RoutingProblem {
     /// There is no default route, so clients behind routers get no replies.
     NoDefault,
     /// The default route leaves by another interface, so strict `rp_filter` drops client packets.
     Filtered,
     /// The only route to the VIP's network is the one that binding the VIP creates.
-    Borrowed,
+    OnlyVipRoute,
     /// Replies to the VIP's network leave by another interface.
-    Detour,
+    WrongInterface,
     /// There is no route to any client.
-    Nothing,
+    NoRoute,
 }
 
 /// One director's routes to the clients of a VIP on the interface with index `index`.
@@ -38,12 +38,12 @@ pub struct ClientRoutes {
     pub index: u32,
     /// The interface has one of the machine's own addresses in the VIP's network. If the subnet
     /// route is missing, it is restored while the VIP is held ([`super::local_networks`]).
-    pub at_home: bool,
+    pub has_own_address: bool,
     /// Binding the VIP creates no subnet route.
-    pub alone: bool,
+    pub is_host_address: bool,
     /// This director holds the VIP and had no routing problem before taking it. Routes installed
     /// for the lease then count too.
-    pub here: bool,
+    pub is_held: bool,
     /// The route to another address in the VIP's network.
     pub near: Option<RouteLookup>,
     /// The route to clients behind routers.
@@ -54,31 +54,31 @@ pub struct ClientRoutes {
 
 impl ClientRoutes {
     #[must_use]
-    pub fn shortfall(&self) -> Option<Shortfall> {
+    pub fn problem(&self) -> Option<RoutingProblem> {
         // Ignore routes installed for a lease, which vanish with it, unless the VIP is held here.
         let [near, far] =
-            [self.near, self.far].map(|route| route.filter(|route| self.here || !route.ours));
+            [self.near, self.far].map(|route| route.filter(|route| self.is_held || !route.ours));
         let leaves_here =
             |route: RouteLookup| route.interface.is_none_or(|index| index == self.index);
-        if !self.at_home && !near.is_some_and(|route| self.here || leaves_here(route)) {
+        if !self.has_own_address && !near.is_some_and(|route| self.is_held || leaves_here(route)) {
             return Some(match near {
-                _ if !self.alone => Shortfall::Borrowed,
-                Some(_) => Shortfall::Detour,
-                None => Shortfall::Nothing,
+                _ if !self.is_host_address => RoutingProblem::OnlyVipRoute,
+                Some(_) => RoutingProblem::WrongInterface,
+                None => RoutingProblem::NoRoute,
             });
         }
         match far {
-            None => Some(Shortfall::NoDefault),
-            Some(route) if self.strict && !leaves_here(route) => Some(Shortfall::Filtered),
+            None => Some(RoutingProblem::NoDefault),
+            Some(route) if self.strict && !leaves_here(route) => Some(RoutingProblem::Filtered),
             Some(_) => None,
         }
     }
 }
 
-impl Shortfall {
+impl RoutingProblem {
     /// Describes the problem for `vip` on `interface`.
     #[must_use]
-    pub fn words(self, vip: IpAddr, interface: &str) -> String {
+    pub fn describe(self, vip: IpAddr, interface: &str) -> String {
         match self {
             Self::NoDefault => {
                 let family = if vip.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -88,11 +88,11 @@ impl Shortfall {
                 "net.ipv4.conf.{interface}.rp_filter is strict, and the default route uses \
                  another interface"
             ),
-            Self::Borrowed => format!("{interface} has no address in the network of {vip}"),
-            Self::Detour => {
+            Self::OnlyVipRoute => format!("{interface} has no address in the network of {vip}"),
+            Self::WrongInterface => {
                 format!("the route to the network of {vip} does not use {interface}")
             }
-            Self::Nothing => {
+            Self::NoRoute => {
                 format!(
                     "{interface} has no address in the network of {vip}, and there is no route to \
                      clients"
@@ -104,7 +104,11 @@ impl Shortfall {
 
 /// An address of `network` near `vip` that is not in `taken`. `None` if none is found.
 #[must_use]
-pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+pub fn neighbour_address(
+    vip: IpAddr,
+    network: Network,
+    taken: &BTreeSet<IpAddr>,
+) -> Option<IpAddr> {
     /// How many addresses to try: more than any one network has VIPs.
     const TRIED: u32 = 1 << 13;
     let nth = |n: u32| -> IpAddr {
@@ -118,7 +122,7 @@ pub fn beside(vip: IpAddr, network: Network, taken: &BTreeSet<IpAddr>) -> Option
 
 /// An address that represents clients behind routers. No machine has it (RFC 7600, RFC 9637).
 #[must_use]
-pub fn elsewhere(v4: bool) -> IpAddr {
+pub fn remote_address(v4: bool) -> IpAddr {
     if v4 { [192, 0, 0, 8].into() } else { [0x3fff, 0, 0, 0, 0, 0, 0, 1].into() }
 }
 
@@ -128,18 +132,18 @@ mod tests {
 
     const ETH0: u32 = 2;
     const ETH1: u32 = 3;
-    const DEFAULT: Option<RouteLookup> = way(0, ETH0);
+    const DEFAULT: Option<RouteLookup> = route_via(0, ETH0);
 
-    const fn way(prefix: u8, index: u32) -> Option<RouteLookup> {
+    const fn route_via(prefix: u8, index: u32) -> Option<RouteLookup> {
         Some(RouteLookup { prefix, interface: Some(index), ours: false })
     }
 
-    fn ways(near: Option<RouteLookup>, far: Option<RouteLookup>) -> ClientRoutes {
+    fn client_routes(near: Option<RouteLookup>, far: Option<RouteLookup>) -> ClientRoutes {
         ClientRoutes {
             index: ETH0,
-            at_home: false,
-            alone: true,
-            here: false,
+            has_own_address: false,
+            is_host_address: true,
+            is_held: false,
             near,
             far,
             strict: false,
@@ -149,45 +153,55 @@ mod tests {
     #[test]
     fn routes_installed_for_a_lease_count_only_on_the_holder() {
         let brought = DEFAULT.map(|route| RouteLookup { ours: true, ..route });
-        let routes = ways(way(24, ETH1), brought);
-        assert_eq!(routes.shortfall(), Some(Shortfall::Detour));
-        assert_eq!(ClientRoutes { here: true, ..routes }.shortfall(), None);
-        let home = ClientRoutes { at_home: true, ..routes };
-        assert_eq!(home.shortfall(), Some(Shortfall::NoDefault));
-        assert_eq!(ClientRoutes { here: true, ..home }.shortfall(), None);
+        let routes = client_routes(route_via(24, ETH1), brought);
+        assert_eq!(routes.problem(), Some(RoutingProblem::WrongInterface));
+        assert_eq!(ClientRoutes { is_held: true, ..routes }.problem(), None);
+        let home = ClientRoutes { has_own_address: true, ..routes };
+        assert_eq!(home.problem(), Some(RoutingProblem::NoDefault));
+        assert_eq!(ClientRoutes { is_held: true, ..home }.problem(), None);
     }
 
     #[test]
     fn an_address_in_the_network_or_a_route_to_it_suffices() {
-        assert_eq!(ways(way(24, ETH0), DEFAULT).shortfall(), None);
-        assert_eq!(ClientRoutes { at_home: true, ..ways(None, DEFAULT) }.shortfall(), None);
-        assert_eq!(ways(DEFAULT, DEFAULT).shortfall(), None, "a VIP of another network");
+        assert_eq!(client_routes(route_via(24, ETH0), DEFAULT).problem(), None);
+        assert_eq!(
+            ClientRoutes { has_own_address: true, ..client_routes(None, DEFAULT) }.problem(),
+            None
+        );
+        assert_eq!(client_routes(DEFAULT, DEFAULT).problem(), None, "a VIP of another network");
         let several = Some(RouteLookup { prefix: 0, interface: None, ours: false });
-        assert_eq!(ways(several, several).shortfall(), None);
+        assert_eq!(client_routes(several, several).problem(), None);
     }
 
     #[test]
     fn a_missing_route_to_the_vips_network_is_classified() {
-        assert_eq!(ways(None, None).shortfall(), Some(Shortfall::Nothing));
-        assert_eq!(ways(way(0, ETH1), way(0, ETH1)).shortfall(), Some(Shortfall::Detour));
-        let with_network = ClientRoutes { alone: false, ..ways(None, None) };
-        assert_eq!(with_network.shortfall(), Some(Shortfall::Borrowed));
+        assert_eq!(client_routes(None, None).problem(), Some(RoutingProblem::NoRoute));
+        assert_eq!(
+            client_routes(route_via(0, ETH1), route_via(0, ETH1)).problem(),
+            Some(RoutingProblem::WrongInterface)
+        );
+        let with_network = ClientRoutes { is_host_address: false, ..client_routes(None, None) };
+        assert_eq!(with_network.problem(), Some(RoutingProblem::OnlyVipRoute));
         let laid = Some(RouteLookup { prefix: 24, interface: Some(ETH0), ours: true });
         assert_eq!(
-            ways(laid, None).shortfall(),
-            Some(Shortfall::Nothing),
+            client_routes(laid, None).problem(),
+            Some(RoutingProblem::NoRoute),
             "it goes with the lease"
         );
     }
 
     #[test]
     fn clients_behind_routers_need_a_default_route_that_rp_filter_lets_them_use() {
-        let at_home = ClientRoutes { at_home: true, ..ways(way(24, ETH0), None) };
-        assert_eq!(at_home.shortfall(), Some(Shortfall::NoDefault));
-        let other = ClientRoutes { far: way(0, ETH1), ..at_home };
-        assert_eq!(other.shortfall(), None);
-        assert_eq!(ClientRoutes { strict: true, ..other }.shortfall(), Some(Shortfall::Filtered));
-        assert_eq!(ClientRoutes { strict: true, far: DEFAULT, ..other }.shortfall(), None);
+        let at_home =
+            ClientRoutes { has_own_address: true, ..client_routes(route_via(24, ETH0), None) };
+        assert_eq!(at_home.problem(), Some(RoutingProblem::NoDefault));
+        let other = ClientRoutes { far: route_via(0, ETH1), ..at_home };
+        assert_eq!(other.problem(), None);
+        assert_eq!(
+            ClientRoutes { strict: true, ..other }.problem(),
+            Some(RoutingProblem::Filtered)
+        );
+        assert_eq!(ClientRoutes { strict: true, far: DEFAULT, ..other }.problem(), None);
     }
 
     #[test]
@@ -195,7 +209,8 @@ mod tests {
         let taken = ["192.0.2.8", "192.0.2.9"].map(|text| text.parse().unwrap()).into();
         let found = |vip: &str, prefix| {
             let vip: IpAddr = vip.parse().unwrap();
-            beside(vip, Network::of(vip, prefix), &taken).map(|address| address.to_string())
+            neighbour_address(vip, Network::of(vip, prefix), &taken)
+                .map(|address| address.to_string())
         };
         assert_eq!(found("192.0.2.9", 24).as_deref(), Some("192.0.2.11"));
         assert_eq!(found("192.0.2.9", 31), None);

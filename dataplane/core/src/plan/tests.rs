@@ -92,8 +92,12 @@ fn the_machines_own_address_is_never_unbound_and_serves_where_it_is_a_vip() {
         let theirs = Bound { prefix, ..theirs.clone() };
         let wanted = std::slice::from_ref(&vip);
         assert_eq!(diff(wanted, std::slice::from_ref(&theirs), &owned), []);
-        assert_eq!(lent(wanted, std::slice::from_ref(&theirs)), owned);
-        assert_eq!(lent(wanted, &[theirs, bound(&vip)]), BTreeSet::new(), "ours is there too");
+        assert_eq!(served_by_own(wanted, std::slice::from_ref(&theirs)), owned);
+        assert_eq!(
+            served_by_own(wanted, &[theirs, bound(&vip)]),
+            BTreeSet::new(),
+            "ours is there too"
+        );
     }
     let elsewhere = Bound { interface: "eth1".to_owned(), ..theirs };
     let ops = diff(std::slice::from_ref(&vip), std::slice::from_ref(&elsewhere), &owned);

@@ -6,7 +6,7 @@ use leasehold_model::{
     Config, Family, Forward, GroupId, Overrides, RealServer, Scheduler, SorryServer, VirtualServer,
 };
 
-use crate::health::{Health, Standing};
+use crate::health::{Health, RealServerState};
 
 use super::{Key, Server, Service, Settings, Stickiness};
 
@@ -27,14 +27,14 @@ pub fn desired(
     if open.is_empty() {
         return table;
     }
-    let homes = config.homes();
+    let homes = config.vip_index();
     for server in &config.virtual_servers {
         let servers = servers(server, health, overrides);
         let serving: BTreeSet<_> = servers.iter().map(|entry| entry.address).collect();
         // An unproven server is not failed: it may still have connections from earlier.
         let failed = server.real_servers.iter().filter(|real| {
             !serving.contains(&real.address)
-                && health.effective(server, real, overrides).standing != Standing::Unproven
+                && health.effective(server, real, overrides).state != RealServerState::Unproven
         });
         let failed: Vec<_> = failed.map(|real| real.address).collect();
         for (service_match, instance) in homes.of_server(server) {
@@ -85,8 +85,8 @@ fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Ve
         .iter()
         .filter_map(|real| {
             let effective = health.effective(server, real, overrides);
-            let drained = effective.standing == Standing::Drained;
-            let serves = effective.standing.is_up() && !replaced;
+            let drained = effective.state == RealServerState::Drained;
+            let serves = effective.state.is_up() && !replaced;
             let weight = if serves { effective.weight } else { 0 };
             let stays = serves || drained || inhibited(server, real);
             stays.then(|| real_server(server, real, weight))

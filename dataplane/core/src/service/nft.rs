@@ -16,7 +16,7 @@ use super::{Key, Server, Service, Settings, Table};
 const SEED: &str = "0x1ea5e401";
 
 /// If the weights add up to more than this, servers are picked at random instead of in turn.
-const DEALT: u32 = 1024;
+const MAX_INTERLEAVED: u32 = 1024;
 
 /// Why nftables cannot serve a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,12 +174,13 @@ fn choice(settings: &Settings, vip: IpAddr, index: usize, open: &[&Server]) -> S
     let number = if hashed {
         let source = if vip.is_ipv4() { "ip saddr" } else { "ip6 saddr" };
         format!("jhash {source} mod {sum} seed {SEED}")
-    } else if sum <= DEALT {
+    } else if sum <= MAX_INTERLEAVED {
         format!("numgen inc mod {sum}")
     } else {
         format!("numgen random mod {sum}")
     };
-    let elements = if hashed || sum > DEALT { ranges(&weights) } else { dealt(&weights) };
+    let elements =
+        if hashed || sum > MAX_INTERLEAVED { ranges(&weights) } else { interleaved(&weights) };
     let to = |(numbers, nth): (String, usize)| format!("{numbers} : goto s{index}-{nth}");
     let elements: Vec<String> = elements.into_iter().map(to).collect();
     format!("{number} vmap {{ {} }}", elements.join(", "))
@@ -190,12 +191,12 @@ fn reduced(open: &[&Server], weighted: bool) -> Vec<u32> {
     if !weighted {
         return vec![1; open.len()];
     }
-    let divisor = open.iter().fold(0, |so_far, server| common(so_far, server.weight)).max(1);
+    let divisor = open.iter().fold(0, |so_far, server| gcd(so_far, server.weight)).max(1);
     open.iter().map(|server| server.weight / divisor).collect()
 }
 
-fn common(a: u32, b: u32) -> u32 {
-    if b == 0 { a } else { common(b, a % b) }
+fn gcd(a: u32, b: u32) -> u32 {
+    if b == 0 { a } else { gcd(b, a % b) }
 }
 
 /// Assigns each server a range of consecutive numbers, as long as its weight.
@@ -213,7 +214,7 @@ fn ranges(weights: &[u32]) -> Vec<(String, usize)> {
 
 /// Assigns the numbers one by one, interleaving the servers as evenly as their weights allow
 /// (smooth weighted round robin).
-fn dealt(weights: &[u32]) -> Vec<(String, usize)> {
+fn interleaved(weights: &[u32]) -> Vec<(String, usize)> {
     let sum: i64 = weights.iter().map(|weight| i64::from(*weight)).sum();
     let mut behind = vec![0_i64; weights.len()];
     let mut all = Vec::new();

@@ -13,9 +13,9 @@ pub enum Returning {
     /// Leave the sysctl alone: its value is right, or no service depends on it.
     Leave,
     /// Switch the sysctl on, so that clients of a real server of weight 0 are rescheduled.
-    Choose,
+    SwitchOn,
     /// Restore the sysctl, which Leasehold changed for its own services.
-    GiveBack,
+    Restore,
     /// The sysctl should be on, but that would affect another program's persistent services.
     Shared,
 }
@@ -27,11 +27,11 @@ pub fn returning(table: &Table, others: bool, is_on: bool, ours: bool) -> Return
     let needed = table.values().any(|service| service.settings.persistence.is_some());
     if ours {
         // If someone has switched the sysctl off since, assume that was deliberate.
-        return if needed && !others { Returning::Leave } else { Returning::GiveBack };
+        return if needed && !others { Returning::Leave } else { Returning::Restore };
     }
     match (needed && !is_on, others) {
         (false, _) => Returning::Leave,
         (true, true) => Returning::Shared,
-        (true, false) => Returning::Choose,
+        (true, false) => Returning::SwitchOn,
     }
 }

@@ -62,7 +62,7 @@ pub struct Sequence {
 
 impl Sequence {
     /// Records an authenticated sequence number from another sender.
-    pub fn hear(&mut self, sequence: u32) {
+    pub fn observe(&mut self, sequence: u32) {
         self.highest = self.highest.max(sequence);
     }
 

@@ -158,7 +158,7 @@ pub enum AhFault {
 
 /// The settings needed to decode a packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reading {
+pub struct DecodeOptions {
     /// The key for verifying an authentication header.
     pub key: Option<[u8; 8]>,
     /// Also accept a version 3 checksum over IPv4 that omits the pseudo-header. A checksum that
@@ -168,19 +168,19 @@ pub struct Reading {
 
 /// A well-formed packet whose authentication is not verified yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Opened<'a> {
+pub struct Parsed<'a> {
     received: &'a Received,
     /// The authentication header. Empty if the packet has none.
     header: &'a [u8],
     payload: &'a [u8],
     pub version: VrrpVersion,
     pub vrid: u8,
-    pub(super) auth: Seen,
+    pub(super) auth: PacketAuth,
 }
 
 /// The authentication that a packet carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum PacketAuth {
     None,
     Pass([u8; 8]),
     Ah { sequence: u32 },
@@ -190,8 +190,8 @@ pub(super) enum Seen {
 ///
 /// # Errors
 /// The first rule of RFC 9568, 7.1 (or RFC 3768, 7.1) that the packet breaks.
-pub fn decode(received: &Received, reading: Reading) -> Result<Advert, Malformed> {
-    let opened = open(received, reading.checksum_as_v2)?;
+pub fn decode(received: &Received, reading: DecodeOptions) -> Result<Advert, Malformed> {
+    let opened = parse(received, reading.checksum_as_v2)?;
     opened.verify(reading.key)?;
     Ok(opened.advert(reading.key.unwrap_or_default()))
 }
@@ -200,7 +200,7 @@ pub fn decode(received: &Received, reading: Reading) -> Result<Advert, Malformed
 ///
 /// # Errors
 /// The first rule that the packet breaks.
-pub fn open(received: &Received, checksum_as_v2: bool) -> Result<Opened<'_>, Malformed> {
+pub fn parse(received: &Received, checksum_as_v2: bool) -> Result<Parsed<'_>, Malformed> {
     let rest = received.bytes.get(received.start..).unwrap_or_default();
     let (header, payload) = if received.authenticated {
         let short = Malformed::TooShort { need: ah::HEADER + FIXED, have: rest.len() };
@@ -236,8 +236,8 @@ pub fn open(received: &Received, checksum_as_v2: bool) -> Result<Opened<'_>, Mal
     if interval_is_zero {
         return Err(Malformed::BadInterval);
     }
-    let auth = seen(version, auth_type, header, payload)?;
-    Ok(Opened { received, header, payload, version, vrid, auth })
+    let auth = packet_auth(version, auth_type, header, payload)?;
+    Ok(Parsed { received, header, payload, version, vrid, auth })
 }
 
 fn check_length(
@@ -281,21 +281,21 @@ fn check_sum(
     if right { Ok(()) } else { Err(Malformed::BadChecksum) }
 }
 
-fn seen(
+fn packet_auth(
     version: VrrpVersion,
     auth_type: u8,
     header: &[u8],
     payload: &[u8],
-) -> Result<Seen, Malformed> {
+) -> Result<PacketAuth, Malformed> {
     if version == VrrpVersion::V3 {
         let none = header.is_empty();
-        return if none { Ok(Seen::None) } else { Err(Malformed::BadAh(AhFault::Version)) };
+        return if none { Ok(PacketAuth::None) } else { Err(Malformed::BadAh(AhFault::Version)) };
     }
     match (auth_type, header.first_chunk::<12>()) {
-        (0, None) => Ok(Seen::None),
-        (1, None) => Ok(Seen::Pass(payload.last_chunk().copied().unwrap_or_default())),
+        (0, None) => Ok(PacketAuth::None),
+        (1, None) => Ok(PacketAuth::Pass(payload.last_chunk().copied().unwrap_or_default())),
         (2, Some([_, ah::LENGTH_FIELD, 0, 0, _, _, _, _, sequence @ ..])) => {
-            Ok(Seen::Ah { sequence: u32::from_be_bytes(*sequence) })
+            Ok(PacketAuth::Ah { sequence: u32::from_be_bytes(*sequence) })
         }
         (2, Some(_)) => Err(Malformed::BadAh(AhFault::Form)),
         (0 | 1, Some(_)) | (2, None) => Err(Malformed::BadAh(AhFault::Presence)),
@@ -303,13 +303,14 @@ fn seen(
     }
 }
 
-impl Opened<'_> {
+impl Parsed<'_> {
     /// Verifies the authentication header, if the packet has one.
     ///
     /// # Errors
     /// If `key` is missing, or the header does not match the key or the sender.
     pub fn verify(&self, key: Option<[u8; 8]>) -> Result<(), Malformed> {
-        let (Seen::Ah { .. }, Some((index, value))) = (self.auth, index_and_value(self.header))
+        let (PacketAuth::Ah { .. }, Some((index, value))) =
+            (self.auth, index_and_value(self.header))
         else {
             return Ok(());
         };
@@ -341,9 +342,9 @@ impl Opened<'_> {
             addresses.as_chunks::<16>().0.iter().map(|octets| IpAddr::from(*octets)).collect()
         };
         let auth = match self.auth {
-            Seen::None => Auth::None,
-            Seen::Pass(password) => Auth::Pass(password),
-            Seen::Ah { sequence } => Auth::Ah { key, sequence },
+            PacketAuth::None => Auth::None,
+            PacketAuth::Pass(password) => Auth::Pass(password),
+            PacketAuth::Ah { sequence } => Auth::Ah { key, sequence },
         };
         Advert { version: self.version, vrid, priority, interval_ms, addresses, auth }
     }

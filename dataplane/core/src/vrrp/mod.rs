@@ -8,18 +8,18 @@ mod ah;
 pub(crate) mod checksum;
 mod decode;
 mod encode;
-mod judge;
 mod router;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod validate;
 
 pub use ah::Sequence;
-pub use decode::{AhFault, Malformed, Opened, Reading, Received, decode, open};
+pub use decode::{AhFault, DecodeOptions, Malformed, Parsed, Received, decode, parse};
 pub use encode::{EncodeError, Envelope, encode};
-pub use judge::{Audience, Expected, Heard, Reason, judge};
-pub use router::{Command, Counters, Foreign, Router, Settings, Standing};
+pub use router::{Command, Counters, Foreign, LeaseState, Router, Settings};
 pub use timer::{DOWN_ADVERTS, master_down, master_down_after, skew};
+pub use validate::{Audience, Expected, Reason, Validation, validate};
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -14,17 +14,17 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, ForeignMaster};
 
-use super::{Expected, Heard, Reason, Received, judge, master_down, skew};
+use super::{Expected, Reason, Received, Validation, master_down, skew, validate};
 
 /// Rate limit on replies to adverts, which any host on the link can forge to keep us busy.
-const ANSWER_APART: Duration = Duration::from_millis(500);
+const MIN_REPLY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most routers that are remembered, since any host on the link can forge sources.
 pub(super) const SOURCES: usize = 16;
 
 /// Who holds the virtual router's lease, as far as this director knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum LeaseState {
     /// There is no leader, so the local log may be stale: an advert may come from a newer holder.
     Unknown,
     Nobody,
@@ -72,29 +72,29 @@ pub struct Settings {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub sent: u64,
-    pub heard: u64,
+    pub received: u64,
     pub dropped: BTreeMap<Reason, u64>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Router {
     settings: Settings,
-    standing: Standing,
+    lease: LeaseState,
     next_advert: Option<BootNanos>,
     pub(super) foreign: BTreeMap<IpAddr, Foreign>,
     /// The sources of adverts received while another director held the lease. That holder's last
     /// advert may arrive after the handover, so the next advert from each of these sources is
     /// ignored.
-    fellows: BTreeSet<IpAddr>,
+    holder_sources: BTreeSet<IpAddr>,
     /// The end of the initial listening period, by which any existing master has advertised.
     listens_until: Option<BootNanos>,
-    spoke: bool,
+    advertised: bool,
     /// Another program on this machine serves the addresses.
     claimed: bool,
     /// When this router last replied to a master of lower priority.
     answered: Option<BootNanos>,
     /// When this router last replied to an advert of priority 0.
-    relieved: Option<BootNanos>,
+    resignation_answered: Option<BootNanos>,
     commands: VecDeque<Command>,
     pub counters: Counters,
 }
@@ -104,15 +104,15 @@ impl Router {
     pub fn new(settings: Settings, now: BootNanos) -> Self {
         let mut router = Self {
             settings,
-            standing: Standing::Unknown,
+            lease: LeaseState::Unknown,
             next_advert: None,
             foreign: BTreeMap::new(),
-            fellows: BTreeSet::new(),
+            holder_sources: BTreeSet::new(),
             listens_until: None,
-            spoke: false,
+            advertised: false,
             claimed: false,
             answered: None,
-            relieved: None,
+            resignation_answered: None,
             commands: VecDeque::new(),
             counters: Counters::default(),
         };
@@ -145,32 +145,32 @@ impl Router {
         }
     }
 
-    pub fn handle_standing(&mut self, lease: Standing, now: BootNanos) {
-        let before = std::mem::replace(&mut self.standing, lease);
+    pub fn handle_lease_state(&mut self, lease: LeaseState, now: BootNanos) {
+        let before = std::mem::replace(&mut self.lease, lease);
         if before == lease {
             return;
         }
         match lease {
-            Standing::Another => {
+            LeaseState::Another => {
                 // The holder watches for foreign masters from now on.
                 self.foreign.clear();
-                self.fellows.clear();
+                self.holder_sources.clear();
                 self.listens_until = None;
-                self.fall_silent();
+                self.stop_advertising();
             }
-            Standing::Nobody => {
-                self.fall_silent();
-                if before == Standing::Unknown {
+            LeaseState::Nobody => {
+                self.stop_advertising();
+                if before == LeaseState::Unknown {
                     self.listen(now);
                 }
             }
-            Standing::Unknown => self.fall_silent(),
+            LeaseState::Unknown => self.stop_advertising(),
             // The lease expired, but may still be renewed.
-            Standing::Granted if before == Standing::Open => self.fall_silent(),
+            LeaseState::Granted if before == LeaseState::Open => self.stop_advertising(),
             // Advertise now, so that the foreign master has stopped by the time traffic passes.
-            Standing::Granted if self.foreign_master(now).is_some() => self.advertise(now),
-            Standing::Granted => {}
-            Standing::Open => {
+            LeaseState::Granted if self.foreign_master(now).is_some() => self.advertise(now),
+            LeaseState::Granted => {}
+            LeaseState::Open => {
                 self.listens_until = None;
                 self.advertise(now);
             }
@@ -189,10 +189,10 @@ impl Router {
     fn yield_to_claim(&mut self, now: BootNanos) {
         if let Some(source) = self.settings.source
             && self.claimed
-            && self.standing == Standing::Open
+            && self.lease == LeaseState::Open
         {
             let higher = self.settings.priority.saturating_add(1);
-            self.hear(source, higher, interval(&self.settings), now);
+            self.handle_foreign_advert(source, higher, interval(&self.settings), now);
         }
     }
 
@@ -202,42 +202,48 @@ impl Router {
         if self.settings.source == Some(received.source()) {
             return;
         }
-        let (advert, source) = match judge(&self.settings.expected, received) {
-            Heard::Dropped(reason) => return self.count(reason),
-            Heard::Advert { advert, source, note } => {
+        let (advert, source) = match validate(&self.settings.expected, received) {
+            Validation::Dropped(reason) => return self.count(reason),
+            Validation::Advert { advert, source, note } => {
                 if let Some(note) = note {
                     self.count(note);
                 }
                 (advert, source)
             }
         };
-        self.counters.heard += 1;
+        self.counters.received += 1;
         if let (super::Auth::Ah { sequence, .. }, super::Auth::Ah { sequence: highest, .. }) =
             (advert.auth, &mut self.settings.expected.auth)
         {
             *highest = sequence.max(*highest);
         }
-        match self.standing {
-            Standing::Another if self.fellows.len() < SOURCES => {
-                self.fellows.insert(source);
+        match self.lease {
+            LeaseState::Another if self.holder_sources.len() < SOURCES => {
+                self.holder_sources.insert(source);
             }
-            Standing::Another => {}
+            LeaseState::Another => {}
             // A known foreign master stays foreign, but a new source might be one of our directors.
-            Standing::Unknown if !self.foreign.contains_key(&source) => {}
-            Standing::Unknown => {
+            LeaseState::Unknown if !self.foreign.contains_key(&source) => {}
+            LeaseState::Unknown => {
                 let interval = Duration::from_millis(advert.interval_ms.into());
-                self.hear(source, advert.priority, interval, now);
+                self.handle_foreign_advert(source, advert.priority, interval, now);
             }
-            Standing::Nobody | Standing::Granted | Standing::Open
-                if self.fellows.remove(&source) => {}
-            Standing::Nobody | Standing::Granted | Standing::Open => {
+            LeaseState::Nobody | LeaseState::Granted | LeaseState::Open
+                if self.holder_sources.remove(&source) => {}
+            LeaseState::Nobody | LeaseState::Granted | LeaseState::Open => {
                 let interval = Duration::from_millis(advert.interval_ms.into());
-                self.hear(source, advert.priority, interval, now);
+                self.handle_foreign_advert(source, advert.priority, interval, now);
             }
         }
     }
 
-    fn hear(&mut self, source: IpAddr, priority: u8, interval: Duration, now: BootNanos) {
+    fn handle_foreign_advert(
+        &mut self,
+        source: IpAddr,
+        priority: u8,
+        interval: Duration,
+        now: BootNanos,
+    ) {
         if priority == 0 {
             // The sender resigned: the backup with the highest priority goes first (RFC 9568,
             // 6.4.2).
@@ -247,8 +253,8 @@ impl Router {
             }
             // RFC 9568, 6.4.3: "If the Priority in the ADVERTISEMENT is 0, then: Send an
             // ADVERTISEMENT." Otherwise the sender's backups would elect another master.
-            if self.standing == Standing::Open && is_apart(self.relieved, now) {
-                self.relieved = Some(now);
+            if self.lease == LeaseState::Open && may_reply(self.resignation_answered, now) {
+                self.resignation_answered = Some(now);
                 self.advertise(now);
             }
             return;
@@ -261,14 +267,14 @@ impl Router {
         let foreign = entry.or_insert(Foreign { source, priority, since: now, down });
         (foreign.priority, foreign.down) = (priority, down);
         let foreign = *foreign;
-        if self.standing != Standing::Open {
+        if self.lease != LeaseState::Open {
             return;
         }
         if self.is_above(&foreign) {
             if self.settings.policy == ForeignMaster::Yield {
                 self.commands.push_back(Command::Yield);
             }
-        } else if is_apart(self.answered, now) {
+        } else if may_reply(self.answered, now) {
             self.answered = Some(now);
             self.advertise(now);
             self.commands.push_back(Command::Announce);
@@ -308,7 +314,7 @@ impl Router {
     /// Whether this director holds the lease and its traffic passes.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.standing == Standing::Open
+        self.lease == LeaseState::Open
     }
 
     /// The highest AH sequence number received, or 0 without AH.
@@ -338,22 +344,25 @@ impl Router {
 
     fn advertise(&mut self, now: BootNanos) {
         self.commands.push_back(Command::Advertise(self.settings.priority));
-        self.spoke = true;
-        self.next_advert = match self.standing {
-            Standing::Open => {
+        self.advertised = true;
+        self.next_advert = match self.lease {
+            LeaseState::Open => {
                 let every = interval(&self.settings);
                 // Count from the due time, so that adverts do not drift, but never catch up in a
                 // burst.
                 let beat = self.next_advert.filter(|due| *due <= now).map(|due| due.after(every));
                 Some(beat.filter(|next| *next > now).unwrap_or_else(|| now.after(every)))
             }
-            Standing::Unknown | Standing::Nobody | Standing::Another | Standing::Granted => None,
+            LeaseState::Unknown
+            | LeaseState::Nobody
+            | LeaseState::Another
+            | LeaseState::Granted => None,
         };
     }
 
-    fn fall_silent(&mut self) {
+    fn stop_advertising(&mut self) {
         self.next_advert = None;
-        if std::mem::take(&mut self.spoke) {
+        if std::mem::take(&mut self.advertised) {
             self.commands.push_back(Command::Advertise(0));
         }
     }
@@ -363,8 +372,8 @@ impl Router {
     }
 }
 
-fn is_apart(answered: Option<BootNanos>, now: BootNanos) -> bool {
-    answered.is_none_or(|at| now.since(at) >= ANSWER_APART)
+fn may_reply(answered: Option<BootNanos>, now: BootNanos) -> bool {
+    answered.is_none_or(|at| now.since(at) >= MIN_REPLY_INTERVAL)
 }
 
 fn interval(settings: &Settings) -> Duration {

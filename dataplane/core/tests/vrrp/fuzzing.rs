@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 use leasehold_dataplane_core::vrrp::{
-    Advert, Audience, Auth, Envelope, Expected, GROUP4, GROUP6, Heard, Malformed, Reading, Reason,
-    Received, VrrpVersion, decode, encode, judge,
+    Advert, Audience, Auth, DecodeOptions, Envelope, Expected, GROUP4, GROUP6, Malformed, Reason,
+    Received, Validation, VrrpVersion, decode, encode, validate,
 };
 use leasehold_random::Random;
 
@@ -106,7 +106,7 @@ pub(crate) fn mutate(random: &mut Random, input: &mut Vec<u8>) {
         }
     }
     if random.below(3) > 0 {
-        mend(input);
+        repair(input);
     }
 }
 
@@ -123,7 +123,7 @@ fn set(input: &mut [u8], at: usize, value: u8) {
 }
 
 /// Repairs the IP total length and the VRRP checksum, without the pseudo-header.
-fn mend(input: &mut [u8]) {
+fn repair(input: &mut [u8]) {
     let total = input.len().saturating_sub(2) as u16;
     let start = match input {
         [6, ..] => 2,
@@ -157,12 +157,13 @@ pub(crate) fn outcomes(input: &[u8]) -> BTreeSet<Option<Reason>> {
         Ok(packet) => packet,
         Err(malformed) => return [Some(malformed.into())].into(),
     };
-    let outcome = |instance: &Expected| match judge(instance, &packet) {
-        Heard::Dropped(reason) => Some(reason),
-        Heard::Advert { advert, source, note } => {
+    let outcome = |instance: &Expected| match validate(instance, &packet) {
+        Validation::Dropped(reason) => Some(reason),
+        Validation::Advert { advert, source, note } => {
             assert_eq!(source, packet.source());
             assert_eq!((advert.version, advert.vrid), (instance.version, instance.vrid));
-            let reading = Reading { key: Some(SECRET), checksum_as_v2: instance.checksum_as_v2 };
+            let reading =
+                DecodeOptions { key: Some(SECRET), checksum_as_v2: instance.checksum_as_v2 };
             let read = decode(&packet, reading).expect("what counts can be read");
             assert_eq!((read.priority, &read.addresses), (advert.priority, &advert.addresses));
             note

@@ -13,7 +13,7 @@ pub(super) const BODY_LIMIT: usize = 256 << 10;
 
 /// The requirements on a body. Even with none, the body must arrive completely, as in keepalived.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct Requirements {
     digest: Option<Digest>,
     pattern: Option<Compiled>,
 }
@@ -27,7 +27,7 @@ struct Compiled {
     before: usize,
 }
 
-impl Wanted {
+impl Requirements {
     /// # Errors
     /// If the pattern is not a valid regex.
     pub(super) fn new(url: &Url) -> Result<Self, regex::Error> {
@@ -35,12 +35,12 @@ impl Wanted {
         Ok(Self { digest: url.digest, pattern })
     }
 
-    pub(super) fn judge(&self) -> Judge<'_> {
+    pub(super) fn verifier(&self) -> Verifier<'_> {
         let sum = self.digest.map(|digest| match digest {
             Digest::Md5(wanted) => Sum::Md5(Md5::new(), wanted),
             Digest::Sha256(wanted) => Sum::Sha256(Sha256::new(), wanted),
         });
-        Judge { sum, framed: None, pattern: self.pattern.as_ref(), held: Vec::new() }
+        Verifier { sum, framed: None, pattern: self.pattern.as_ref(), held: Vec::new() }
     }
 }
 
@@ -70,7 +70,7 @@ enum Sum {
 }
 
 /// The state of checking one body as it arrives.
-pub(super) struct Judge<'a> {
+pub(super) struct Verifier<'a> {
     sum: Option<Sum>,
     /// The MD5 of a chunked body including its chunk sizes, as keepalived and `genhash` compute it.
     framed: Option<Md5>,
@@ -78,7 +78,7 @@ pub(super) struct Judge<'a> {
     held: Vec<u8>,
 }
 
-impl Judge<'_> {
+impl Verifier<'_> {
     pub(super) fn take(&mut self, piece: &[u8]) -> Result<(), HttpFault> {
         match &mut self.sum {
             Some(Sum::Md5(sum, _)) => sum.update(piece),
@@ -132,8 +132,8 @@ mod tests {
     use super::*;
 
     fn judged(url: &Url, pieces: &[&[u8]]) -> Result<(), HttpFault> {
-        let wanted = Wanted::new(url).expect("a pattern");
-        let mut judge = wanted.judge();
+        let wanted = Requirements::new(url).expect("a pattern");
+        let mut judge = wanted.verifier();
         pieces.iter().try_for_each(|piece| judge.take(piece))?;
         judge.end()
     }
@@ -212,6 +212,6 @@ mod tests {
     fn without_requirements_any_body_passes() {
         let most = vec![b'x'; BODY_LIMIT];
         judged(&Url::default(), &[&most, b"y"]).expect("it has an end");
-        assert!(Wanted::new(&pattern("(", false, 0, 0)).is_err());
+        assert!(Requirements::new(&pattern("(", false, 0, 0)).is_err());
     }
 }

@@ -6,7 +6,7 @@ pub(super) struct Malformed;
 
 /// The decoder's state: which part of the coding the next byte belongs to.
 #[derive(Debug, PartialEq, Eq)]
-enum At {
+enum State {
     /// In the hexadecimal length of a chunk.
     Size {
         length: u64,
@@ -30,16 +30,16 @@ enum At {
 
 /// A decoder that buffers no data, and keeps only its state.
 #[derive(Debug)]
-pub(super) struct Chunked(At);
+pub(super) struct Chunked(State);
 
 impl Chunked {
     pub(super) fn new() -> Self {
-        Self(At::Size { length: 0, digits: 0 })
+        Self(State::Size { length: 0, digits: 0 })
     }
 
     /// Whether the last chunk and the trailer have been read.
     pub(super) fn is_end(&self) -> bool {
-        self.0 == At::End
+        self.0 == State::End
     }
 
     /// Returns the next piece of the body in `input`, and the rest of `input`. If both are empty,
@@ -49,11 +49,11 @@ impl Chunked {
         mut input: &'a [u8],
     ) -> Result<(&'a [u8], &'a [u8]), Malformed> {
         loop {
-            if let At::Data { left } = self.0 {
+            if let State::Data { left } = self.0 {
                 let length = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
                 let (piece, rest) = input.split_at(length);
                 let left = left - length as u64;
-                self.0 = if left == 0 { At::DataEnd } else { At::Data { left } };
+                self.0 = if left == 0 { State::DataEnd } else { State::Data { left } };
                 return Ok((piece, rest));
             }
             let (false, [byte, rest @ ..]) = (self.is_end(), input) else {
@@ -66,36 +66,36 @@ impl Chunked {
 }
 
 /// The state after one byte of framing.
-fn after(at: &At, byte: u8) -> Result<At, Malformed> {
+fn after(at: &State, byte: u8) -> Result<State, Malformed> {
     match *at {
-        At::Size { length, digits } => match (byte, char::from(byte).to_digit(16)) {
+        State::Size { length, digits } => match (byte, char::from(byte).to_digit(16)) {
             // A 64-bit length has at most 16 hexadecimal digits.
             (_, Some(digit)) if digits < 16 => {
-                Ok(At::Size { length: length << 4 | u64::from(digit), digits: digits + 1 })
+                Ok(State::Size { length: length << 4 | u64::from(digit), digits: digits + 1 })
             }
-            (b';' | b' ' | b'\t' | b'\r', None) if digits > 0 => Ok(At::Extension { length }),
+            (b';' | b' ' | b'\t' | b'\r', None) if digits > 0 => Ok(State::Extension { length }),
             (b'\n', None) if digits > 0 => Ok(begin(length)),
             (_, Some(_) | None) => Err(Malformed),
         },
-        At::Extension { length } if byte == b'\n' => Ok(begin(length)),
-        At::Extension { length } => Ok(At::Extension { length }),
-        At::DataEnd => match byte {
-            b'\r' => Ok(At::DataEnd),
-            b'\n' => Ok(At::Size { length: 0, digits: 0 }),
+        State::Extension { length } if byte == b'\n' => Ok(begin(length)),
+        State::Extension { length } => Ok(State::Extension { length }),
+        State::DataEnd => match byte {
+            b'\r' => Ok(State::DataEnd),
+            b'\n' => Ok(State::Size { length: 0, digits: 0 }),
             _ => Err(Malformed),
         },
-        At::Trailer { bytes: 0 } if byte == b'\n' => Ok(At::End),
-        At::Trailer { .. } if byte == b'\n' => Ok(At::Trailer { bytes: 0 }),
-        At::Trailer { bytes } if byte == b'\r' => Ok(At::Trailer { bytes }),
-        At::Trailer { bytes } => Ok(At::Trailer { bytes: bytes.saturating_add(1) }),
+        State::Trailer { bytes: 0 } if byte == b'\n' => Ok(State::End),
+        State::Trailer { .. } if byte == b'\n' => Ok(State::Trailer { bytes: 0 }),
+        State::Trailer { bytes } if byte == b'\r' => Ok(State::Trailer { bytes }),
+        State::Trailer { bytes } => Ok(State::Trailer { bytes: bytes.saturating_add(1) }),
         // Not framing states: the caller handles them itself.
-        At::Data { left } => Ok(At::Data { left }),
-        At::End => Ok(At::End),
+        State::Data { left } => Ok(State::Data { left }),
+        State::End => Ok(State::End),
     }
 }
 
-fn begin(length: u64) -> At {
-    if length == 0 { At::Trailer { bytes: 0 } } else { At::Data { left: length } }
+fn begin(length: u64) -> State {
+    if length == 0 { State::Trailer { bytes: 0 } } else { State::Data { left: length } }
 }
 
 #[cfg(test)]

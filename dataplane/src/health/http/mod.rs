@@ -5,8 +5,8 @@
 
 mod body;
 mod chunked;
-mod one;
-mod two;
+mod http1;
+mod http2;
 
 use std::io;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ pub enum HttpFault {
     Match,
     #[error("the body is longer than {} bytes, the limit for matching a regex", body::BODY_LIMIT)]
     BodyTooLong,
-    #[error("the response header is longer than {} bytes or 100 lines", one::HEADER_LIMIT)]
+    #[error("the response header is longer than {} bytes or 100 lines", http1::HEADER_LIMIT)]
     HeaderTooLong,
     #[error("the response is not HTTP")]
     Malformed,
@@ -80,13 +80,13 @@ struct Page {
     request: Result<Request, String>,
     /// Ranges of good status codes; empty: 200 to 299.
     status: Vec<(u16, u16)>,
-    body: body::Wanted,
+    body: body::Requirements,
 }
 
 #[derive(Debug)]
 enum Request {
-    One(Box<[u8]>),
-    Two(http::Uri),
+    Http1(Box<[u8]>),
+    Http2(http::Uri),
 }
 
 impl Pages {
@@ -97,7 +97,7 @@ impl Pages {
         Self { pages: check.urls.iter().map(page).collect(), tls }
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Result<(), CheckError> {
+    pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
         for page in &self.pages {
             let request = page.request.as_ref().map_err(|reason| {
                 let reason = io::Error::new(io::ErrorKind::InvalidInput, reason.clone());
@@ -105,11 +105,11 @@ impl Pages {
             })?;
             let Some(tls) = &self.tls else {
                 let stream = tcp::connect(target).await?;
-                target.within(page.ask(target, request, stream)).await?;
+                target.within(page.fetch(target, request, stream)).await?;
                 continue;
             };
             let stream = tls.connect(target, page.virtualhost.as_deref()).await?;
-            target.within(page.ask(target, request, stream)).await?;
+            target.within(page.fetch(target, request, stream)).await?;
         }
         Ok(())
     }
@@ -118,10 +118,10 @@ impl Pages {
 impl Page {
     fn new(url: &Url, check: &HttpCheck, address: SocketAddr, virtualhost: Option<&str>) -> Self {
         let virtualhost = url.virtualhost.as_deref().or(virtualhost);
-        let (body, fault) = match body::Wanted::new(url) {
+        let (body, fault) = match body::Requirements::new(url) {
             Ok(body) => (body, None),
             Err(error) => (
-                body::Wanted::default(),
+                body::Requirements::default(),
                 Some(format!("the regex for {} is invalid: {error}", url.path)),
             ),
         };
@@ -135,20 +135,20 @@ impl Page {
         }
     }
 
-    async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn fetch<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         target: &Target,
         request: &Request,
         mut stream: S,
     ) -> Result<(), CheckError> {
         let answer = match request {
-            Request::One(request) => one::exchange(&mut stream, request, self).await,
-            Request::Two(uri) => two::exchange(stream, uri, self).await,
+            Request::Http1(request) => http1::exchange(&mut stream, request, self).await,
+            Request::Http2(uri) => http2::exchange(stream, uri, self).await,
         };
         answer.map_err(|fault| self.failed(target, fault))
     }
 
-    fn judge_status(&self, status: u16) -> Result<(), HttpFault> {
+    fn check_status(&self, status: u16) -> Result<(), HttpFault> {
         let good = match self.status.as_slice() {
             [] => (200..300).contains(&status),
             some => some.iter().any(|(first, last)| (*first..=*last).contains(&status)),
@@ -203,13 +203,13 @@ impl Request {
                     .authority(host)
                     .path_and_query(path);
                 let odd = |error| format!("cannot build an HTTP/2 request for {path}: {error}");
-                return uri.build().map(Self::Two).map_err(odd);
+                return uri.build().map(Self::Http2).map_err(odd);
             }
         };
         let request = format!(
             "GET {path} HTTP/{version}\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\n{close}\r\n"
         );
-        Ok(Self::One(request.into_bytes().into()))
+        Ok(Self::Http1(request.into_bytes().into()))
     }
 }
 
@@ -222,8 +222,8 @@ mod tests {
         let url = Url { path: "/x?y".to_owned(), ..Url::default() };
         let address = address.parse().expect("an address");
         match Request::new(&url, &check, address, virtualhost).expect("it can be asked") {
-            Request::One(request) => String::from_utf8(request.into()).expect("text"),
-            Request::Two(uri) => uri.to_string(),
+            Request::Http1(request) => String::from_utf8(request.into()).expect("text"),
+            Request::Http2(uri) => uri.to_string(),
         }
     }
 

@@ -254,30 +254,30 @@ impl Client {
         Some((buffer, boot_time_of(stamp.unwrap())))
     }
 
-    pub(crate) fn arp_question(&self, vip: Ipv4Addr) -> Vec<u8> {
+    pub(crate) fn arp_request(&self, vip: Ipv4Addr) -> Vec<u8> {
         Arp::request(CLIENT_IP, self.mac, vip).frame()
     }
 
-    pub(crate) fn nd_question(&self, vip: Ipv6Addr) -> Vec<u8> {
+    pub(crate) fn solicitation(&self, vip: Ipv6Addr) -> Vec<u8> {
         Solicitation { source: CLIENT_IP6, source_mac: self.mac, target: vip }.frame()
     }
 
     /// Probes once and waits for the reply; false after `patience`.
-    pub(crate) fn asks(&self, vip: IpAddr, patience: Duration) -> bool {
+    pub(crate) fn probe(&self, vip: IpAddr, patience: Duration) -> bool {
         let question = match vip {
-            IpAddr::V4(vip) => self.arp_question(vip),
-            IpAddr::V6(vip) => self.nd_question(vip),
+            IpAddr::V4(vip) => self.arp_request(vip),
+            IpAddr::V6(vip) => self.solicitation(vip),
         };
         self.send(&question);
-        self.hears(patience, |frame| self.is_answer(frame, vip)).is_some()
+        self.wait_for(patience, |frame| self.is_answer(frame, vip)).is_some()
     }
 
     /// Probes repeatedly until a reply arrives; false only after several seconds.
     pub(crate) fn reaches(&self, vip: IpAddr) -> bool {
-        (0..100).any(|_| self.asks(vip, Duration::from_millis(50)))
+        (0..100).any(|_| self.probe(vip, Duration::from_millis(50)))
     }
 
-    pub(crate) fn hears(
+    pub(crate) fn wait_for(
         &self,
         patience: Duration,
         wanted: impl Fn(&[u8]) -> bool,

@@ -133,7 +133,7 @@ async fn a_response_from_another_address_is_ignored() {
     });
     let short = Check { connect_timeout_ms: 200, ..dns(RecordType::A, "www.example.com") };
     let silent = ask(&short, address).await;
-    assert!(matches!(silent, Err(CheckError::Silent(at, _)) if at == address), "{silent:?}");
+    assert!(matches!(silent, Err(CheckError::Timeout(at, _)) if at == address), "{silent:?}");
     server.abort();
 }
 
@@ -146,10 +146,10 @@ async fn error_codes_timeouts_and_invalid_names_fail() {
     let (address, _server) = serve(|_| vec![b"garbage, garbage, garbage".to_vec()]).await;
     let short = Check { connect_timeout_ms: 100, ..dns(RecordType::A, "www.example.com") };
     let garbage = ask(&short, address).await;
-    assert!(matches!(garbage, Err(CheckError::Silent(..))), "{garbage:?}");
+    assert!(matches!(garbage, Err(CheckError::Timeout(..))), "{garbage:?}");
     let (address, _server) = serve(|_| Vec::new()).await;
     let silent = ask(&short, address).await;
-    assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
+    assert!(matches!(silent, Err(CheckError::Timeout(..))), "{silent:?}");
 
     let unnamed = ask(&dns(RecordType::A, "www..example.com"), address).await;
     let message = unnamed.expect_err("no name").to_string();
@@ -174,7 +174,7 @@ async fn a_late_response_does_not_match_the_next_query() {
     let short = Check { connect_timeout_ms: 100, ..dns(RecordType::A, "www.example.com") };
     for turn in 0..3 {
         let asked = ask(&short, address).await;
-        assert!(matches!(asked, Err(CheckError::Silent(..))), "turn {turn}: {asked:?}");
+        assert!(matches!(asked, Err(CheckError::Timeout(..))), "turn {turn}: {asked:?}");
     }
     server.abort();
 }

@@ -12,5 +12,5 @@ use leasehold_dataplane::health::{CheckError, Prober};
 use leasehold_model::Check;
 
 async fn ask(check: &Check, real: SocketAddr) -> Result<(), CheckError> {
-    Prober::new(check, real, None).expect("it asks the network").ask().await
+    Prober::new(check, real, None).expect("it asks the network").probe().await
 }

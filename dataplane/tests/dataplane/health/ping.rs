@@ -70,7 +70,7 @@ fn an_echo_is_answered_dropped_or_unreachable() {
         allow(&bed, who);
         for real in ADDRESSES {
             let silent = asked(&bed, real, ping(200));
-            assert!(matches!(silent, Err(CheckError::Silent(..))), "{real}, {who}: {silent:?}");
+            assert!(matches!(silent, Err(CheckError::Timeout(..))), "{real}, {who}: {silent:?}");
         }
     }
 }
@@ -106,7 +106,7 @@ fn a_thousand_at_once_do_not_take_each_other_s_replies() {
                 assert_eq!(all.len(), 1000);
                 let wrong = all.into_iter().filter(|(good, asked)| match asked {
                     Ok(()) => !good,
-                    Err(CheckError::Silent(..)) => *good,
+                    Err(CheckError::Timeout(..)) => *good,
                     Err(_) => true,
                 });
                 wrong.collect::<Vec<_>>()
@@ -121,7 +121,7 @@ fn a_thousand_at_once_do_not_take_each_other_s_replies() {
 fn unsolicited_echo_replies_are_ignored() {
     let bed = Bed::new();
     in_client(&bed, "sysctl -qw net.ipv4.icmp_echo_ignore_all=1");
-    let liar = Liar::start(&bed, |identifier| {
+    let liar = IcmpSender::start(&bed, |identifier| {
         let [high, low] = identifier.to_be_bytes();
         let header = [0, 0, 0, 0, high, low, 0, 7];
         [header.as_slice(), &[0; 16]].concat()
@@ -129,7 +129,7 @@ fn unsolicited_echo_replies_are_ignored() {
     for who in [NOBODY, ALL] {
         allow(&bed, who);
         let silent = asked(&bed, "10.77.0.2:80", ping(500));
-        assert!(matches!(silent, Err(CheckError::Silent(..))), "{who}: {silent:?}");
+        assert!(matches!(silent, Err(CheckError::Timeout(..))), "{who}: {silent:?}");
     }
     assert!(liar.stop() > 10_000, "it got through the identifiers");
 }
@@ -139,7 +139,7 @@ fn unsolicited_echo_replies_are_ignored() {
 fn errors_about_other_requests_are_ignored() {
     let bed = Bed::new();
     ip(&format!("-n {} route add 10.88.0.0/16 via 10.77.0.2", bed.director));
-    let liar = Liar::start(&bed, |identifier| {
+    let liar = IcmpSender::start(&bed, |identifier| {
         let [high, low] = identifier.to_be_bytes();
         // A "host unreachable" error, followed by the quoted IP header and echo request.
         let mut error = vec![3, 1, 0, 0, 0, 0, 0, 0, 0x45, 0, 0, 44, 0, 1, 0, 0, 64, 1, 0, 0];
@@ -151,17 +151,17 @@ fn errors_about_other_requests_are_ignored() {
     // A raw socket receives all these errors; a datagram socket receives only its own.
     allow(&bed, NOBODY);
     let silent = asked(&bed, "10.88.1.1:80", ping(500));
-    assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
+    assert!(matches!(silent, Err(CheckError::Timeout(..))), "{silent:?}");
     assert!(liar.stop() > 1000, "it lied all the time");
 }
 
 /// Sends ICMP messages from the client to the director in a loop, one for each identifier.
-struct Liar {
+struct IcmpSender {
     stop: mpsc::SyncSender<()>,
     thread: JoinHandle<usize>,
 }
 
-impl Liar {
+impl IcmpSender {
     fn start(bed: &Bed, lie: impl Fn(u16) -> Vec<u8> + Send + 'static) -> Self {
         let (stop, stopped) = mpsc::sync_channel(1);
         let client = bed.client.clone();
@@ -218,7 +218,7 @@ fn a_ping_uses_the_configured_source_address() {
         };
         from(Some("10.77.0.9")).unwrap_or_else(|error| panic!("{who}: {error}"));
         let other = from(None);
-        assert!(matches!(other, Err(CheckError::Silent(..))), "{who}: {other:?}");
+        assert!(matches!(other, Err(CheckError::Timeout(..))), "{who}: {other:?}");
         let nobody = from(Some("10.77.0.99")).expect_err("it is not our address");
         assert!(!nobody.is_verdict(), "{who}: {nobody:?}");
     }

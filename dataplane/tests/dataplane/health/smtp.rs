@@ -24,10 +24,13 @@ fn smtp(helo_name: &str, hosts: &[SocketAddr]) -> Check {
 }
 
 /// What a server sends: its greeting, then a reply to each line received.
-type Says = Vec<&'static [u8]>;
+type Replies = Vec<&'static [u8]>;
 
 /// A server for one connection. Its task returns the client's address and the lines received.
-async fn serve(replies: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAddr, Vec<String>)>) {
+async fn serve(
+    replies: Replies,
+    pause: Duration,
+) -> (SocketAddr, JoinHandle<(IpAddr, Vec<String>)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let server = tokio::spawn(async move {
@@ -55,7 +58,7 @@ async fn serve(replies: Says, pause: Duration) -> (SocketAddr, JoinHandle<(IpAdd
     (address, server)
 }
 
-async fn told(replies: &[&'static [u8]]) -> Result<(), CheckError> {
+async fn probe_with(replies: &[&'static [u8]]) -> Result<(), CheckError> {
     let (address, _server) = serve(replies.to_vec(), Duration::ZERO).await;
     ask(&smtp("lb.example.com", &[]), address).await
 }
@@ -97,7 +100,7 @@ fn exim_passes_with_a_two_line_greeting_until_it_is_stopped() {
 
 #[tokio::test]
 async fn the_session_matches_keepaliveds() {
-    let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
+    let replies: Replies = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, server) = serve(replies, Duration::ZERO).await;
     ask(&smtp("lb.example.com", &[]), address).await.expect("the check passes");
     let (_, received) = server.await.expect("a server");
@@ -114,7 +117,7 @@ async fn the_session_matches_keepaliveds() {
         // The reply to QUIT does not matter.
         [b"220 mx1\r\n", b"250 hello\r\n", b"500 no such command\r\n"],
     ] {
-        told(&replies).await.expect("the check passes");
+        probe_with(&replies).await.expect("the check passes");
     }
 }
 
@@ -142,9 +145,9 @@ async fn a_wrong_reply_is_reported_with_its_step() {
             "invalid reply to QUIT: `bye` is not an SMTP reply",
         ),
     ] {
-        assert_eq!(text(&told(&replies).await), why);
+        assert_eq!(text(&probe_with(&replies).await), why);
     }
-    let asked = told(&[long]).await;
+    let asked = probe_with(&[long]).await;
     assert!(
         text(&asked).starts_with("invalid greeting: a line is longer than 512 bytes"),
         "{asked:?}"
@@ -153,7 +156,7 @@ async fn a_wrong_reply_is_reported_with_its_step() {
 
 #[tokio::test]
 async fn a_close_or_reset_is_reported_with_its_step() {
-    let ended: [(Says, &str); 3] = [
+    let ended: [(Replies, &str); 3] = [
         (vec![], "the server closed the connection before the greeting was complete"),
         (
             vec![b"220 mx1\r\n"],
@@ -165,7 +168,7 @@ async fn a_close_or_reset_is_reported_with_its_step() {
         ),
     ];
     for (replies, why) in ended {
-        assert_eq!(text(&told(&replies).await), why);
+        assert_eq!(text(&probe_with(&replies).await), why);
     }
 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -183,7 +186,7 @@ async fn a_close_or_reset_is_reported_with_its_step() {
 
 #[tokio::test]
 async fn a_timeout_is_reported_with_its_step_and_the_partial_line() {
-    let silences: [(Says, &str); 4] = [
+    let silences: [(Replies, &str); 4] = [
         (vec![b""], "no complete greeting within 100ms"),
         (vec![b"220 mx1\r\n", b""], "no complete reply to HELO within 100ms"),
         (vec![b"220 mx1\r\n", b"250 ok\r\n", b""], "no complete reply to QUIT within 100ms"),
@@ -202,20 +205,20 @@ async fn a_timeout_is_reported_with_its_step_and_the_partial_line() {
 #[tokio::test]
 async fn the_timeout_applies_to_each_whole_reply() {
     // Each reply takes almost half the timeout, so the three together exceed it.
-    let replies: Says = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
+    let replies: Replies = vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"];
     let (address, _server) = serve(replies, LIMIT.mul_f64(0.45)).await;
     ask(&smtp("lb", &[]), address).await.expect("each was in time");
     // Bytes keep arriving, but the line is not complete within the timeout.
-    let drops: Says = vec![b"2\x002\x000\x00 \x00m\x00x\x001\x00 \x00g\x00o\x00\r\n"];
+    let drops: Replies = vec![b"2\x002\x000\x00 \x00m\x00x\x001\x00 \x00g\x00o\x00\r\n"];
     let (address, _server) = serve(drops, Duration::from_millis(100)).await;
     let short = Check { connect_timeout_ms: 400, ..smtp("lb", &[]) };
     let slow = ask(&short, address).await;
-    assert!(matches!(slow, Err(CheckError::Smtp(SmtpError::Silent(..)))), "{slow:?}");
+    assert!(matches!(slow, Err(CheckError::Smtp(SmtpError::Timeout(..)))), "{slow:?}");
 }
 
 #[tokio::test]
 async fn every_host_must_pass_and_uses_its_own_source_address() {
-    let good = || -> Says { vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"] };
+    let good = || -> Replies { vec![b"220 mx1\r\n", b"250 hello\r\n", b"221 bye\r\n"] };
     let (first, first_server) = serve(good(), Duration::ZERO).await;
     let (second, second_server) = serve(good(), Duration::ZERO).await;
     let mut check = smtp("lb", &[first, second]);

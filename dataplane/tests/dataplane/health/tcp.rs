@@ -24,7 +24,7 @@ fn ask(address: SocketAddr) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let check = Check::new(CheckKind::Tcp);
     let prober = Prober::new(&check, address, None).expect("it asks the network");
-    runtime.expect("a runtime").block_on(prober.ask()).expect("it accepts");
+    runtime.expect("a runtime").block_on(prober.probe()).expect("it accepts");
 }
 
 #[test]

@@ -81,7 +81,7 @@ async fn without_a_reply_to_wait_for_only_a_refusal_is_a_failure() {
 
     let wanted = udp(b"x", reply(&[], 0, 255), 200);
     let unanswered = ask(&wanted, address).await;
-    assert!(matches!(unanswered, Err(CheckError::Silent(..))), "{unanswered:?}");
+    assert!(matches!(unanswered, Err(CheckError::Timeout(..))), "{unanswered:?}");
 
     drop(silent);
     for check in [udp(b"x", None, 5000), udp(b"x", reply(&[], 0, 255), 5000)] {

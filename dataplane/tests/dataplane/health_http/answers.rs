@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use leasehold_dataplane::health::{CheckError, HttpFault};
 use leasehold_model::{Digest, HttpCheck, HttpVersion, Pattern, Url};
 
-use super::{ask, fault, pages, request, says, serve, url, version};
+use super::{ask, fault, pages, request, responds_with, serve, url, version};
 
 /// A healthy server, and the requests that it receives.
 fn listens() -> (SocketAddr, mpsc::Receiver<String>) {
@@ -59,7 +59,7 @@ fn the_first_failed_page_ends_the_probe() {
 #[test]
 fn a_status_is_in_one_of_the_ranges() {
     let status = |code: u16, ranges: &[(u16, u16)]| {
-        let address = says(format!("HTTP/1.1 {code}\r\n\r\n"));
+        let address = responds_with(format!("HTTP/1.1 {code}\r\n\r\n"));
         ask(pages(vec![Url { status_code: ranges.to_vec(), ..url("/") }]), address)
     };
     for (code, ranges) in [
@@ -91,10 +91,12 @@ fn a_status_is_in_one_of_the_ranges() {
 #[test]
 fn an_interim_response_is_skipped() {
     let interim = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n";
-    ask(version(HttpVersion::Http11), says(format!("{interim}HTTP/1.1 204 No\r\n\r\n")))
+    ask(version(HttpVersion::Http11), responds_with(format!("{interim}HTTP/1.1 204 No\r\n\r\n")))
         .expect("204");
-    let asked =
-        ask(version(HttpVersion::Http11), says(format!("{interim}HTTP/1.1 503 No\r\n\r\n")));
+    let asked = ask(
+        version(HttpVersion::Http11),
+        responds_with(format!("{interim}HTTP/1.1 503 No\r\n\r\n")),
+    );
     assert!(matches!(fault(asked), HttpFault::Status(503)));
 }
 
@@ -116,7 +118,7 @@ fn a_body_ends_where_its_framing_says() {
         "HTTP/1.1 200 OK\nServer : odd\nTransfer-Encoding: gzip, Chunked\n\n\
          b\nall is well\n0\n\n",
     ] {
-        ask(matching("^all is well$"), says(answer)).expect(answer);
+        ask(matching("^all is well$"), responds_with(answer)).expect(answer);
     }
     for (answer, expected) in [
         ("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\nall is well", "closed before the response"),
@@ -129,7 +131,7 @@ fn a_body_ends_where_its_framing_says() {
         ("HTTP/1.1 200 OK\r\nContent-Length: -4\r\n\r\nwell", "not HTTP"),
         ("HTTP/1.1 204 No Content\r\n\r\nall is well", "does not match"),
     ] {
-        let error = fault(ask(matching("^all is well$"), says(answer))).to_string();
+        let error = fault(ask(matching("^all is well$"), responds_with(answer))).to_string();
         assert!(error.contains(expected), "{answer}: {error}");
     }
 }
@@ -143,7 +145,7 @@ fn a_digest_is_of_the_body_alone() {
     ];
     let check = |body: &str| {
         let page = Url { digest: Some(Digest::Md5(md5)), ..url("/") };
-        ask(pages(vec![page]), says(format!("HTTP/1.1 200 OK\r\n\r\n{body}")))
+        ask(pages(vec![page]), responds_with(format!("HTTP/1.1 200 OK\r\n\r\n{body}")))
     };
     check("abc").expect("abc");
     assert!(matches!(fault(check("abd")), HttpFault::Digest(_)));
@@ -177,7 +179,8 @@ fn an_invalid_request_is_no_verdict() {
 fn the_md5_of_a_chunked_body_may_include_the_chunk_sizes_as_that_of_genhash_does() {
     use md5::{Digest as _, Md5};
     let chunks = "6\r\nhello \r\n5\r\nworld\r\n0\r\n\r\n";
-    let server = says(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"));
+    let server =
+        responds_with(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"));
     for (summed, passes) in [(chunks, true), ("hello world", true), ("hello", false)] {
         let digest = Some(Digest::Md5(Md5::digest(summed).into()));
         let asked = ask(pages(vec![Url { digest, ..url("/") }]), server);

@@ -10,8 +10,8 @@ use leasehold_model::{Check, CheckKind, Digest, HttpCheck, HttpVersion, Pattern,
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::{
-    SHORT, ask, asks_in_vain, block_on, closes_within, fault, over_tls, pages, request, says,
-    serve, url,
+    SHORT, ask, assert_times_out, block_on, closes_within, fault, over_tls, pages, request,
+    responds_with, serve, url,
 };
 
 fn plain() -> HttpCheck {
@@ -65,11 +65,11 @@ fn connecting_to_a_black_hole_times_out() {
         queued.push(stream);
         assert!(queued.len() < 100, "the queue has no end");
     }
-    asks_in_vain(plain(), address);
+    assert_times_out(plain(), address);
     let tcp = Check { connect_timeout_ms: 300, ..Check::new(CheckKind::Tcp) };
     let prober = Prober::new(&tcp, address, None).expect("it asks the network");
-    let silent = block_on(prober.ask());
-    assert!(matches!(silent, Err(CheckError::Silent(..))), "{silent:?}");
+    let silent = block_on(prober.probe());
+    assert!(matches!(silent, Err(CheckError::Timeout(..))), "{silent:?}");
 }
 
 /// The kernel completes the handshake while the server is too busy to call `accept`.
@@ -77,11 +77,11 @@ fn connecting_to_a_black_hole_times_out() {
 fn a_server_that_does_not_accept_fails_http_but_passes_tcp() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
-    asks_in_vain(plain(), address);
-    asks_in_vain(over_tls(TlsCheck::default(), plain()), address);
-    asks_in_vain(HttpCheck { version: HttpVersion::Http2, ..plain() }, address);
+    assert_times_out(plain(), address);
+    assert_times_out(over_tls(TlsCheck::default(), plain()), address);
+    assert_times_out(HttpCheck { version: HttpVersion::Http2, ..plain() }, address);
     let tcp = Check::new(CheckKind::Tcp);
-    block_on(Prober::new(&tcp, address, None).expect("it asks the network").ask()).expect("open");
+    block_on(Prober::new(&tcp, address, None).expect("it asks the network").probe()).expect("open");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_slow_header_runs_out_of_time() {
         request(&mut stream);
         trickle(&mut stream, b"HTTP/1.1 200 OK\r\nX: y\r\nX: y\r\nX: y\r\nX: y\r\nX: y\r\n");
     });
-    asks_in_vain(plain(), address);
+    assert_times_out(plain(), address);
 }
 
 #[test]
@@ -114,9 +114,9 @@ fn a_slow_body_runs_out_of_time() {
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").expect("a reader");
         trickle(&mut stream, b"slow");
     });
-    asks_in_vain(with_body(), address);
-    asks_in_vain(with_digest(), address);
-    asks_in_vain(plain(), address);
+    assert_times_out(with_body(), address);
+    assert_times_out(with_digest(), address);
+    assert_times_out(plain(), address);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_close_within_the_response_is_a_truncation() {
         (plain(), "HTTP/1.1 200 OK\r\nServer: x\r\n"),
         (with_body(), "HTTP/1.1 200 OK\r\nContent-Length: 999\r\n\r\nwell"),
     ] {
-        let asked = fault(ask(check, says(answer)));
+        let asked = fault(ask(check, responds_with(answer)));
         assert!(matches!(asked, HttpFault::Truncated), "{answer}: {asked}");
     }
 }
@@ -209,5 +209,5 @@ fn a_handshake_with_garbage_fails_at_once() {
     let error = ask(check(), gone).expect_err("no TLS");
     assert!(matches!(error, CheckError::Tls(..)), "{error:?}");
     let silent = serve(|mut stream| while !closes_within(&mut stream, super::PATIENT) {});
-    asks_in_vain(check(), silent);
+    assert_times_out(check(), silent);
 }

@@ -7,13 +7,13 @@ use leasehold_dataplane::health::HttpFault;
 use leasehold_model::{HttpCheck, HttpVersion, Url};
 
 use super::server::Nginx;
-use super::{ask, asks_in_vain, closes_within, fault, own_network, pages, serve, url, version};
+use super::{ask, assert_times_out, closes_within, fault, own_network, pages, serve, url, version};
 
 /// The server's connection preface: an empty SETTINGS frame (RFC 9113 section 6.5).
 const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 /// Reads the client's preface and SETTINGS, and does not wait for more.
-fn hears(stream: &mut std::net::TcpStream) {
+fn read_preface(stream: &mut std::net::TcpStream) {
     let _ = closes_within(stream, Duration::from_secs(1));
 }
 
@@ -33,7 +33,7 @@ fn a_status_is_judged_as_in_the_other_versions() {
 #[test]
 fn an_http1_server_fails_an_http2_check() {
     let address = serve(|mut stream| {
-        hears(&mut stream);
+        read_preface(&mut stream);
         // The client may disconnect after the first bytes.
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     });
@@ -45,7 +45,7 @@ fn an_http1_server_fails_an_http2_check() {
 fn a_close_or_a_timeout_after_the_preface_fails() {
     let ends = serve(|mut stream| {
         stream.write_all(SETTINGS).expect("a reader");
-        hears(&mut stream);
+        read_preface(&mut stream);
     });
     let asked = fault(ask(version(HttpVersion::Http2), ends));
     assert!(matches!(asked, HttpFault::Truncated | HttpFault::Broken(_)), "{asked}");
@@ -53,5 +53,5 @@ fn a_close_or_a_timeout_after_the_preface_fails() {
         stream.write_all(SETTINGS).expect("a reader");
         while !closes_within(&mut stream, super::PATIENT) {}
     });
-    asks_in_vain(version(HttpVersion::Http2), silent);
+    assert_times_out(version(HttpVersion::Http2), silent);
 }

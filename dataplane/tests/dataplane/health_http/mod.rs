@@ -49,15 +49,15 @@ pub(crate) fn prober(check: HttpCheck, real: SocketAddr, limit: Duration) -> Pro
 
 /// Runs one probe on this thread, and so in this thread's network namespace.
 pub(crate) fn ask(check: HttpCheck, real: SocketAddr) -> Result<(), CheckError> {
-    block_on(prober(check, real, PATIENT).ask())
+    block_on(prober(check, real, PATIENT).probe())
 }
 
 /// Checks a server that is too slow, and asserts that the check times out on time.
-pub(crate) fn asks_in_vain(check: HttpCheck, real: SocketAddr) {
+pub(crate) fn assert_times_out(check: HttpCheck, real: SocketAddr) {
     let begun = Instant::now();
-    let silent = block_on(prober(check, real, SHORT).ask());
+    let silent = block_on(prober(check, real, SHORT).probe());
     let took = begun.elapsed();
-    assert!(matches!(silent, Err(CheckError::Silent(at, SHORT)) if at == real), "{silent:?}");
+    assert!(matches!(silent, Err(CheckError::Timeout(at, SHORT)) if at == real), "{silent:?}");
     assert!(took >= SHORT && took < PATIENT, "{took:?}");
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn serve(handle: impl Fn(TcpStream) + Send + 'static) -> SocketAddr {
 }
 
 /// A server that answers every request with these bytes, and closes.
-pub(crate) fn says(answer: impl Into<Vec<u8>>) -> SocketAddr {
+pub(crate) fn responds_with(answer: impl Into<Vec<u8>>) -> SocketAddr {
     let answer = answer.into();
     serve(move |mut stream| {
         request(&mut stream);

@@ -11,7 +11,7 @@ use super::server::Nginx;
 use super::{ask, fault, own_network, pages, url};
 
 /// A page whose whole body is `body`, where a dot may be any character.
-pub(crate) fn saying(body: &str) -> Vec<Url> {
+pub(crate) fn with_exact_body(body: &str) -> Vec<Url> {
     let regex = format!("^{}$", body.replace('|', r"\|"));
     let regex = Some(Pattern { regex, no_match: false, min_offset: 0, max_offset: 0 });
     vec![Url { regex, ..url("/") }]
@@ -30,8 +30,8 @@ fn nginx_receives_the_configured_request() {
         (HttpVersion::Http11, http1, "HTTP/1.1|www.example.com|close"),
         (HttpVersion::Http2, http2, "HTTP/2.0|www.example.com|http"),
     ] {
-        ask(HttpCheck { version, ..pages(saying(body)) }, address).expect(body);
-        let wrong = fault(ask(HttpCheck { version, ..pages(saying("no")) }, address));
+        ask(HttpCheck { version, ..pages(with_exact_body(body)) }, address).expect(body);
+        let wrong = fault(ask(HttpCheck { version, ..pages(with_exact_body("no")) }, address));
         assert!(matches!(wrong, HttpFault::NoMatch), "{body}: {wrong}");
     }
 }

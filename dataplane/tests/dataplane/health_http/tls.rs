@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use super::nginx::saying;
+use super::nginx::with_exact_body;
 use super::server::{HOST, Nginx, certificates};
 use super::{PATIENT, ask, block_on, over_tls, own_network, pages, url};
 use leasehold_dataplane::health::{CheckError, Prober, TlsFault};
@@ -23,8 +23,8 @@ fn tls(sni: Sni, trust: Trust) -> HttpCheck {
     over_tls(TlsCheck { sni, trust }, pages(vec![url("/")]))
 }
 
-fn tls_says(sni: Sni, trust: Trust, body: &str) -> HttpCheck {
-    over_tls(TlsCheck { sni, trust }, pages(saying(body)))
+fn tls_expecting(sni: Sni, trust: Trust, body: &str) -> HttpCheck {
+    over_tls(TlsCheck { sni, trust }, pages(with_exact_body(body)))
 }
 
 fn tls_fault(asked: Result<(), CheckError>) -> TlsFault {
@@ -78,7 +78,7 @@ fn a_certificate_is_verified_as_the_trust_setting_requires() {
     let nameless = |real| {
         let check = Check::new(CheckKind::Http(tls(Sni::Off, file())));
         let prober = Prober::new(&check, real, None).expect("it asks the network");
-        block_on(prober.ask())
+        block_on(prober.probe())
     };
     nameless(address).expect("it is for the address");
     let fault = tls_fault(nameless(good));
@@ -118,13 +118,13 @@ fn sni_is_sent_as_configured_in_both_tls_versions() {
                     continue;
                 }
                 let body = format!("HTTP/1.0|{version}|{name}|{FRESH}");
-                ask(tls_says(sni, trust.clone(), &body), address).expect(&body);
+                ask(tls_expecting(sni, trust.clone(), &body), address).expect(&body);
             }
         }
     }
     let http2 = |trust: &Trust, body: &str| HttpCheck {
         version: HttpVersion::Http2,
-        ..tls_says(Sni::Virtualhost, trust.clone(), body)
+        ..tls_expecting(Sni::Virtualhost, trust.clone(), body)
     };
     for trust in &trusts {
         let body = format!("HTTP/2.0|TLSv1.3|www.example.com|{FRESH}");
@@ -148,19 +148,19 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
         let address = nginx.at(port);
         let body = |reused: &str| format!("HTTP/1.0|{version}|www.example.com|{reused}");
         let prober = |trust: &Trust, reused: &str| {
-            let check = tls_says(Sni::Virtualhost, trust.clone(), &body(reused));
+            let check = tls_expecting(Sni::Virtualhost, trust.clone(), &body(reused));
             super::prober(check, address, PATIENT)
         };
         // One check fetches three pages: the first needs a full handshake, and the other two
         // resume.
-        let mut pages = pages(saying(&body(FRESH)));
-        pages.urls.extend(saying(&body("r")));
-        pages.urls.extend(saying(&body("r")));
+        let mut pages = pages(with_exact_body(&body(FRESH)));
+        pages.urls.extend(with_exact_body(&body("r")));
+        pages.urls.extend(with_exact_body(&body("r")));
         let any = TlsCheck { sni: Sni::Virtualhost, trust: Trust::Any };
         ask(over_tls(any, pages), address).expect("the first handshake is the only whole one");
         let verified = prober(&file, FRESH);
         for _ in 0..3 {
-            block_on(verified.ask()).expect("each is a whole handshake");
+            block_on(verified.probe()).expect("each is a whole handshake");
         }
     }
 }
@@ -174,14 +174,14 @@ fn a_missing_ca_file_is_no_verdict_and_is_read_later() {
     let late = nginx.dir().join("late.pem");
     let check = tls(Sni::Virtualhost, Trust::File(late.display().to_string()));
     let prober = super::prober(check, address, Duration::from_secs(20));
-    let asked = block_on(prober.ask()).expect_err("there is no such file");
+    let asked = block_on(prober.probe()).expect_err("there is no such file");
     assert!(!asked.is_verdict(), "{asked}");
     assert!(asked.to_string().contains("late.pem"), "{asked}");
     fs::write(&late, "").expect("a file");
-    let asked = block_on(prober.ask()).expect_err("there is nothing in it");
+    let asked = block_on(prober.probe()).expect_err("there is nothing in it");
     assert!(!asked.is_verdict(), "{asked}");
     fs::copy(nginx.dir().join("authority.pem"), &late).expect("a file");
-    block_on(prober.ask()).expect("it has come");
+    block_on(prober.probe()).expect("it has come");
 }
 
 #[test]
@@ -207,10 +207,11 @@ fn old_keys_and_ciphers_pass_unless_the_certificate_is_verified() {
     });
     for (port, bits, version, _) in kinds {
         for (sni, name) in [(Sni::Off, ""), (Sni::Virtualhost, HOST)] {
-            let check = tls_says(sni, Trust::Any, &format!("HTTP/1.0|{version}|{name}|{FRESH}"));
+            let check =
+                tls_expecting(sni, Trust::Any, &format!("HTTP/1.0|{version}|{name}|{FRESH}"));
             let prober = super::prober(check, nginx.at(port), PATIENT);
             for _ in 0..2 {
-                block_on(prober.ask()).unwrap_or_else(|why| panic!("{why}"));
+                block_on(prober.probe()).unwrap_or_else(|why| panic!("{why}"));
             }
         }
         let file = nginx.dir().join(format!("{bits}.pem")).display().to_string();

@@ -62,7 +62,7 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
         bed.bind(VIP.into());
         let client = bed.client();
         drop(fence(&bed, hook));
-        assert!(!client.asks(VIP.into(), PATIENCE), "{hook:?}");
+        assert!(!client.probe(VIP.into(), PATIENCE), "{hook:?}");
         let mut gate = Gate::adopt(&bed.pin_dir).unwrap();
         gate.open_until(SLOT, later()).unwrap();
         assert!(client.reaches(VIP.into()), "{hook:?}");
@@ -84,8 +84,8 @@ fn all_of_this_holds_on_linux_6_1() {
     let script = format!("modprobe tun && exec \"$0\" hooks:: {skipped}");
     let job = leasehold_lab::vm::Job::new(["sh", "-c", &script, &program]);
     let ended = job.run().unwrap();
-    assert_eq!(ended.status, 0, "{}", ended.said);
-    assert!(!ended.said.contains(" 0 passed;"), "{}", ended.said);
+    assert_eq!(ended.status, 0, "{}", ended.output);
+    assert!(!ended.output.contains(" 0 passed;"), "{}", ended.output);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_filter_that_someone_deleted_is_noticed_and_put_back() {
     assert_eq!(missing, ["eth0"]);
     let (fence, attached_to) = attach_all(&bed, fence);
     assert_eq!(attached_to, ["eth0"]);
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
     assert_eq!(unguarded(&bed, fence).1, [""; 0]);
 }
 
@@ -140,7 +140,7 @@ fn a_link_whose_pin_is_gone_is_attached_again() {
     assert_eq!(missing, ["eth0"]);
     let (_, attached_to) = attach_all(&bed, fence);
     assert_eq!(attached_to, ["eth0"]);
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_vip_is_fenced_on_a_macvlan_a_bridge_and_a_device_without_ethernet() {
 
     bed::ip(&format!("-n {director} addr add {VIP}/24 dev mv0"));
     let client = bed.client();
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
     gate.open_until(SLOT, later()).unwrap();
     assert!(client.reaches(VIP.into()));
     gate.close(SLOT).unwrap();
@@ -200,7 +200,7 @@ fn a_vip_is_fenced_on_a_macvlan_a_bridge_and_a_device_without_ethernet() {
 
     bed::ip(&format!("-n {director} addr add {VIP}/24 dev br0"));
     let client = bed::Client::new(&bed.client, "port0");
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
     gate.open_until(SLOT, later()).unwrap();
     assert!(client.reaches(VIP.into()));
     gate.close(SLOT).unwrap();
@@ -263,14 +263,14 @@ fn a_fence_of_another_layout_is_closed_and_goes_once_this_one_has_its_vips() {
         fence.attach_all().unwrap();
         fence
     });
-    assert!(!client.asks(VIP.into(), PATIENCE), "the older fence is closed, and still there");
+    assert!(!client.probe(VIP.into(), PATIENCE), "the older fence is closed, and still there");
     let (gate, older_is_there) = bed.on_director(move || {
         next.gate.set_vips(&[((VIP.into(), 0), SLOT)].into()).unwrap();
         next.attach_all().unwrap();
         (next.gate().unwrap(), older.exists())
     });
     assert!(!older_is_there);
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
     let mut gate = gate;
     gate.open_until(SLOT, later()).unwrap();
     assert!(client.reaches(VIP.into()));

@@ -51,7 +51,7 @@ fn the_fence_moves_back_ahead_of_another_program_each_time() {
                 assert_eq!(fence.attach_all().unwrap(), Default::default());
                 fence
             });
-            assert!(!client.asks(VIP.into(), PATIENCE), "{hook:?}");
+            assert!(!client.probe(VIP.into(), PATIENCE), "{hook:?}");
         }
         // A filter is detached in the namespace of the thread that drops it.
         bed.on_director(move || drop(agents));
@@ -77,7 +77,7 @@ fn vips_that_an_earlier_release_put_behind_the_fence_are_fenced_from_the_start()
 
     let mut next = leasehold_fence::Fence::open(&bed.pin_dir, leasehold_model::zone_of).unwrap();
     next.gate.open_until(SLOT + 1, u64::MAX).unwrap();
-    assert!(!client.asks(VIP.into(), PATIENCE));
+    assert!(!client.probe(VIP.into(), PATIENCE));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn vips_with_the_same_short_key_follow_their_own_slots() {
         fence.gate.open_until(open.into(), u64::MAX).unwrap();
         fence.gate.close(closed.into()).unwrap();
         assert!(client.reaches(vips[usize::from(open)].into()));
-        assert!(!client.asks(vips[usize::from(closed)].into(), PATIENCE));
+        assert!(!client.probe(vips[usize::from(closed)].into(), PATIENCE));
     }
 }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use leasehold_dataplane::frame::{Arp, announcement};
-use leasehold_fence::{Fence, Home, Hook};
+use leasehold_fence::{Fence, Hook, VipInterface};
 
 use super::{PATIENCE, SLOT, fence, hooks};
 use crate::bed::{self, Bed, CLIENT_IP, Client, VIP, VIP6};
@@ -58,7 +58,7 @@ fn stop(bed: &Bed, fence: &mut Fence) {
     let interface = bed.on_director(|| nix::net::if_::if_nametoindex("eth0").unwrap());
     fence
         .transit
-        .set(BOTH.map(|vip| ((vip, 0), Home { interface, drops_packets: false })))
+        .set(BOTH.map(|vip| ((vip, 0), VipInterface { interface, drops_packets: false })))
         .unwrap();
     fence.transit.set_stopped(true).unwrap();
 }
@@ -87,7 +87,7 @@ fn a_guest_behind_a_router_or_a_bridge_reaches_the_holder() {
         connect(&bed, guest);
         let mut fence = fence(&bed, hook);
         close_both(&mut fence);
-        fence.transit.set(BOTH.map(|vip| ((vip, 0), Home::default()))).unwrap();
+        fence.transit.set(BOTH.map(|vip| ((vip, 0), VipInterface::default()))).unwrap();
         for vip in BOTH {
             run_in(guest, &format!("ping -c 1 -i 0.2 -w 20 {vip}"));
         }
@@ -113,7 +113,7 @@ fn what_the_director_translates_to_or_from_a_closed_vip_is_dropped() {
                        add rule ip t c ip daddr 10.77.0.100 dnat to 10.78.0.2";
         run_in(&bed.director, balance);
         let mut fence = fence(&bed, hook);
-        fence.transit.set([((VIP.into(), 0), Home::default())]).unwrap();
+        fence.transit.set([((VIP.into(), 0), VipInterface::default())]).unwrap();
         let client = socket(&bed.client, CLIENT_IP.into());
         let server = socket(real_server, [10, 78, 0, 2].into());
 
@@ -143,7 +143,7 @@ fn a_stopped_fence_blocks_old_sockets_and_frees_a_vip_that_is_bound_again() {
 
         let (client, to) = (bed.client(), bed::CLIENT_IP6.into());
         let receiver = socket(&bed.client, to);
-        assert!(!BOTH.iter().any(|vip| client.asks(*vip, PATIENCE)), "{hook:?}");
+        assert!(!BOTH.iter().any(|vip| client.probe(*vip, PATIENCE)), "{hook:?}");
         assert!(!arrives(&old_socket, to, &receiver, 5 * PATIENCE), "{hook:?}");
         for vip in BOTH {
             bed.bind(vip);
@@ -158,7 +158,7 @@ fn a_stopped_fence_blocks_old_sockets_and_frees_a_vip_that_is_bound_again() {
 fn an_announcement_frees_a_vip_only_after_a_stop() {
     let bed = Bed::new();
     let mut fence = fence(&bed, Hook::of_kernel());
-    fence.transit.set([((VIP.into(), 0), Home::default())]).unwrap();
+    fence.transit.set([((VIP.into(), 0), VipInterface::default())]).unwrap();
     let director = Client::new(&bed.director, "eth0");
     let announces = || director.offer(&announcement(VIP.into(), director.mac, false));
     assert!(!announces());

@@ -6,7 +6,7 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use leasehold_dataplane::vrrp::wire::{
-    Advert, Auth, Envelope, GROUP4, GROUP6, Heard, Reason, VrrpVersion, encode, judge,
+    Advert, Auth, Envelope, GROUP4, GROUP6, Reason, Validation, VrrpVersion, encode, validate,
 };
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError, source_of};
 use leasehold_lab::{Host, until};
@@ -29,7 +29,7 @@ fn transmit(host: &Host, kinds: &[Kind]) {
     host.enter(send).expect("a thread in the host");
 }
 
-async fn heard(receiver: &Receiver, count: usize) -> Vec<Arrival> {
+async fn receive(receiver: &Receiver, count: usize) -> Vec<Arrival> {
     let mut arrivals = Vec::new();
     while arrivals.len() < count {
         let arrival = timeout(PATIENCE, receiver.receive()).await;
@@ -40,7 +40,12 @@ async fn heard(receiver: &Receiver, count: usize) -> Vec<Arrival> {
 }
 
 /// Listens in `host`, runs `then`, and returns the first `count` packets.
-fn hear(host: &Host, groups: &[(&str, IpAddr)], count: usize, then: impl FnOnce()) -> Vec<Arrival> {
+fn receive_during(
+    host: &Host,
+    groups: &[(&str, IpAddr)],
+    count: usize,
+    then: impl FnOnce(),
+) -> Vec<Arrival> {
     let (ready, listening) = sync_channel(1);
     thread::scope(|scope| {
         let hearing = scope.spawn(|| {
@@ -50,7 +55,7 @@ fn hear(host: &Host, groups: &[(&str, IpAddr)], count: usize, then: impl FnOnce(
                     receiver.join(interface, *group).expect("joined");
                 }
                 ready.send(()).expect("someone waits");
-                heard(&receiver, count).await
+                receive(&receiver, count).await
             })
         });
         listening.recv_timeout(PATIENCE).expect("it listens");
@@ -77,8 +82,8 @@ fn assert_same(arrival: &Arrival, kind: &Kind) {
     assert_eq!(packet.ttl(), kind.options.ttl, "{}", kind.name);
     assert_eq!(packet.destination(), kind.to, "{}", kind.name);
     let (advert, source) = (kind.advert.clone(), kind.source);
-    let expected = Heard::Advert { advert, source, note: None };
-    assert_eq!(judge(&kind.expected(), packet), expected, "{}", kind.name);
+    let expected = Validation::Advert { advert, source, note: None };
+    assert_eq!(validate(&kind.expected(), packet), expected, "{}", kind.name);
 }
 
 #[test]
@@ -86,7 +91,8 @@ fn every_kind_of_advert_is_received_as_it_was_sent() {
     let wire = Wire::new();
     for kind in Kind::all() {
         let kinds = [kind.clone()];
-        let arrivals = hear(&wire.second, &both_groups(), 1, || transmit(&wire.first, &kinds));
+        let arrivals =
+            receive_during(&wire.second, &both_groups(), 1, || transmit(&wire.first, &kinds));
         assert_same(&arrivals[0], &kind);
     }
 }
@@ -101,7 +107,7 @@ fn own_adverts_are_not_received() {
         Kind::new("mark IPv6", VrrpVersion::V3, Auth::None, GROUP6.into()),
     ];
     (marks[0].source, marks[1].source) = (ip("10.78.0.2"), ip("fe80::2"));
-    let arrivals = hear(&wire.first, &both_groups(), 2, || {
+    let arrivals = receive_during(&wire.first, &both_groups(), 2, || {
         transmit(&wire.first, &group);
         transmit(&wire.second, &marks);
     });
@@ -120,7 +126,8 @@ fn more_groups_than_a_socket_may_hold() {
     let groups: Vec<_> = to.iter().map(|group| ("eth0", *group)).collect();
     let kinds: Vec<_> =
         to.iter().map(|to| Kind::new("group", VrrpVersion::V3, Auth::None, *to)).collect();
-    let arrivals = hear(&wire.second, &groups, kinds.len(), || transmit(&wire.first, &kinds));
+    let arrivals =
+        receive_during(&wire.second, &groups, kinds.len(), || transmit(&wire.first, &kinds));
     let heard: BTreeSet<_> = arrivals
         .iter()
         .map(|arrival| arrival.packet.as_ref().expect("sound").destination())
@@ -144,7 +151,7 @@ fn a_group_that_was_left_is_not_received() {
                 receiver.join("eth0", left).expect("a second time changes nothing");
                 receiver.leave("eth0", left);
                 transmit(&wire.first, &[kind(left), kind(kept)]);
-                heard(&receiver, 1).await
+                receive(&receiver, 1).await
             }
         });
         assert_eq!(first[0].packet.as_ref().expect("sound").destination(), kept);
@@ -195,7 +202,7 @@ fn interfaces_come_and_go() {
                 }
             });
             sent.expect("a thread in the host");
-            let arrivals = heard(&receiver, 2).await;
+            let arrivals = receive(&receiver, 2).await;
             assert!(arrivals.iter().all(|arrival| arrival.interface == "eth1"), "{arrivals:?}");
             second.ip("link del eth1").expect("gone");
             assert_eq!(receiver.refresh().len(), 2);
@@ -209,7 +216,7 @@ fn interfaces_come_and_go() {
 fn every_peer_is_tried() {
     let wire = Wire::new();
     let kind = Kind::new("v3 unicast", VrrpVersion::V3, Auth::None, ip("10.78.0.2"));
-    let arrivals = hear(&wire.second, &[], 1, || {
+    let arrivals = receive_during(&wire.second, &[], 1, || {
         let outcome = wire.first.enter(|| {
             let mut transmitter = Transmitter::open().expect("sockets");
             let to = [ip("10.78.0.255"), ip("10.78.0.2")];
@@ -274,10 +281,10 @@ fn junk_packets_do_not_displace_adverts() {
         for _ in 0..40 {
             (0..250).for_each(|_| sender.send(&nonsense()));
             transmit(&wire.first, std::slice::from_ref(&good));
-            for arrival in heard(&receiver, 251).await {
-                match judge(&good.expected(), &arrival.packet.expect("sound")) {
-                    Heard::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
-                    Heard::Advert { advert, .. } => assert_eq!(advert, good.advert),
+            for arrival in receive(&receiver, 251).await {
+                match validate(&good.expected(), &arrival.packet.expect("sound")) {
+                    Validation::Dropped(reason) => *dropped.entry(reason).or_default() += 1,
+                    Validation::Advert { advert, .. } => assert_eq!(advert, good.advert),
                 }
             }
         }
@@ -303,7 +310,7 @@ fn each_packet_names_its_interface() {
     }
     let kind = Kind::new("v3", VrrpVersion::V3, Auth::None, GROUP4.into());
     let groups = [("eth0", GROUP4.into()), ("eth1", GROUP4.into())];
-    let arrivals = hear(&wire.second, &groups, 2, || {
+    let arrivals = receive_during(&wire.second, &groups, 2, || {
         let send = || {
             let mut transmitter = Transmitter::open().expect("sockets");
             for (interface, priority) in [("eth1", 7), ("eth0", 1)] {
@@ -357,10 +364,10 @@ fn a_macvlan_sends_with_its_own_mac() {
         Kind::new("mark IPv6", VrrpVersion::V3, Auth::None, GROUP6.into()),
     ];
     (marks[0].source, marks[1].source) = (ip("10.78.0.2"), ip("fe80::2"));
-    let arrivals = hear(&wire.first, &both_groups(), 2, || {
+    let arrivals = receive_during(&wire.first, &both_groups(), 2, || {
         wire.first.enter(send).expect("a thread in the host");
         for _ in sources {
-            let frame = witness.hears(PATIENCE, is_advert).expect("an advert");
+            let frame = witness.wait_for(PATIENCE, is_advert).expect("an advert");
             assert_eq!(frame[6..12], [0, 0, 0x5e, 0, 1, 0x33]);
         }
         transmit(&wire.second, &marks);
@@ -382,7 +389,7 @@ fn unrelated_ipsec_traffic_is_ignored() {
     packet[20] = 17;
     let sender = Client::new(wire.first.namespace(), "eth0");
     let head = [&[0x01, 0, 0x5e, 0, 0, 0x12][..], &sender.mac.0, &[0x08, 0]].concat();
-    let arrivals = hear(&wire.second, &both_groups(), 1, || {
+    let arrivals = receive_during(&wire.second, &both_groups(), 1, || {
         sender.send(&[&head[..], &packet].concat());
         transmit(&wire.first, std::slice::from_ref(&kind));
     });

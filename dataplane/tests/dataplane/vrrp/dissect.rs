@@ -41,7 +41,7 @@ fn frames(kinds: &[Kind]) -> Vec<Vec<u8>> {
         let mut transmitter = Transmitter::open().expect("sockets");
         for Kind { name, advert, source, to, options } in kinds {
             transmitter.send("eth0", *source, &[*to], advert, *options).expect(name);
-            frames.push(witness.hears(PATIENCE, is_advert).expect(name));
+            frames.push(witness.wait_for(PATIENCE, is_advert).expect(name));
         }
     };
     wire.first.enter(send).expect("a thread in the host");

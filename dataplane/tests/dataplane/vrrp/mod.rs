@@ -8,7 +8,7 @@ mod neighbour;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_dataplane::vrrp::Manner;
+use leasehold_dataplane::vrrp::SendOptions;
 use leasehold_dataplane::vrrp::wire::{
     Advert, Audience, Auth, Expected, GROUP4, GROUP6, VrrpVersion,
 };
@@ -47,7 +47,7 @@ struct Kind {
     advert: Advert,
     source: IpAddr,
     to: IpAddr,
-    options: Manner,
+    options: SendOptions,
 }
 
 impl Kind {
@@ -63,7 +63,7 @@ impl Kind {
             addresses: vec![ip(vip)],
             auth,
         };
-        Self { name, advert, source: ip(source), to, options: Manner::default() }
+        Self { name, advert, source: ip(source), to, options: SendOptions::default() }
     }
 
     /// Every kind of advert that the tests cover.

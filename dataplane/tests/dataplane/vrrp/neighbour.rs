@@ -4,7 +4,8 @@
 use std::time::{Duration, SystemTime};
 
 use leasehold_dataplane::vrrp::wire::{
-    Advert, Audience, Auth, GROUP4, GROUP6, Heard, Sequence, VrrpVersion, judge, master_down,
+    Advert, Audience, Auth, GROUP4, GROUP6, Sequence, Validation, VrrpVersion, master_down,
+    validate,
 };
 use leasehold_dataplane::vrrp::{Receiver, Transmitter};
 use leasehold_lab::peers::keepalived::Keepalived;
@@ -92,7 +93,7 @@ impl<'a> Director<'a> {
     }
 
     /// Receives and validates keepalived's next advert.
-    async fn hears(&mut self) -> Advert {
+    async fn receive(&mut self) -> Advert {
         let mut expected = self.kind.expected();
         if let Audience::Peers(peers) = &mut expected.audience {
             *peers = [self.kind.to].into();
@@ -102,16 +103,16 @@ impl<'a> Director<'a> {
         }
         let arrival = timeout(PATIENCE, self.receiver.receive()).await.expect("an advert in time");
         let packet = arrival.expect("a packet").packet.expect("sound");
-        match judge(&expected, &packet) {
-            Heard::Advert { advert, source, note: None } => {
+        match validate(&expected, &packet) {
+            Validation::Advert { advert, source, note: None } => {
                 let theirs = if source.is_ipv4() { ip("10.78.0.2") } else { ip("fe80::2") };
                 assert_eq!(source, theirs);
                 if let Auth::Ah { sequence, .. } = advert.auth {
-                    self.sequence.hear(sequence);
+                    self.sequence.observe(sequence);
                 }
                 advert
             }
-            other @ (Heard::Advert { .. } | Heard::Dropped(_)) => panic!("{other:?}"),
+            other @ (Validation::Advert { .. } | Validation::Dropped(_)) => panic!("{other:?}"),
         }
     }
 }
@@ -143,7 +144,7 @@ fn converse(kind: &Kind) {
         // priority 0.
         let period = Duration::from_millis(kind.advert.interval_ms.into());
         line(mark, "Entering MASTER STATE", 3 * period);
-        let heard = director.hears().await;
+        let heard = director.receive().await;
         let auth = heard.auth;
         assert_eq!(heard, Advert { priority: THEIRS, auth, ..kind.advert.clone() });
 

@@ -50,7 +50,7 @@ impl Cluster {
         let (from_ns, mut unanswered) = (now_ns(), None);
         let what = format!("replies on every flow through {}", self.nodes[director].name);
         let answered = self.wait_longer_for(&what, SOON, || {
-            unanswered = self.flows.as_ref()?.silent_since(director, from_ns);
+            unanswered = self.flows.as_ref()?.unanswered_since(director, from_ns);
             unanswered.as_ref()?.is_empty().then_some(())
         });
         answered.map_err(|error| LabError::Argument(format!("{error}\n  no reply: {unanswered:?}")))
@@ -87,7 +87,7 @@ impl Cluster {
         let line = |alike: &[(IpAddr, Duplicate)]| {
             let ((vip, first), (_, last)) = (alike[0], alike[alike.len() - 1]);
             let span_ms = (last.received_ns - first.received_ns) / 1_000_000;
-            let (name, count) = (self.named(first.mac), alike.len());
+            let (name, count) = (self.name_of(first.mac), alike.len());
             format!("{name} from {vip}: {count} in {span_ms} ms, {}", first.kind)
         };
         sorted.chunk_by(|left, right| key(left) == key(right)).map(line).collect()

@@ -1,14 +1,14 @@
 //! A Leasehold cluster with one host per member, controlled only through the CLI.
 
-mod errand;
 mod fault;
 mod flows;
 mod grants;
+mod measure;
+mod member_cli;
 mod pair;
 #[cfg(feature = "full")]
 mod power;
 mod rejoin;
-mod trial;
 
 use std::fs;
 use std::io::Write;
@@ -24,15 +24,15 @@ use crate::flows::Flows;
 use crate::wall_clock::WallClock;
 use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch, until};
 
-pub use errand::{Desk, Errand};
 pub use fault::Fault;
 pub use flows::{FLOWS_INSTANCE, FLOWS_VIPS};
 pub use grants::LoggedGrant;
+pub use measure::{FaultResult, measure_fault};
+pub use member_cli::{BackgroundCommand, MemberCli};
 pub use pair::{Pair, Router};
-pub use trial::{Trial, try_fault};
 
 /// The daemons' log filter: the default level, plus every grant.
-const LOGGED: &str = "info,openraft=off,leasehold::grants=debug";
+const LOG_FILTER: &str = "info,openraft=off,leasehold::grants=debug";
 
 /// The default timeout: many times longer than an election, a join and a first lease take.
 pub const SOON: Duration = Duration::from_secs(20);
@@ -238,10 +238,10 @@ impl Cluster {
             Some(_) => pair::with_arguments(program, &node.data_dir),
         };
         if let Some(clock) = &node.wall_clock {
-            program = clock.on(program);
+            program = clock.apply_to(program);
         }
         if self.logs.is_some() || self.outputs.is_some() {
-            program = program.env("RUST_LOG", LOGGED);
+            program = program.env("RUST_LOG", LOG_FILTER);
         }
         if let Some(logs) = &self.logs {
             program = program.log_to(logs.join(format!("{}.{:03}.log", node.name, node.starts)));
@@ -266,7 +266,7 @@ impl Cluster {
 
     /// Runs a CLI command on a member and returns its stdout. The error contains its stderr.
     pub fn cli(&self, index: usize, arguments: &[&str]) -> Result<String> {
-        self.desk(index).cli(arguments)
+        self.member_cli(index).cli(arguments)
     }
 
     /// Applies `text` as the configuration. `ending` is the file extension: `toml` or `conf`.
@@ -304,7 +304,9 @@ impl Cluster {
         self.daemon(index)?.kill(crate::Signal::SIGTERM)?;
         let status = self.daemon(index)?.wait(SOON)?;
         if !status.success() {
-            return Err(self.told("stopping the daemon", LabError::Argument(status.to_string())));
+            return Err(
+                self.with_log_tails("stopping the daemon", LabError::Argument(status.to_string()))
+            );
         }
         self.mark_down(index);
         Ok(())
@@ -383,16 +385,16 @@ impl Cluster {
         limit: Duration,
         condition: impl FnMut() -> Option<T>,
     ) -> Result<T> {
-        until(what, limit, condition).map_err(|error| self.told("waiting", error))
+        until(what, limit, condition).map_err(|error| self.with_log_tails("waiting", error))
     }
 
     /// Appends the last lines of each daemon's log to `error`.
-    fn told(&self, during: &str, error: LabError) -> LabError {
-        LabError::Argument(format!("{during}: {error}{}", self.last_words()))
+    fn with_log_tails(&self, during: &str, error: LabError) -> LabError {
+        LabError::Argument(format!("{during}: {error}{}", self.log_tails()))
     }
 
     /// The last lines of each daemon's log.
-    fn last_words(&self) -> String {
+    fn log_tails(&self) -> String {
         let of = |node: &Node| {
             let lines = node.daemon.as_ref().map(Process::output).unwrap_or_default();
             let tail = lines.iter().rev().take(20).rev().map(|line| format!("\n    {line}"));
@@ -426,7 +428,7 @@ impl Cluster {
     }
 
     /// The name of the member with this MAC address, or the address itself if no member has it.
-    pub fn named(&self, mac: crate::Mac) -> String {
+    pub fn name_of(&self, mac: crate::Mac) -> String {
         let found = self.nodes.iter().find(|node| node.port.mac == mac);
         found.map_or_else(|| mac.to_string(), |node| node.name.clone())
     }
@@ -435,11 +437,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let _ = writeln!(
-                std::io::stderr(),
-                "last lines of the daemons' logs:{}",
-                self.last_words()
-            );
+            let _ =
+                writeln!(std::io::stderr(), "last lines of the daemons' logs:{}", self.log_tails());
         }
         self.flows = None;
         for node in &self.nodes {

@@ -47,8 +47,8 @@ enum Body {
 
 #[derive(Clone, Debug, Default)]
 struct Content {
-    now: Vec<u8>,
-    kept: Vec<u8>,
+    visible: Vec<u8>,
+    durable: Vec<u8>,
     /// The unsynced changes that turn `durable` into `visible`, in order.
     pending: Vec<Change>,
 }
@@ -61,8 +61,8 @@ enum Change {
 
 #[derive(Clone, Debug, Default)]
 struct Names {
-    now: BTreeMap<OsString, Ino>,
-    kept: BTreeMap<OsString, Ino>,
+    visible: BTreeMap<OsString, Ino>,
+    durable: BTreeMap<OsString, Ino>,
 }
 
 /// What a power cut does to unsynced changes.
@@ -90,12 +90,12 @@ impl Image {
     }
 
     pub(super) fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Ino> {
-        self.names(parent)?.now.get(name).copied().ok_or(Errno::ENOENT)
+        self.names(parent)?.visible.get(name).copied().ok_or(Errno::ENOENT)
     }
 
     /// The directory's entries, sorted by inode number so that removals do not reorder them.
     pub(super) fn list(&self, parent: Ino) -> Result<Vec<(Ino, OsString)>> {
-        let now = &self.names(parent)?.now;
+        let now = &self.names(parent)?.visible;
         let mut all: Vec<(Ino, OsString)> = now.iter().map(|(n, ino)| (*ino, n.clone())).collect();
         all.sort();
         Ok(all)
@@ -110,10 +110,10 @@ impl Image {
     ) -> Result<Ino> {
         let ino = self.next;
         let names = self.names_mut(parent)?;
-        if names.now.contains_key(name) {
+        if names.visible.contains_key(name) {
             return Err(Errno::EEXIST);
         }
-        names.now.insert(name.to_owned(), ino);
+        names.visible.insert(name.to_owned(), ino);
         self.nodes.insert(ino, Node::new(mode, owner));
         self.next += 1;
         Ok(ino)
@@ -122,13 +122,13 @@ impl Image {
     pub(super) fn remove(&mut self, parent: Ino, name: &OsStr, directory: bool) -> Result<()> {
         let ino = self.lookup(parent, name)?;
         match &self.node(ino)?.body {
-            Body::Directory(names) if directory && names.now.is_empty() => {}
+            Body::Directory(names) if directory && names.visible.is_empty() => {}
             Body::Directory(_) if directory => return Err(Errno::ENOTEMPTY),
             Body::Directory(_) => return Err(Errno::EISDIR),
             Body::File(_) | Body::Special if directory => return Err(Errno::ENOTDIR),
             Body::File(_) | Body::Special => {}
         }
-        self.names_mut(parent)?.now.remove(name);
+        self.names_mut(parent)?.visible.remove(name);
         self.collect();
         Ok(())
     }
@@ -141,8 +141,8 @@ impl Image {
             }
             self.remove(to.0, to.1, self.node(there)?.is_directory())?;
         }
-        self.names_mut(to.0)?.now.insert(to.1.to_owned(), ino);
-        self.names_mut(from.0)?.now.remove(from.1);
+        self.names_mut(to.0)?.visible.insert(to.1.to_owned(), ino);
+        self.names_mut(from.0)?.visible.remove(from.1);
         Ok(())
     }
 
@@ -159,19 +159,19 @@ impl Image {
     }
 
     pub(super) fn read(&self, ino: Ino, at: u64, size: u32) -> Result<&[u8]> {
-        let now = &self.content(ino)?.now;
-        let from = place(at)?.min(now.len());
+        let now = &self.content(ino)?.visible;
+        let from = to_offset(at)?.min(now.len());
         Ok(&now[from..now.len().min(from + size as usize)])
     }
 
     pub(super) fn write(&mut self, ino: Ino, at: u64, bytes: &[u8]) -> Result<()> {
-        let at = place(at)?;
+        let at = to_offset(at)?;
         self.grow(ino, at + bytes.len())?;
         self.change(ino, Change::Bytes { at, bytes: bytes.to_vec() })
     }
 
     pub(super) fn set_length(&mut self, ino: Ino, length: u64) -> Result<()> {
-        let length = place(length)?;
+        let length = to_offset(length)?;
         self.grow(ino, length)?;
         self.change(ino, Change::Length(length))
     }
@@ -181,10 +181,10 @@ impl Image {
         match &mut self.node_mut(ino)?.body {
             Body::File(content) => {
                 for change in content.pending.drain(..) {
-                    change.apply(&mut content.kept);
+                    change.apply(&mut content.durable);
                 }
             }
-            Body::Directory(names) => names.kept = names.now.clone(),
+            Body::Directory(names) => names.durable = names.visible.clone(),
             Body::Special => {}
         }
         self.collect();
@@ -193,7 +193,7 @@ impl Image {
 
     /// Models a failed sync whose changes are never retried: programs still see them, as Linux
     /// keeps showing pages that it could not write.
-    pub(super) fn give_up(&mut self, ino: Ino) -> Result<()> {
+    pub(super) fn drop_pending(&mut self, ino: Ino) -> Result<()> {
         if let Body::File(content) = &mut self.node_mut(ino)?.body {
             content.pending.clear();
         }
@@ -207,9 +207,9 @@ impl Image {
                 // Includes changes dropped by a failed sync, as if the disk had been repaired.
                 Body::File(content) => {
                     content.pending.clear();
-                    content.kept.clone_from(&content.now);
+                    content.durable.clone_from(&content.visible);
                 }
-                Body::Directory(names) => names.kept = names.now.clone(),
+                Body::Directory(names) => names.durable = names.visible.clone(),
                 Body::Special => {}
             }
         }
@@ -225,14 +225,14 @@ impl Image {
                 Body::File(content) => {
                     for change in content.pending.drain(..) {
                         if let Some(part) = dice.part(change) {
-                            part.apply(&mut content.kept);
+                            part.apply(&mut content.durable);
                         }
                     }
-                    content.now.clone_from(&content.kept);
+                    content.visible.clone_from(&content.durable);
                 }
                 // As with a journal, either all changes to a directory survive or none do.
-                Body::Directory(names) if dice.keeps() => names.kept = names.now.clone(),
-                Body::Directory(names) => names.now = names.kept.clone(),
+                Body::Directory(names) if dice.keeps() => names.durable = names.visible.clone(),
+                Body::Directory(names) => names.visible = names.durable.clone(),
                 Body::Special => {}
             }
         }
@@ -283,7 +283,7 @@ impl Image {
     }
 
     fn grow(&self, ino: Ino, length: usize) -> Result<()> {
-        let more = length.saturating_sub(self.content(ino)?.now.len()) as u64;
+        let more = length.saturating_sub(self.content(ino)?.visible.len()) as u64;
         if more > 0 && self.used() + more > self.capacity { Err(Errno::ENOSPC) } else { Ok(()) }
     }
 
@@ -291,7 +291,7 @@ impl Image {
         let node = self.node_mut(ino)?;
         node.modified = SystemTime::now();
         if let Body::File(content) = &mut node.body {
-            change.clone().apply(&mut content.now);
+            change.clone().apply(&mut content.visible);
             content.pending.push(change);
         }
         Ok(())
@@ -305,7 +305,7 @@ impl Image {
             if reached.insert(ino)
                 && let Some(Node { body: Body::Directory(names), .. }) = self.nodes.get(&ino)
             {
-                ahead.extend(names.now.values().chain(names.kept.values()));
+                ahead.extend(names.visible.values().chain(names.durable.values()));
             }
         }
         self.nodes.retain(|ino, node| node.opened > 0 || reached.contains(ino));
@@ -328,7 +328,7 @@ impl Node {
 
     pub(super) fn size(&self) -> u64 {
         match &self.body {
-            Body::File(content) => content.now.len() as u64,
+            Body::File(content) => content.visible.len() as u64,
             Body::Directory(_) | Body::Special => 0,
         }
     }
@@ -387,7 +387,7 @@ impl Dice {
     }
 }
 
-fn place(at: u64) -> Result<usize> {
+fn to_offset(at: u64) -> Result<usize> {
     usize::try_from(at).map_err(|_| Errno::EFBIG)
 }
 
@@ -467,7 +467,7 @@ mod tests {
     fn data_dropped_by_a_failed_sync_stays_visible_but_never_becomes_durable() {
         let (mut image, file) = with_file();
         image.write(file, 0, b"a").expect("room");
-        image.give_up(file).expect("the file");
+        image.drop_pending(file).expect("the file");
         image.write(file, 1, b"b").expect("room");
         image.sync(file).expect("the file");
         assert_eq!(seen(&image, file), b"ab");

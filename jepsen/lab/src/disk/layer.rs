@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 
 use super::image::{Image, Ino};
-use super::serve::Served;
+use super::serve::FuseHandler;
 use crate::{LabError, Result, until};
 
 pub use super::image::Unsynced;
@@ -29,7 +29,7 @@ pub enum Syncs {
     /// The sync fails with EIO, and the next sync retries the same data.
     Fail,
     /// The sync fails with EIO. The data stays readable but is never written, as on Linux.
-    FailForGood,
+    FailPermanently,
 }
 
 /// The operations that are blocked.
@@ -91,7 +91,7 @@ impl Layer {
         let mut config = Config::default();
         let name = MountOption::FSName("leasehold-lab".to_owned());
         config.mount_options = vec![name, MountOption::NoAtime];
-        let session = fuser::spawn_mount(Served(Arc::clone(&shared)), at, &config);
+        let session = fuser::spawn_mount(FuseHandler(Arc::clone(&shared)), at, &config);
         let session =
             session.map_err(LabError::system(format!("mounting FUSE on {}", at.display())))?;
         Ok(Layer { at: at.to_owned(), shared, session: Some(session) })
@@ -183,9 +183,9 @@ impl Shared {
                 state.failed += 1;
                 Err(Errno::EIO)
             }
-            Syncs::FailForGood => {
+            Syncs::FailPermanently => {
                 state.failed += 1;
-                state.image.give_up(ino)?;
+                state.image.drop_pending(ino)?;
                 Err(Errno::EIO)
             }
         }

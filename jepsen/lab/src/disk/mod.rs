@@ -36,13 +36,13 @@ pub enum Make {
 /// A mounted file system. Dropping it unmounts and removes it.
 #[derive(Debug)]
 pub struct Disk {
-    made: Made,
+    backend: Backend,
     mib: u64,
     stalled: AtomicBool,
 }
 
 #[derive(Debug)]
-enum Made {
+enum Backend {
     Ext4(Ext4),
     Layer(Layer),
 }
@@ -53,17 +53,17 @@ impl Disk {
         fs::create_dir_all(&directory)
             .map_err(LabError::system(directory.display().to_string()))?;
         let made = match make {
-            Make::Ext4 => Made::Ext4(Ext4::make(directory, mib)?),
-            Make::Layer => Made::Layer(Layer::mount(&directory, mib << 20)?),
+            Make::Ext4 => Backend::Ext4(Ext4::make(directory, mib)?),
+            Make::Layer => Backend::Layer(Layer::mount(&directory, mib << 20)?),
         };
-        Ok(Disk { made, mib, stalled: false.into() })
+        Ok(Disk { backend: made, mib, stalled: false.into() })
     }
 
     /// Uses up all free disk space. Undone by [`free`](Self::free).
     pub fn fill(&self) -> Result<()> {
-        match &self.made {
-            Made::Ext4(disk) => disk.fill(),
-            Made::Layer(layer) => {
+        match &self.backend {
+            Backend::Ext4(disk) => disk.fill(),
+            Backend::Layer(layer) => {
                 layer.limit(None);
                 Ok(())
             }
@@ -72,9 +72,9 @@ impl Disk {
 
     /// Releases the disk space that [`fill`](Self::fill) took.
     pub fn free(&self) -> Result<()> {
-        match &self.made {
-            Made::Ext4(disk) => disk.free(),
-            Made::Layer(layer) => {
+        match &self.backend {
+            Backend::Ext4(disk) => disk.free(),
+            Backend::Layer(layer) => {
                 layer.limit(Some(self.mib << 20));
                 Ok(())
             }
@@ -83,9 +83,9 @@ impl Disk {
 
     /// Blocks all writes and syncs until [`thaw`](Self::thaw).
     pub fn stall(&self) -> Result<()> {
-        match &self.made {
-            Made::Ext4(disk) => disk.stall()?,
-            Made::Layer(layer) => layer.stall(),
+        match &self.backend {
+            Backend::Ext4(disk) => disk.stall()?,
+            Backend::Layer(layer) => layer.stall(),
         }
         self.stalled.store(true, Ordering::Relaxed);
         Ok(())
@@ -97,9 +97,9 @@ impl Disk {
 
     /// Unblocks writes and syncs.
     pub fn thaw(&self) -> Result<()> {
-        match &self.made {
-            Made::Ext4(disk) => disk.thaw()?,
-            Made::Layer(layer) => layer.thaw(),
+        match &self.backend {
+            Backend::Ext4(disk) => disk.thaw()?,
+            Backend::Layer(layer) => layer.thaw(),
         }
         self.stalled.store(false, Ordering::Relaxed);
         Ok(())
@@ -134,20 +134,20 @@ impl Disk {
 
     /// Makes all of a layer's data durable, as background writeback would.
     pub fn settle(&self) {
-        if let Made::Layer(layer) = &self.made {
+        if let Backend::Layer(layer) = &self.backend {
             layer.sync_all();
         }
     }
 
     /// Whether this is a FUSE disk, which supports more faults than filling and stalling.
     pub fn is_layer(&self) -> bool {
-        matches!(self.made, Made::Layer(_))
+        matches!(self.backend, Backend::Layer(_))
     }
 
     fn layer(&self) -> Result<&Layer> {
-        match &self.made {
-            Made::Layer(layer) => Ok(layer),
-            Made::Ext4(_) => {
+        match &self.backend {
+            Backend::Layer(layer) => Ok(layer),
+            Backend::Ext4(_) => {
                 Err(LabError::Argument("this fault needs the disk `layer`, not `ext4`".to_owned()))
             }
         }

@@ -22,11 +22,11 @@ const TTL: Duration = Duration::ZERO;
 
 const BLOCK: u32 = 4096;
 
-pub(super) struct Served(pub(super) Arc<Shared>);
+pub(super) struct FuseHandler(pub(super) Arc<Shared>);
 
 type Done<T> = Result<T, nix::errno::Errno>;
 
-impl Served {
+impl FuseHandler {
     fn entry(&self, reply: ReplyEntry, find: impl FnOnce(&mut Image) -> Done<Ino>) {
         let mut state = self.0.lock();
         let found = find(&mut state.image).and_then(|ino| attributes(&state.image, ino));
@@ -49,7 +49,7 @@ impl Served {
     }
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseHandler {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         self.entry(reply, |image| image.lookup(parent.0, name));
     }

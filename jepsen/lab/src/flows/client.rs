@@ -18,7 +18,7 @@ use super::{Service, Transport, stamp};
 use crate::{Host, Mac, Result, now_ns};
 
 /// A new flow is opened after this long with no reply from the service and no other new flow.
-const SILENCE_NS: u64 = 300_000_000;
+const RECONNECT_AFTER_NS: u64 = 300_000_000;
 
 /// The most established flows to keep per service. Beyond that, the oldest is closed.
 const FLOWS_MAX: usize = 2;
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// The services that have sent no reply since `from_ns`.
-    pub(super) fn silent_since(&self, from_ns: u64) -> Vec<Service> {
+    pub(super) fn unanswered_since(&self, from_ns: u64) -> Vec<Service> {
         let all = self.answered_ns.iter();
         all.filter(|(_, at_ns)| at_ns.load(Ordering::Relaxed) < from_ns)
             .map(|(service, _)| *service)
@@ -83,7 +83,7 @@ impl FlowsTo {
         }
         self.answered_ns.fetch_max(newest_ns.unwrap_or(0), Ordering::Relaxed);
         let last_ns = self.answered_ns.load(Ordering::Relaxed).max(self.attempted_ns);
-        if now_ns() > last_ns + SILENCE_NS {
+        if now_ns() > last_ns + RECONNECT_AFTER_NS {
             self.attempted_ns = now_ns();
             self.attempt = connect(self.service.transport, self.service.address).ok();
         }

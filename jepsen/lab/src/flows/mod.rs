@@ -70,8 +70,8 @@ impl Flows {
     }
 
     /// The services that have not replied to this director's client since `from_ns`.
-    pub(crate) fn silent_since(&self, director: usize, from_ns: u64) -> Option<Vec<Service>> {
-        Some(self.clients.get(director)?.silent_since(from_ns))
+    pub(crate) fn unanswered_since(&self, director: usize, from_ns: u64) -> Option<Vec<Service>> {
+        Some(self.clients.get(director)?.unanswered_since(from_ns))
     }
 
     /// Closes a director's sockets and flushes its conntrack entries, as a reboot does.

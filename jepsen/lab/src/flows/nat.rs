@@ -37,7 +37,7 @@ impl Nat {
             director.sysctl("net.ipv6.conf.all.forwarding", "1")?;
             director.feed("nft", &["-f", "-"], &operators_table())?;
         }
-        let _server = server::start(&real, &[REAL_V4, REAL_V6], NAT_PORT, Sends::AnswersOnly)?;
+        let _server = server::start(&real, &[REAL_V4, REAL_V6], NAT_PORT, Sends::RepliesOnly)?;
         Ok(Nat { _server, _lan: lan })
     }
 }

@@ -21,7 +21,7 @@ const DATAGRAMS_MAX: usize = 256;
 /// When a server sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sends {
-    AnswersOnly,
+    RepliesOnly,
     /// At every tick, on every connection and to its latest UDP peers.
     Unprompted,
 }
@@ -102,7 +102,7 @@ impl Datagrams {
         for _ in 0..DATAGRAMS_MAX {
             let Ok((_, peer)) = socket.recv_from(&mut [0; 64]) else { break };
             match sends {
-                Sends::AnswersOnly => send_to(&peer),
+                Sends::RepliesOnly => send_to(&peer),
                 Sends::Unprompted if self.peers.contains(&peer) => {}
                 Sends::Unprompted => self.peers.push_back(peer),
             }

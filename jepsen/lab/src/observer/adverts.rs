@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use super::dated::Dated;
 use super::listener::{COLLECT_EVERY, Listener};
+use super::timestamped::TimestampedSocket;
 use super::wire::{link_address, packet_socket};
 use crate::{Host, Mac, Result};
 
@@ -31,7 +31,7 @@ pub struct Advert {
 
 /// The adverts that an [`AdvertWatch`] received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct Adverts {
     pub adverts: Vec<Advert>,
     /// Frames that the kernel dropped because they were not read in time. Must be zero.
     pub frames_lost: u64,
@@ -64,15 +64,16 @@ impl AdvertWatch {
     }
 
     /// Stops listening and returns all received adverts.
-    pub fn stop(self) -> Result<Heard> {
+    pub fn stop(self) -> Result<Adverts> {
         let collected = self.0.stop()?;
-        Ok(Heard { adverts: collected.all, frames_lost: collected.frames_lost })
+        Ok(Adverts { adverts: collected.all, frames_lost: collected.frames_lost })
     }
 }
 
-fn open(interfaces: &[String]) -> Result<Vec<Dated>> {
-    let open_socket =
-        |name: &String| Dated::new(packet_socket(&link_address(name)?, ETHERTYPE_IPV4)?);
+fn open(interfaces: &[String]) -> Result<Vec<TimestampedSocket>> {
+    let open_socket = |name: &String| {
+        TimestampedSocket::new(packet_socket(&link_address(name)?, ETHERTYPE_IPV4)?)
+    };
     interfaces.iter().map(open_socket).collect()
 }
 
@@ -175,7 +176,7 @@ mod tests {
         let advert = crate::until("the advert", limit, || watch.since(from).first().copied())?;
         assert_eq!((advert.mac, advert.vrid, advert.priority), (port.mac, 51, 150));
         assert!((from..=now_ns()).contains(&advert.received_ns));
-        assert_eq!(watch.stop()?, Heard { adverts: vec![advert], frames_lost: 0 });
+        assert_eq!(watch.stop()?, Adverts { adverts: vec![advert], frames_lost: 0 });
         Ok(())
     }
 }

@@ -10,15 +10,15 @@ use nix::sys::socket::{MsgFlags, SockaddrStorage, sendto};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::Settings;
-use super::asking::{Event, Medium};
-use super::dated::Dated;
-use super::observation::Answer;
+use super::observation::Reply;
+use super::prober::{Event, Medium};
+use super::timestamped::TimestampedSocket;
 use crate::{LabError, Mac, Result, now_ns};
 
 #[derive(Debug)]
 pub(super) struct Echoes {
-    v4: Option<Dated>,
-    v6: Option<Dated>,
+    v4: Option<TimestampedSocket>,
+    v6: Option<TimestampedSocket>,
     identifier: u16,
 }
 
@@ -27,11 +27,11 @@ impl Echoes {
     pub(super) fn open(settings: &Settings) -> Result<Echoes> {
         static NEXT: AtomicU16 = AtomicU16::new(1);
         let identifier = NEXT.fetch_add(1, Ordering::Relaxed) ^ std::process::id() as u16;
-        let socket = |needed: bool, domain, protocol| -> Result<Option<Dated>> {
+        let socket = |needed: bool, domain, protocol| -> Result<Option<TimestampedSocket>> {
             let open = || {
                 let socket = Socket::new(domain, Type::RAW, Some(protocol))
                     .map_err(LabError::system("opening an ICMP socket"))?;
-                Dated::new(socket.into())
+                TimestampedSocket::new(socket.into())
             };
             needed.then(open).transpose()
         };
@@ -44,7 +44,7 @@ impl Echoes {
 }
 
 impl Medium for Echoes {
-    fn ask(&mut self, vip: IpAddr) -> Result<Option<u64>> {
+    fn probe(&mut self, vip: IpAddr) -> Result<Option<u64>> {
         let (dated, kind) = if vip.is_ipv4() { (&self.v4, 8) } else { (&self.v6, 128) };
         let Some(dated) = dated else { return Ok(None) };
         let sent_ns = now_ns();
@@ -67,7 +67,7 @@ impl Medium for Echoes {
                 let sent_ns = echoed(message, reply, identifier);
                 if let (Some(from), Some(sent_ns)) = (arrival.from, sent_ns) {
                     let (received_ns, mac) = (arrival.received_ns, Mac([0; 6]));
-                    events.push((from, Event::Answered(Answer { sent_ns, received_ns, mac })));
+                    events.push((from, Event::Replied(Reply { sent_ns, received_ns, mac })));
                 }
             })?;
         }

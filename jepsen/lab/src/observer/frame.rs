@@ -13,13 +13,13 @@ const ADVERTISEMENT: u8 = 136;
 
 /// A frame in which a host claims an IP address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Saying {
+pub(crate) struct ClaimFrame {
     /// The claimed address.
     pub(crate) address: IpAddr,
     /// The MAC address that the frame gives for the claimed address.
     pub(crate) mac: Mac,
     /// The requester's address in a reply; `None` in an announcement.
-    pub(crate) asker: Option<IpAddr>,
+    pub(crate) requester: Option<IpAddr>,
 }
 
 /// An ARP request for `target`, with `asker` as the sender address.
@@ -58,7 +58,7 @@ pub(crate) fn solicitation(from: Mac, asker: Ipv6Addr, target: Ipv6Addr) -> Vec<
 }
 
 /// Parses an ARP packet or a neighbour advertisement. Returns `None` if it claims no address.
-pub(crate) fn parse(frame: &[u8]) -> Option<Saying> {
+pub(crate) fn parse(frame: &[u8]) -> Option<ClaimFrame> {
     let source = Mac(field(frame, 6)?);
     match u16::from_be_bytes(field(frame, 12)?) {
         ETHERTYPE_ARP => parse_arp(frame.get(14..)?),
@@ -67,20 +67,20 @@ pub(crate) fn parse(frame: &[u8]) -> Option<Saying> {
     }
 }
 
-fn parse_arp(arp: &[u8]) -> Option<Saying> {
+fn parse_arp(arp: &[u8]) -> Option<ClaimFrame> {
     let [0, 1, 8, 0, 6, 4, 0, operation @ (1 | 2)] = field(arp, 0)? else { return None };
     let sender = Ipv4Addr::from(field::<4>(arp, 14)?);
     let target = Ipv4Addr::from(field::<4>(arp, 24)?);
     let answers = operation == 2 && target != sender && !target.is_unspecified();
     // An address probe (RFC 5227) has the sender 0.0.0.0, and claims no address.
-    (!sender.is_unspecified()).then_some(Saying {
+    (!sender.is_unspecified()).then_some(ClaimFrame {
         address: sender.into(),
         mac: Mac(field(arp, 8)?),
-        asker: answers.then_some(target.into()),
+        requester: answers.then_some(target.into()),
     })
 }
 
-fn parse_advertisement(packet: &[u8], source: Mac) -> Option<Saying> {
+fn parse_advertisement(packet: &[u8], source: Mac) -> Option<ClaimFrame> {
     let [first, _, _, _, _, _, ICMPV6, 255] = field(packet, 0)? else { return None };
     if first >> 4 != 6 {
         return None;
@@ -91,10 +91,10 @@ fn parse_advertisement(packet: &[u8], source: Mac) -> Option<Saying> {
         return None;
     }
     let target = Ipv6Addr::from(field::<16>(message, 8)?);
-    Some(Saying {
+    Some(ClaimFrame {
         address: target.into(),
         mac: link_layer_option(message.get(24..)?).unwrap_or(source),
-        asker: (!to.is_multicast()).then_some(to.into()),
+        requester: (!to.is_multicast()).then_some(to.into()),
     })
 }
 
@@ -149,10 +149,10 @@ mod tests {
         let vip = IpAddr::from([10, 0, 0, 100]);
         let asker = IpAddr::from([10, 0, 0, 254]);
         let answer = parse(&reply(2, [10, 0, 0, 100], [10, 0, 0, 254]));
-        assert_eq!(answer, Some(Saying { address: vip, mac: PEER, asker: Some(asker) }));
+        assert_eq!(answer, Some(ClaimFrame { address: vip, mac: PEER, requester: Some(asker) }));
         for operation in [1, 2] {
             let announcement = parse(&reply(operation, [10, 0, 0, 100], [10, 0, 0, 100]));
-            assert_eq!(announcement, Some(Saying { address: vip, mac: PEER, asker: None }));
+            assert_eq!(announcement, Some(ClaimFrame { address: vip, mac: PEER, requester: None }));
         }
         assert_eq!(parse(&reply(1, [0, 0, 0, 0], [10, 0, 0, 100])), None);
     }

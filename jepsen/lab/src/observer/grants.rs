@@ -15,7 +15,7 @@ pub struct Grant {
 }
 
 /// The newest grant that was applied before `at_ns`.
-pub(super) fn in_force(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
+pub(super) fn current_grant(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
     grants.iter().filter(|grant| grant.applied_ns < at_ns).max_by_key(|grant| grant.epoch)
 }
 
@@ -27,7 +27,8 @@ pub(super) fn explaining_epoch(
     least_epoch: u64,
     (from_ns, until_ns): (u64, u64),
 ) -> Option<u64> {
-    let least_epoch = in_force(grants, from_ns).map_or(0, |grant| grant.epoch).max(least_epoch);
+    let least_epoch =
+        current_grant(grants, from_ns).map_or(0, |grant| grant.epoch).max(least_epoch);
     let own = grants.iter().filter(|grant| grant.holder == Some(mac));
     own.filter(|grant| grant.epoch >= least_epoch && grant.earliest_ns <= until_ns)
         .map(|grant| grant.epoch)

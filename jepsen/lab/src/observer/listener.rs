@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::asking::{ask_for_priority, sleep_until};
-use super::dated::Dated;
+use super::prober::{request_realtime_priority, sleep_until};
+use super::timestamped::TimestampedSocket;
 use crate::{Host, LabError, Result, now_ns};
 
 /// How often the sockets are read; this does not affect the frames' timestamps.
@@ -41,7 +41,7 @@ impl<T: Send + 'static> Listener<T> {
     /// beyond the first `most` are counted as lost.
     pub(super) fn start(
         host: &Host,
-        open: impl FnOnce() -> Result<Vec<Dated>> + Send + 'static,
+        open: impl FnOnce() -> Result<Vec<TimestampedSocket>> + Send + 'static,
         parse: Parse<T>,
         most: usize,
     ) -> Result<Self> {
@@ -58,7 +58,7 @@ impl<T: Send + 'static> Listener<T> {
                     Ok(())
                 }
                 Ok(sockets) => {
-                    ask_for_priority();
+                    request_realtime_priority();
                     let _ = ready.send(Ok(()));
                     listen(sockets, parse, most, &inside)
                 }
@@ -106,7 +106,7 @@ impl<T> Shared<T> {
 }
 
 fn listen<T>(
-    mut sockets: Vec<Dated>,
+    mut sockets: Vec<TimestampedSocket>,
     parse: Parse<T>,
     most: usize,
     shared: &Shared<T>,

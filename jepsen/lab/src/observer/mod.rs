@@ -6,18 +6,18 @@
 //! a late tick may have inflated a measurement.
 
 pub mod adverts;
-mod asking;
-mod dated;
 mod echo;
 mod frame;
 pub mod grants;
 mod listener;
 mod neighbours;
 pub mod observation;
+mod prober;
 pub mod syns;
 pub mod tap;
 #[cfg(test)]
 mod tests;
+mod timestamped;
 mod wire;
 
 pub(crate) use wire::{link_address, packet_socket};
@@ -28,12 +28,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use self::asking::{Asking, Medium};
 use self::echo::Echoes;
 use self::neighbours::Neighbours;
-use self::observation::{Answer, Observation, Record};
+use self::observation::{Observation, Record, Reply};
+use self::prober::{Medium, Prober};
 use self::tap::Tap;
-use crate::wait::patience;
+use crate::wait::scaled_timeout;
 use crate::{Host, LabError, Lan, Mac, Result, now_ns};
 
 /// How an observer probes.
@@ -47,9 +47,9 @@ pub struct Settings {
     pub interval: Duration,
     /// The most probes per tick. If there are more addresses, they take turns: with 1,000 addresses
     /// and 8 probes per 2 ms, each is probed every 250 ms. Raise this for a finer resolution.
-    pub questions_per_tick: usize,
+    pub probes_per_tick: usize,
     /// Unused IPv4 addresses of the subnet, used in turn as the probes' sender address.
-    pub askers: Vec<Ipv4Addr>,
+    pub senders: Vec<Ipv4Addr>,
 }
 
 impl Settings {
@@ -59,8 +59,8 @@ impl Settings {
             interface: interface.to_owned(),
             vips: vips.to_vec(),
             interval: Duration::from_millis(2),
-            questions_per_tick: 8,
-            askers: Vec::new(),
+            probes_per_tick: 8,
+            senders: Vec::new(),
         }
     }
 }
@@ -85,7 +85,7 @@ impl Observer {
     /// Starts probing by ARP and neighbour discovery from `host`; returns when the first probe can
     /// be sent.
     pub fn start(host: &Host, settings: Settings) -> Result<Observer> {
-        if settings.askers.is_empty() {
+        if settings.senders.is_empty() {
             return Err(LabError::Argument(
                 "the observer needs at least one unused address to send probes from".to_owned(),
             ));
@@ -121,9 +121,9 @@ impl Observer {
                     Ok(())
                 }
                 Ok(medium) => {
-                    asking::ask_for_priority();
+                    prober::request_realtime_priority();
                     let _ = ready.send(Ok(()));
-                    Asking::new(settings, medium).run(&inside)
+                    Prober::new(settings, medium).run(&inside)
                 }
             }
         });
@@ -142,23 +142,23 @@ impl Observer {
     }
 
     /// Waits for a reply to a new probe of `vip`. If `mac` is given, the reply must come from it.
-    pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Answer> {
+    pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Reply> {
         let what =
             mac.map_or(format!("a reply for {vip}"), |m| format!("a reply for {vip} from {m}"));
-        self.wait(vip, &what, now_ns(), patience(limit), |answer| {
+        self.wait(vip, &what, now_ns(), scaled_timeout(limit), |answer| {
             mac.is_none_or(|mac| answer.mac == mac)
         })
     }
 
     /// Waits for a reply for `vip` from any host except `mac`.
-    pub fn wait_for_other(&self, vip: IpAddr, mac: Mac, limit: Duration) -> Result<Answer> {
+    pub fn wait_for_other(&self, vip: IpAddr, mac: Mac, limit: Duration) -> Result<Reply> {
         let what = format!("a reply for {vip} from a host other than {mac}");
-        self.wait(vip, &what, now_ns(), patience(limit), |answer| answer.mac != mac)
+        self.wait(vip, &what, now_ns(), scaled_timeout(limit), |answer| answer.mac != mac)
     }
 
     /// Waits until every address has a reply, from any host, to a probe sent from now on.
     pub fn wait_for_all(&self, limit: Duration) -> Result<()> {
-        let (began, deadline) = (now_ns(), Instant::now() + patience(limit));
+        let (began, deadline) = (now_ns(), Instant::now() + scaled_timeout(limit));
         let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();
         vips.into_iter().try_for_each(|vip| {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -167,10 +167,10 @@ impl Observer {
     }
 
     /// Waits until `vip` has had no reply for `outage`.
-    pub fn wait_for_silence(&self, vip: IpAddr, outage: Duration, limit: Duration) -> Result<()> {
+    pub fn wait_for_outage(&self, vip: IpAddr, outage: Duration, limit: Duration) -> Result<()> {
         let began = now_ns();
         crate::until(&format!("replies for {vip} to stop"), limit, || {
-            let last = self.shared.seen().last_answer(vip).map_or(0, |answer| answer.received_ns);
+            let last = self.shared.seen().last_reply(vip).map_or(0, |answer| answer.received_ns);
             let since = last.max(began);
             (now_ns().saturating_sub(since) >= outage.as_nanos() as u64).then_some(())
         })
@@ -206,8 +206,8 @@ impl Observer {
         what: &str,
         asked_from_ns: u64,
         limit: Duration,
-        wanted: impl Fn(&Answer) -> bool,
-    ) -> Result<Answer> {
+        wanted: impl Fn(&Reply) -> bool,
+    ) -> Result<Reply> {
         let deadline = Instant::now() + limit;
         let mut seen = self.shared.seen();
         loop {
@@ -215,7 +215,7 @@ impl Observer {
                 return Err(LabError::Argument(format!("the observer does not probe {vip}")));
             };
             let fresh =
-                record.answers.iter().rev().take_while(|answer| answer.sent_ns >= asked_from_ns);
+                record.replies.iter().rev().take_while(|answer| answer.sent_ns >= asked_from_ns);
             if let Some(answer) = fresh.copied().find(|answer| wanted(answer)) {
                 return Ok(answer);
             }

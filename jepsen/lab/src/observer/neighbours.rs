@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::Settings;
-use super::asking::{Event, Medium};
-use super::frame::{Saying, arp_request, solicitation};
-use super::observation::{Answer, Claim};
+use super::frame::{ClaimFrame, arp_request, solicitation};
+use super::observation::{Claim, Reply};
+use super::prober::{Event, Medium};
 use super::wire::Wire;
 use crate::{Result, now_ns};
 
 #[derive(Debug)]
 pub(super) struct Neighbours {
     wire: Wire,
-    askers: Vec<Ipv4Addr>,
+    senders: Vec<Ipv4Addr>,
     /// The number of probes of each address.
-    asked: BTreeMap<IpAddr, usize>,
+    probe_counts: BTreeMap<IpAddr, usize>,
     /// The time of the last probe, by probed address and sender address.
     sent_ns: BTreeMap<(IpAddr, IpAddr), u64>,
 }
@@ -24,19 +24,19 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub(super) fn open(settings: &Settings) -> Result<Neighbours> {
         let wire = Wire::open(&settings.interface, &settings.vips)?;
-        let (askers, asked, sent_ns) = (settings.askers.clone(), BTreeMap::new(), BTreeMap::new());
-        Ok(Neighbours { wire, askers, asked, sent_ns })
+        let (askers, asked, sent_ns) = (settings.senders.clone(), BTreeMap::new(), BTreeMap::new());
+        Ok(Neighbours { wire, senders: askers, probe_counts: asked, sent_ns })
     }
 }
 
 impl Medium for Neighbours {
-    fn ask(&mut self, vip: IpAddr) -> Result<Option<u64>> {
-        let asked = self.asked.entry(vip).or_default();
-        let turn = *asked % self.askers.len();
+    fn probe(&mut self, vip: IpAddr) -> Result<Option<u64>> {
+        let asked = self.probe_counts.entry(vip).or_default();
+        let turn = *asked % self.senders.len();
         *asked += 1;
         let (sender, frame) = match vip {
             IpAddr::V4(vip) => {
-                let sender = self.askers[turn];
+                let sender = self.senders[turn];
                 (IpAddr::V4(sender), arp_request(self.wire.mac(), sender, vip))
             }
             IpAddr::V6(vip) => {
@@ -55,10 +55,10 @@ impl Medium for Neighbours {
     }
 
     fn listen(&mut self, events: &mut Vec<(IpAddr, Event)>) -> Result<()> {
-        for (Saying { address, mac, asker }, received_ns) in self.wire.drain()? {
+        for (ClaimFrame { address, mac, requester: asker }, received_ns) in self.wire.drain()? {
             let probe = asker.and_then(|sender| self.sent_ns.get(&(address, sender)));
             let event = match probe {
-                Some(sent_ns) => Event::Answered(Answer { sent_ns: *sent_ns, received_ns, mac }),
+                Some(sent_ns) => Event::Replied(Reply { sent_ns: *sent_ns, received_ns, mac }),
                 None => Event::Claimed(Claim { received_ns, mac }),
             };
             events.push((address, event));

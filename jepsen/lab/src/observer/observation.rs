@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use super::grants::{Grant, explaining_epoch, in_force};
+use super::grants::{Grant, current_grant, explaining_epoch};
 use super::tap::{Carried, Frame};
 use crate::Mac;
 
 /// A reply to a probe of the observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Reply {
     /// When the probe was sent.
     pub sent_ns: u64,
     /// When the kernel received the reply.
@@ -41,7 +41,7 @@ pub struct Record {
     /// When each probe was sent.
     pub sent_ns: Vec<u64>,
     /// The replies, in order of arrival.
-    pub answers: Vec<Answer>,
+    pub replies: Vec<Reply>,
     /// Gratuitous ARPs and unsolicited advertisements.
     pub claims: Vec<Claim>,
     /// The frames that directors sent from the address, in order of arrival. Empty without a tap.
@@ -63,7 +63,7 @@ pub struct Observation {
 
 /// A series of consecutive replies from one director.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reign {
+pub struct ReplyRun {
     /// The director's MAC address.
     pub mac: Mac,
     /// When the first reply arrived.
@@ -71,7 +71,7 @@ pub struct Reign {
     /// When the last reply arrived.
     pub last_ns: u64,
     /// The number of replies.
-    pub answers: usize,
+    pub replies: usize,
 }
 
 /// A period in which no host replied for an address.
@@ -90,7 +90,7 @@ pub struct Outage {
     /// The host that replied first after the outage.
     pub after: Option<Mac>,
     /// The longest gap between probes during the outage, which may have inflated its length.
-    pub unasked_ns: u64,
+    pub probe_gap_ns: u64,
 }
 
 /// When a former holder may legitimately reply again after another director took over.
@@ -133,19 +133,19 @@ pub struct Duplicate {
 
 impl Observation {
     /// Splits the replies for `vip` into runs of consecutive replies from the same director.
-    pub fn reigns(&self, vip: IpAddr) -> Vec<Reign> {
-        let mut reigns: Vec<Reign> = Vec::new();
-        for answer in self.answers(vip) {
+    pub fn reply_runs(&self, vip: IpAddr) -> Vec<ReplyRun> {
+        let mut reigns: Vec<ReplyRun> = Vec::new();
+        for answer in self.replies(vip) {
             match reigns.last_mut() {
                 Some(run) if run.mac == answer.mac => {
                     run.last_ns = answer.received_ns;
-                    run.answers += 1;
+                    run.replies += 1;
                 }
-                Some(_) | None => reigns.push(Reign {
+                Some(_) | None => reigns.push(ReplyRun {
                     mac: answer.mac,
                     first_ns: answer.received_ns,
                     last_ns: answer.received_ns,
-                    answers: 1,
+                    replies: 1,
                 }),
             }
         }
@@ -159,10 +159,10 @@ impl Observation {
         let mut seen: BTreeSet<Mac> = BTreeSet::new();
         let mut holder: Option<Mac> = None;
         let (mut returned, mut epoch) = (0, 0);
-        for answer in self.answers(vip) {
+        for answer in self.replies(vip) {
             let held_by = holder.unwrap_or(answer.mac);
             let mut report = |kind, holder| {
-                let Answer { sent_ns, received_ns, mac } = *answer;
+                let Reply { sent_ns, received_ns, mac } = *answer;
                 found.push(Duplicate { kind, mac, holder, sent_ns, received_ns });
             };
             let first = answered.insert(answer.sent_ns, answer.mac);
@@ -203,7 +203,7 @@ impl Observation {
         let ungranted = |frame: &Frame| {
             let Frame { earliest_ns: sent_ns, received_ns, mac, carried } = *frame;
             explaining_epoch(grants, mac, 0, (sent_ns, received_ns)).is_none().then(|| {
-                let holder = in_force(grants, sent_ns).and_then(|grant| grant.holder);
+                let holder = current_grant(grants, sent_ns).and_then(|grant| grant.holder);
                 let kind = DuplicateKind::Ungranted(carried);
                 Duplicate { kind, mac, holder: holder.unwrap_or(mac), sent_ns, received_ns }
             })
@@ -218,7 +218,7 @@ impl Observation {
 
     /// Announcements that one director sent during another director's [`ReplyRun`].
     pub fn stray_claims(&self, vip: IpAddr) -> Vec<Claim> {
-        let reigns = self.reigns(vip);
+        let reigns = self.reply_runs(vip);
         let strays = |claim: &&Claim| {
             reigns.iter().any(|run| {
                 run.mac != claim.mac
@@ -233,7 +233,7 @@ impl Observation {
     /// The longest gap between two replies that ended after `fault_ns`. Returns `None` if there was
     /// never a reply, or if the observation ended before `fault_ns`.
     pub fn outage(&self, vip: IpAddr, fault_ns: u64) -> Option<Outage> {
-        let answers = self.answers(vip);
+        let answers = self.replies(vip);
         let last = *answers.last()?;
         let gaps = answers.windows(2).map(|pair| (pair[0], Some(pair[1])));
         let (before, after) = gaps
@@ -252,7 +252,7 @@ impl Observation {
             length_ns: end_ns.saturating_sub(from_ns),
             before: Some(before.mac),
             after: after.map(|answer| answer.mac),
-            unasked_ns: self.unasked_ns(vip, from_ns, end_ns),
+            probe_gap_ns: self.probe_gap_ns(vip, from_ns, end_ns),
         })
     }
 
@@ -261,14 +261,14 @@ impl Observation {
         let of = |vip: &IpAddr| {
             self.outage(*vip, fault_ns).or_else(|| {
                 let (from_ns, ended_ns) = (self.started_ns, self.ended_ns);
-                self.answers(*vip).is_empty().then(|| Outage {
+                self.replies(*vip).is_empty().then(|| Outage {
                     vip: *vip,
                     from_ns,
                     until_ns: None,
                     length_ns: ended_ns.saturating_sub(from_ns),
                     before: None,
                     after: None,
-                    unasked_ns: self.unasked_ns(*vip, from_ns, ended_ns),
+                    probe_gap_ns: self.probe_gap_ns(*vip, from_ns, ended_ns),
                 })
             })
         };
@@ -277,7 +277,7 @@ impl Observation {
 
     /// The longest gap between two probes of `vip` in an interval. This is the observer's
     /// resolution: shorter outages cannot be measured.
-    pub fn unasked_ns(&self, vip: IpAddr, from_ns: u64, until_ns: u64) -> u64 {
+    pub fn probe_gap_ns(&self, vip: IpAddr, from_ns: u64, until_ns: u64) -> u64 {
         let Some(record) = self.record(vip) else { return until_ns.saturating_sub(from_ns) };
         let inside = record.sent_ns.iter().copied().filter(|at| (from_ns..=until_ns).contains(at));
         let instants: Vec<u64> = [from_ns].into_iter().chain(inside).chain([until_ns]).collect();
@@ -285,16 +285,16 @@ impl Observation {
     }
 
     /// The last reply for `vip`.
-    pub fn last_answer(&self, vip: IpAddr) -> Option<Answer> {
-        self.answers(vip).last().copied()
+    pub fn last_reply(&self, vip: IpAddr) -> Option<Reply> {
+        self.replies(vip).last().copied()
     }
 
     fn record(&self, vip: IpAddr) -> Option<&Record> {
         self.records.get(&vip)
     }
 
-    fn answers(&self, vip: IpAddr) -> &[Answer] {
-        self.record(vip).map_or(&[], |record| &record.answers)
+    fn replies(&self, vip: IpAddr) -> &[Reply] {
+        self.record(vip).map_or(&[], |record| &record.replies)
     }
 }
 
@@ -318,6 +318,6 @@ impl fmt::Display for Outage {
         if self.until_ns.is_none() {
             write!(f, ", still down at the end")?;
         }
-        write!(f, " (longest gap between probes {:.1} ms)", milliseconds(self.unasked_ns))
+        write!(f, " (longest gap between probes {:.1} ms)", milliseconds(self.probe_gap_ns))
     }
 }

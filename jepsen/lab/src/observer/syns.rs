@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use socket2::{SockFilter, SockRef};
 
-use super::dated::Dated;
 use super::frame::ETHERTYPE_IPV4;
 use super::listener::Listener;
+use super::timestamped::TimestampedSocket;
 use super::wire::{link_address, packet_socket};
 use crate::{Host, LabError, Result};
 
@@ -91,12 +91,12 @@ const FIRST_PACKETS: [SockFilter; 10] = {
     ]
 };
 
-fn open(interface: &str) -> Result<Dated> {
+fn open(interface: &str) -> Result<TimestampedSocket> {
     let socket = packet_socket(&link_address(interface)?, ETHERTYPE_IPV4)?;
     SockRef::from(&socket)
         .attach_filter(&FIRST_PACKETS)
         .map_err(LabError::system("attaching a packet filter"))?;
-    Dated::new(socket)
+    TimestampedSocket::new(socket)
 }
 
 /// Reads the destination and the source port of a frame that passed the filter.

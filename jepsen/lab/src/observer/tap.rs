@@ -11,10 +11,10 @@ use std::os::fd::AsFd;
 use nix::net::if_::if_nametoindex;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
-use super::dated::Dated;
 use super::frame::{ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6};
 use super::listener::Listener;
 use super::observation::Observation;
+use super::timestamped::TimestampedSocket;
 use crate::flows::stamp;
 use crate::sys::{PacketOption, turn_on};
 use crate::{Host, LabError, Mac, Result};
@@ -111,14 +111,14 @@ fn add(collected: &[(IpAddr, Frame)], frames_lost: u64, directors: &[Mac], seen:
     seen.records.values_mut().for_each(|record| record.frames.sort_unstable());
 }
 
-fn open(vips: &[IpAddr]) -> Result<Dated> {
+fn open(vips: &[IpAddr]) -> Result<TimestampedSocket> {
     let bridge = if_nametoindex("br0").map_err(LabError::errno("looking up the bridge"))?;
     let protocol = Protocol::from(i32::from(EVERY_ETHERTYPE.to_be()));
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))
         .and_then(|socket| socket.attach_filter(&filter(bridge, vips)).map(|()| socket))
         .and_then(|socket| turn_on(socket.as_fd(), PacketOption::IgnoreOutgoing).map(|()| socket))
         .map_err(LabError::system("opening a tap on the bridge"))?;
-    Dated::new(socket.into())
+    TimestampedSocket::new(socket.into())
 }
 
 /// A socket filter that passes frames whose source address has the same last four bytes as a VIP.

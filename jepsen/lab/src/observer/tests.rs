@@ -1,6 +1,6 @@
 //! Synthetic observations: each kind of duplicate must be detected, and clean takeovers accepted.
 
-use super::observation::{Answer, Claim, Record};
+use super::observation::{Claim, Record, Reply};
 use super::*;
 use crate::{Carried, DuplicateKind, Frame, Grant, Observation, Returns};
 
@@ -27,7 +27,7 @@ fn seen(script: &str) -> Observation {
             _ => &[],
         };
         for mac in macs {
-            record.answers.push(Answer { sent_ns, received_ns: sent_ns + MS / 10, mac: *mac });
+            record.replies.push(Reply { sent_ns, received_ns: sent_ns + MS / 10, mac: *mac });
         }
     }
     Observation {
@@ -114,8 +114,8 @@ fn a_frame_is_a_duplicate_if_it_was_certainly_sent_after_the_next_grant() {
 #[test]
 fn a_clean_takeover_has_two_reply_runs_and_no_duplicate() {
     let seen = seen("AAAA---BBB");
-    let reigns = seen.reigns(vip());
-    assert_eq!(reigns.iter().map(|r| (r.mac, r.answers)).collect::<Vec<_>>(), [(A, 4), (B, 3)]);
+    let reigns = seen.reply_runs(vip());
+    assert_eq!(reigns.iter().map(|r| (r.mac, r.replies)).collect::<Vec<_>>(), [(A, 4), (B, 3)]);
     assert_eq!(seen.duplicates(vip(), Returns::AtMost(0)), []);
 }
 
@@ -158,7 +158,7 @@ fn an_outage_runs_from_the_last_answer_to_the_next() {
     assert_eq!((outage.from_ns, outage.until_ns), (6 * MS + MS / 10, Some(14 * MS + MS / 10)));
     assert_eq!((outage.before, outage.after), (Some(A), Some(B)));
     assert_eq!(outage.length_ns, 8 * MS);
-    assert!(outage.unasked_ns <= 2 * MS);
+    assert!(outage.probe_gap_ns <= 2 * MS);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn an_outage_reports_the_gap_between_probes() {
     let mut seen = seen("AAAA---BBB");
     let record = seen.records.get_mut(&vip()).unwrap();
     record.sent_ns.retain(|at| !(8 * MS..14 * MS).contains(at));
-    assert_eq!(seen.outage(vip(), 7 * MS).unwrap().unasked_ns, 8 * MS - MS / 10);
+    assert_eq!(seen.outage(vip(), 7 * MS).unwrap().probe_gap_ns, 8 * MS - MS / 10);
 }
 
 #[test]

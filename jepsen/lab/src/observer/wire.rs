@@ -8,16 +8,16 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{LinkAddr, MsgFlags, bind, send};
 
-use super::dated::Dated;
-use super::frame::{ETHERTYPE_ARP, ETHERTYPE_IPV6, Saying, parse};
+use super::frame::{ClaimFrame, ETHERTYPE_ARP, ETHERTYPE_IPV6, parse};
+use super::timestamped::TimestampedSocket;
 use crate::{LabError, Mac, Result};
 
 /// One packet socket per probed address family.
 #[derive(Debug)]
 pub(super) struct Wire {
     mac: Mac,
-    v4: Option<Dated>,
-    v6: Option<Dated>,
+    v4: Option<TimestampedSocket>,
+    v6: Option<TimestampedSocket>,
 }
 
 impl Wire {
@@ -28,7 +28,9 @@ impl Wire {
             LabError::Argument(format!("{interface} has no MAC address to send probes from"))
         })?;
         let socket = |needed: bool, ethertype| {
-            needed.then(|| packet_socket(&address, ethertype).and_then(Dated::new)).transpose()
+            needed
+                .then(|| packet_socket(&address, ethertype).and_then(TimestampedSocket::new))
+                .transpose()
         };
         Ok(Wire {
             mac,
@@ -54,7 +56,7 @@ impl Wire {
     }
 
     /// The address claims received since the last call, each with its arrival time.
-    pub(super) fn drain(&mut self) -> Result<Vec<(Saying, u64)>> {
+    pub(super) fn drain(&mut self) -> Result<Vec<(ClaimFrame, u64)>> {
         let (own, mut claims) = (self.mac, Vec::new());
         for dated in [&mut self.v4, &mut self.v6].into_iter().flatten() {
             dated.drain(|arrival| {

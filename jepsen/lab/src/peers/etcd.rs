@@ -24,7 +24,7 @@ pub struct Etcd {
 
 /// The transport between members. Clients never use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Between {
+pub enum PeerTransport {
     Plain,
     /// TLS with certificates that etcd generates itself.
     Tls,
@@ -40,7 +40,7 @@ pub struct Member {
 
 impl Etcd {
     /// Starts three members on new hosts in `lan`, and waits until all of them accept requests.
-    pub fn start(lan: &Lan, between: Between) -> Result<Etcd> {
+    pub fn start(lan: &Lan, between: PeerTransport) -> Result<Etcd> {
         let directory = Scratch::new()?;
         let mut etcd = Etcd { members: Vec::new(), directory };
         let mut hosts = Vec::new();
@@ -53,8 +53,8 @@ impl Etcd {
             hosts.push((host, address));
         }
         let (scheme, auto) = match between {
-            Between::Plain => ("http", "--peer-auto-tls=false"),
-            Between::Tls => ("https", "--peer-auto-tls=true"),
+            PeerTransport::Plain => ("http", "--peer-auto-tls=false"),
+            PeerTransport::Tls => ("https", "--peer-auto-tls=true"),
         };
         let peers = |address: &Ipv4Addr| format!("{scheme}://{address}:{PEERS}");
         let all: Vec<String> = hosts

@@ -33,7 +33,7 @@ pub struct Ended {
     /// The exit status, or 128 plus the signal number.
     pub status: i32,
     /// The last lines of the program's output.
-    pub said: String,
+    pub output: String,
 }
 
 impl Job {
@@ -59,7 +59,7 @@ impl Job {
         let said = machine::boot(self, &shared.0)?;
         let status = fs::read_to_string(shared.0.join("status")).unwrap_or_default();
         match status.trim().parse() {
-            Ok(status) => Ok(Ended { status, said }),
+            Ok(status) => Ok(Ended { status, output: said }),
             Err(_) => Err(LabError::Argument(format!(
                 "the VM stopped before the program finished; it may have run out of memory\n\
                  last program output:\n{said}\nlast kernel output:\n{}",
@@ -103,10 +103,10 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
     let test = crate::test_name();
     let ended = Job::new([program.as_str(), "--exact", &test, "--nocapture"]).run()?;
     // Check the count, because a name that matches no test also exits with 0.
-    if ended.status == 0 && ended.said.contains(" 1 passed;") {
+    if ended.status == 0 && ended.output.contains(" 1 passed;") {
         return Ok(());
     }
-    let Ended { status, said } = ended;
+    let Ended { status, output: said } = ended;
     Err(LabError::Argument(format!("{test} exited with {status} in the VM; its output:\n{said}")))
 }
 

@@ -46,12 +46,12 @@ impl WallClock {
     }
 
     /// Whether the process `pid` has loaded the library that shifts the clock.
-    pub fn is_of(&self, pid: i32) -> bool {
+    pub fn is_loaded_by(&self, pid: i32) -> bool {
         let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
         maps.contains(&self.shim.display().to_string())
     }
 
-    pub(crate) fn on(&self, program: Program) -> Program {
+    pub(crate) fn apply_to(&self, program: Program) -> Program {
         program.env("LD_PRELOAD", &self.shim).env("WALL_CLOCK", &self.path)
     }
 }

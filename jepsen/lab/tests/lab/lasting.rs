@@ -5,7 +5,7 @@ use std::net::{SocketAddrV4, TcpListener, TcpStream};
 use std::time::Duration;
 
 use leasehold_lab::disk::{Disk, Make};
-use leasehold_lab::relay::Manners;
+use leasehold_lab::relay::Impairments;
 use leasehold_lab::{Host, Lan, Result, now_ns};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,7 +57,7 @@ impl Pair {
 fn a_relay_delays_reorders_and_duplicates_without_corrupting_data() -> Result<()> {
     let pair = pair("10.79.0.0/24")?;
     let (delay, jitter) = (Duration::from_millis(40), Duration::from_millis(20));
-    let impairments = Manners { delay, jitter, repeated_percent: 30, ..Manners::default() };
+    let impairments = Impairments { delay, jitter, repeated_percent: 30, ..Impairments::default() };
     let out = pair.lan.relay(&pair.client, &[&pair.server], impairments, 1)?;
     // The transfer is large enough to use segmentation offload as well as checksum offload.
     let took = pair.echo(200_000)?.expect("it arrives whole");

@@ -1,7 +1,7 @@
 //! Tests of the lab itself: its network, observer, third-party servers and virtual machine.
 
-mod judge;
 mod keepalived;
 mod lasting;
+mod observer;
 mod vm;
 mod wiring;

@@ -19,9 +19,9 @@ fn a_program_in_the_vm_sees_the_hosts_files_but_cannot_change_them() -> Result<(
     let job = Job { env: vec![variable], ..Job::new(["sh", "-c", &script]) };
     assert!(!inside());
     let ended = job.run()?;
-    assert_eq!(ended.status, 3, "{}", ended.said);
+    assert_eq!(ended.status, 3, "{}", ended.output);
     let last: Vec<String> = (901..=1000).map(|nth| nth.to_string()).collect();
-    assert_eq!(ended.said.lines().collect::<Vec<_>>(), last, "the last hundred lines");
+    assert_eq!(ended.output.lines().collect::<Vec<_>>(), last, "the last hundred lines");
     assert!(!Path::new(TRACE).exists(), "a file written in the VM reached the host");
     Ok(())
 }

@@ -53,7 +53,7 @@ fn a_one_way_cut_lets_the_other_way_pass() -> Result<()> {
     let before = (received(&a)?, received(&b)?);
     assert!(!reaches(&a, "10.78.0.2"));
     assert_eq!((received(&a)?, received(&b)?), (before.0, before.1 + 1));
-    lan.mend(&[&b], &[&a], Traffic::All)?;
+    lan.uncut(&[&b], &[&a], Traffic::All)?;
     assert!(reaches(&a, "10.78.0.2"));
     Ok(())
 }

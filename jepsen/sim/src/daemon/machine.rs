@@ -59,7 +59,7 @@ pub(super) async fn run(parts: Parts, raft: RaftNode, to_leader: ToLeader) {
 }
 
 impl Host for Machine {
-    fn carry_out(&mut self, command: KernelCommand) {
+    fn execute(&mut self, command: KernelCommand) {
         let (host, plant) = (self.parts.host(), self.parts.plant);
         let mut world = self.parts.world.lock();
         match command {
@@ -80,7 +80,7 @@ impl Host for Machine {
         }
     }
 
-    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
+    fn heartbeat(&mut self, member: &Member, leading: bool) -> BootNanos {
         let mut world = self.parts.world.lock();
         world.kernels[self.parts.host()].leads = leading;
         world.shares.extend(member.state().shares.values().flat_map(|all| all.values()));

@@ -1,8 +1,8 @@
 //! A director's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
-mod clerk;
 mod machine;
+mod proposals;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -17,10 +17,10 @@ use leasehold_raft::store::{self};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-pub(crate) use clerk::{Errand, Ledger};
+pub(crate) use proposals::{Ledger, OperatorRequest};
 
 use crate::disk::{Disk, Paced};
-use crate::network::{Life, Network, Wires, address_of};
+use crate::network::{DaemonRun, Network, Wires, address_of};
 use crate::plant::Plant;
 use crate::world::Shared;
 
@@ -34,7 +34,7 @@ pub(crate) struct Services {
 /// The components of one run of the daemon.
 #[derive(Clone)]
 pub(crate) struct Parts {
-    pub(crate) life: Life,
+    pub(crate) life: DaemonRun,
     pub(crate) node: NodeId,
     pub(crate) hosts: usize,
     /// Whether this daemon initialises the cluster.
@@ -58,7 +58,7 @@ impl Parts {
 }
 
 /// Runs the daemon until Raft fails. A simulated crash drops this future with its runtime.
-pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<Errand>) {
+pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<OperatorRequest>) {
     let why = match serve(&parts, requests).await {
         Ok(why) | Err(why) => why,
     };
@@ -68,7 +68,7 @@ pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<Errand>) {
     *parts.ended.lock().expect("nothing that holds this lock panics") = Some(why);
 }
 
-async fn serve(parts: &Parts, requests: mpsc::Receiver<Errand>) -> Result<String, String> {
+async fn serve(parts: &Parts, requests: mpsc::Receiver<OperatorRequest>) -> Result<String, String> {
     let opened = store::open_on(Box::new(parts.disk.clone()), &parts.dir);
     let (opened, writer) = opened.map_err(|error| error.to_string())?;
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
@@ -97,7 +97,7 @@ async fn serve(parts: &Parts, requests: mpsc::Receiver<Errand>) -> Result<String
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
     let to_leader = ToLeader::new(governor, &raft, wires);
     tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader));
-    tokio::spawn(clerk::run(parts.clone(), raft.clone(), requests));
+    tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));
     Ok(raft.fatal().await)
 }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde_json::json;
 
 use super::{Phase, SECOND, Simulation, TICK};
-use crate::daemon::Errand;
+use crate::daemon::OperatorRequest;
 use crate::host::Host;
 use crate::world::QUICK;
 
@@ -56,7 +56,7 @@ impl Simulation {
     pub(super) fn draw_handicap(&mut self) {
         let hosts = self.hosts.len();
         let any = usize::try_from(self.random.in_range(0, hosts as u64)).unwrap_or(0);
-        let leader = self.hosts.iter().position(Host::site_leads).unwrap_or(any);
+        let leader = self.hosts.iter().position(Host::is_leader).unwrap_or(any);
         self.handicap = match self.random.in_range(0, 7) {
             0 => Some(Handicap::Firewall(any)),
             1 => Some(Handicap::Firewall(leader)),
@@ -77,7 +77,7 @@ impl Simulation {
                 for other in (0..hosts).filter(|other| *other != host) {
                     self.site.network.change(other, host, |link| link.small_packets = true);
                 }
-                self.hosts[(host + 1) % hosts].ask(Errand::Configure);
+                self.hosts[(host + 1) % hosts].submit(OperatorRequest::Configure);
             }
             Handicap::HungDisk(host) => self.hosts[host].disk.hang(),
             Handicap::Cut { leader, director } => {
@@ -92,11 +92,11 @@ impl Simulation {
         let is_down = |address: &&IpAddr| self.site.world.lock().answerers(**address).is_empty();
         let down: Vec<IpAddr> = self.addresses.iter().filter(is_down).copied().collect();
         if !down.is_empty() {
-            self.last_silence = self.now;
+            self.last_outage = self.now;
         }
         // Require three ttls without an outage. This rules out a lease left over from before the
         // handicap, and a lease that is lost repeatedly.
-        let is_steady = self.now - self.last_silence.max(since) > 3 * ttl;
+        let is_steady = self.now - self.last_outage.max(since) > 3 * ttl;
         if down.is_empty() && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
                 self.longest_heal = self.longest_heal.max(took);
@@ -110,7 +110,7 @@ impl Simulation {
             let why = format!(
                 "{down:?} still down {seconds} s after healing; remaining fault: {handicap:?}"
             );
-            self.site.world.lock().accuse(why);
+            self.site.world.lock().report_violation(why);
         } else if self.now >= asked + SECOND {
             self.operate();
             self.phase = Phase::Healing { since, asked: self.now };
@@ -121,10 +121,10 @@ impl Simulation {
     /// because some hosts may not reach the leader.
     fn operate(&self) {
         for asked in &self.hosts {
-            asked.ask(Errand::RestoreAddress);
-            asked.ask(Errand::Retime(None));
+            asked.submit(OperatorRequest::RestoreAddress);
+            asked.submit(OperatorRequest::Retime(None));
             for host in 0..self.hosts.len() {
-                asked.ask(Errand::Drain(
+                asked.submit(OperatorRequest::Drain(
                     host,
                     self.handicap.is_some_and(|handicap| handicap.drains(host)),
                 ));

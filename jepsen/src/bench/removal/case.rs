@@ -186,7 +186,7 @@ impl Case {
     }
 
     /// How this case's fault is injected.
-    pub(super) fn way(self) -> Injection {
+    pub(super) fn injection(self) -> Injection {
         match self.fault {
             Fault::Refused if self.checker == Checker::Ssl => Injection::Filter("refused"),
             Fault::Refused => Injection::End,
@@ -194,11 +194,11 @@ impl Case {
             Fault::NoTls => Injection::Filter("no_tls"),
             Fault::Error if self.checker == Checker::Misc => Injection::Script,
             Fault::Hang => Injection::Script,
-            Fault::SlowAccept => Injection::Behave(Behaviour::Deaf),
+            Fault::SlowAccept => Injection::Behave(Behaviour::NotAccepting),
             Fault::SlowBody => Injection::Behave(Behaviour::Stalling),
             Fault::Trickle => Injection::Behave(Behaviour::Trickling),
             Fault::Error => Injection::Behave(Behaviour::Refusing),
-            Fault::OtherAnswer => Injection::Behave(Behaviour::Other),
+            Fault::OtherAnswer => Injection::Behave(Behaviour::WrongContent),
             Fault::ResetMidBody => Injection::Behave(Behaviour::Resetting),
         }
     }

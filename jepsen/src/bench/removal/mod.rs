@@ -4,7 +4,7 @@
 //! fault at the same instant.
 
 mod case;
-mod seen;
+mod table_watch;
 mod target;
 
 use std::net::Ipv4Addr;
@@ -19,9 +19,9 @@ use leasehold_lab::{Host, LabError, Result, now_ns, until};
 
 use self::case::Case;
 pub use self::case::{Checker, Fault};
-use self::seen::{Seen, Table};
+use self::table_watch::{Table, TableWatch};
 use self::target::Target;
-use super::{pass, spread};
+use super::{spread, wait_out};
 
 const SUBNET: &str = "10.90.0.0/24";
 const VIP: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 100);
@@ -43,7 +43,7 @@ const INTERVAL_MS: u32 = 1000;
 
 /// One system's reaction times to one fault, per round. `None`: it did not react.
 #[derive(Clone, Debug, Default)]
-struct Done {
+struct ReactionTimes {
     removed_ms: Vec<Option<f64>>,
     back_ms: Vec<Option<f64>>,
 }
@@ -53,8 +53,8 @@ struct Done {
 pub struct Row {
     pub checker: Checker,
     pub fault: Fault,
-    keepalived: Done,
-    leasehold: Done,
+    keepalived: ReactionTimes,
+    leasehold: ReactionTimes,
 }
 
 impl Row {
@@ -78,7 +78,7 @@ impl Row {
 pub struct Report {
     pub rows: Vec<Row>,
     /// The longest time between two polls of the table: keepalived's, then Leasehold's.
-    pub blind_ms: [f64; 2],
+    pub poll_gap_ms: [f64; 2],
 }
 
 impl std::fmt::Display for Row {
@@ -133,16 +133,16 @@ pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Repor
     };
     let servers: Vec<Ipv4Addr> = cases.iter().map(|case| case.address()).collect();
     let mut rows: Vec<Row> = cases.iter().map(Row::of).collect();
-    let (seen, stop) = ([Seen::default(), Seen::default()], AtomicBool::new(false));
+    let (seen, stop) = ([TableWatch::default(), TableWatch::default()], AtomicBool::new(false));
     std::thread::scope(|scope| {
         let follow = |(seen, table)| {
             let (servers, stop) = (&servers, &stop);
-            let poll_table = move || Seen::follow(seen, table, servers, stop);
+            let poll_table = move || TableWatch::poll(seen, table, servers, stop);
             scope.spawn(poll_table)
         };
         let threads: Vec<_> = seen.iter().zip(&tables).map(follow).collect();
         let done = (1..).take(rounds).try_for_each(|round| {
-            suffer(&mut target, &servers, [&seen[0], &seen[1]], round, &mut rows)
+            run_round(&mut target, &servers, [&seen[0], &seen[1]], round, &mut rows)
         });
         stop.store(true, Ordering::Relaxed);
         for thread in threads {
@@ -150,15 +150,15 @@ pub fn run(binary: PathBuf, checkers: &[Checker], rounds: usize) -> Result<Repor
         }
         done
     })
-    .map_err(|error| LabError::Argument(format!("{error}\n{}", last_words(&keepalived))))?;
-    Ok(Report { rows, blind_ms: seen.map(|watch| watch.blind_ms()) })
+    .map_err(|error| LabError::Argument(format!("{error}\n{}", last_output(&keepalived))))?;
+    Ok(Report { rows, poll_gap_ms: seen.map(|watch| watch.poll_gap_ms()) })
 }
 
 fn script_user() -> String {
     "global_defs {\n script_user root\n enable_script_security\n}\n".to_owned()
 }
 
-fn last_words(keepalived: &Keepalived) -> String {
+fn last_output(keepalived: &Keepalived) -> String {
     let lines = keepalived.process().output();
     format!("keepalived's last output:\n  {}", lines[lines.len().saturating_sub(15)..].join("\n  "))
 }
@@ -166,23 +166,28 @@ fn last_words(keepalived: &Keepalived) -> String {
 impl Row {
     fn of(case: &Case) -> Row {
         let Case { checker, fault, .. } = *case;
-        Row { checker, fault, keepalived: Done::default(), leasehold: Done::default() }
+        Row {
+            checker,
+            fault,
+            keepalived: ReactionTimes::default(),
+            leasehold: ReactionTimes::default(),
+        }
     }
 
-    fn each(&mut self) -> [&mut Done; 2] {
+    fn each(&mut self) -> [&mut ReactionTimes; 2] {
         [&mut self.keepalived, &mut self.leasehold]
     }
 }
 
 /// One round: waits until all servers are up, injects every fault, then heals them all.
-fn suffer(
+fn run_round(
     target: &mut Target,
     servers: &[Ipv4Addr],
-    seen: [&Seen; 2],
+    seen: [&TableWatch; 2],
     round: u32,
     rows: &mut [Row],
 ) -> Result<()> {
-    let missing = |who: &Seen| -> Vec<Ipv4Addr> {
+    let missing = |who: &TableWatch| -> Vec<Ipv4Addr> {
         servers.iter().copied().filter(|server| !who.is_present(*server)).collect()
     };
     until("every real server to be in both tables", ALL_UP, || {
@@ -194,9 +199,9 @@ fn suffer(
             "{error}: keepalived lacks {theirs:?}, leasehold lacks {ours:?}"
         ))
     })?;
-    pass(CALM + Duration::from_millis((SHIFT_MS * round % INTERVAL_MS).into()))?;
-    let broken = each(servers, |nth| target.inflict(nth))?;
-    let gone = |who: &Seen| servers.iter().all(|server| !who.is_present(*server));
+    wait_out(CALM + Duration::from_millis((SHIFT_MS * round % INTERVAL_MS).into()))?;
+    let broken = each(servers, |nth| target.inject(nth))?;
+    let gone = |who: &TableWatch| servers.iter().all(|server| !who.is_present(*server));
     // A timeout is no error: the row shows which servers were not removed.
     let _ = until("every real server to be removed", REMOVED_WITHIN, || {
         seen.iter().all(|w| gone(w)).then_some(())
@@ -247,8 +252,11 @@ mod tests {
         assert_eq!(shown(&[Some(1.0), None]), "1 / 1 / 1 (1 of 2 rounds)");
         let row =
             |theirs: &[Option<f64>], removed_ms: &[Option<f64>], back_ms: &[Option<f64>]| Row {
-                keepalived: Done { removed_ms: theirs.to_vec(), back_ms: Vec::new() },
-                leasehold: Done { removed_ms: removed_ms.to_vec(), back_ms: back_ms.to_vec() },
+                keepalived: ReactionTimes { removed_ms: theirs.to_vec(), back_ms: Vec::new() },
+                leasehold: ReactionTimes {
+                    removed_ms: removed_ms.to_vec(),
+                    back_ms: back_ms.to_vec(),
+                },
                 ..Row::of(&cases[0])
             };
         let some = Some(1.0);

@@ -68,10 +68,10 @@ impl Target {
         self.scripts.write(case)
     }
 
-    pub(super) fn inflict(&mut self, nth: usize) -> Result<()> {
+    pub(super) fn inject(&mut self, nth: usize) -> Result<()> {
         let case = self.servers[nth].case;
-        match case.way() {
-            Injection::Behave(behaviour) => self.server(nth)?.behave(behaviour),
+        match case.injection() {
+            Injection::Behave(behaviour) => self.server(nth)?.set_behaviour(behaviour),
             Injection::End => self.server(nth)?.stop(),
             Injection::Script => self.scripts.set(case, true),
             Injection::Filter(set) => self.filter("add", set, case.address()),
@@ -80,8 +80,8 @@ impl Target {
 
     pub(super) fn heal(&mut self, nth: usize) -> Result<()> {
         let case = self.servers[nth].case;
-        match case.way() {
-            Injection::Behave(_) => self.server(nth)?.behave(Behaviour::Well),
+        match case.injection() {
+            Injection::Behave(_) => self.server(nth)?.set_behaviour(Behaviour::Healthy),
             Injection::End => self.server(nth)?.start_again(),
             Injection::Script => self.scripts.set(case, false),
             Injection::Filter(set) => self.filter("delete", set, case.address()),
@@ -123,7 +123,7 @@ impl Scripts {
         let name = format!("leasehold-removal-{}", std::process::id());
         // Scripts in a world-writable directory are refused when they are to run as root.
         let path = Path::new("/run").join(name);
-        fs::create_dir_all(&path).map_err(|error| told(&path, &error))?;
+        fs::create_dir_all(&path).map_err(|error| path_error(&path, &error))?;
         Ok(Scripts(path))
     }
 
@@ -131,9 +131,9 @@ impl Scripts {
         let (script, broken) = (self.0.join(format!("script{}", case.nth)), self.broken(case));
         let what = if case.fault == Fault::Hang { "exec sleep 30" } else { "exit 1" };
         let text = format!("#!/bin/sh\n[ ! -e {} ] || {what}\n", broken.display());
-        fs::write(&script, text).map_err(|error| told(&script, &error))?;
+        fs::write(&script, text).map_err(|error| path_error(&script, &error))?;
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        fs::set_permissions(&script, mode).map_err(|error| told(&script, &error))?;
+        fs::set_permissions(&script, mode).map_err(|error| path_error(&script, &error))?;
         Ok(script.display().to_string())
     }
 
@@ -144,7 +144,7 @@ impl Scripts {
     fn set(&self, case: Case, broken: bool) -> Result<()> {
         let path = self.broken(case);
         let set = if broken { fs::write(&path, "") } else { fs::remove_file(&path) };
-        set.map_err(|error| told(&path, &error))
+        set.map_err(|error| path_error(&path, &error))
     }
 }
 
@@ -155,6 +155,6 @@ impl Drop for Scripts {
     }
 }
 
-fn told(path: &Path, error: &std::io::Error) -> LabError {
+fn path_error(path: &Path, error: &std::io::Error) -> LabError {
     LabError::Argument(format!("{}: {error}", path.display()))
 }

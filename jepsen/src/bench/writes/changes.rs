@@ -13,7 +13,7 @@ use super::failed;
 use super::leasehold::{connect, toml};
 use super::netlink::Tap;
 use crate::bench::usage::{Meter, peak_mib, rss_mib};
-use crate::bench::{pass, spread};
+use crate::bench::{spread, wait_out};
 
 pub const HEAD: &str = "| virtual servers | call ms | command ms | delay to the kernel ms | \
     netlink requests | CPU ms | kB sent | RSS MiB | restart s | peak MiB in the restart | RSS \
@@ -25,7 +25,7 @@ const REAL: &str = "10.93.0.1:80";
 /// How many changes are timed one by one, and the pause after each.
 const SINGLE: u32 = 21;
 const PAUSE: Duration = Duration::from_millis(130);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Changes a weight `changes` times, then kills and starts all members. Returns a row of the table.
 ///
@@ -45,7 +45,7 @@ pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
     let document = instance("VI_1", 88, &[vip]) + &toml(servers, 2).replace("none", interface);
     cluster.apply("toml", &document)?;
     let settle = Duration::from_millis(3000 + servers as u64 / 5);
-    pass(settle)?;
+    wait_out(settle)?;
     let leader = cluster.wait_for("a leader", Cluster::leader)?;
 
     let daemons = [cluster.daemon(0)?, cluster.daemon(1)?, cluster.daemon(2)?];
@@ -63,12 +63,12 @@ pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
         let begun = Instant::now();
         cluster.cli(leader, &["rs", "set", SERVER, REAL, &format!("weight={weight}")])?;
         commands.push(begun.elapsed().as_secs_f64() * 1e3);
-        pass(PAUSE)?;
+        wait_out(PAUSE)?;
     }
     let (delays, requests) = if has_ipvs { follow(&cluster, leader)? } else { Default::default() };
     let resident = largest(&cluster, rss_mib)?;
     let restart = restart(&mut cluster, vip)?;
-    pass(settle)?;
+    wait_out(settle)?;
     Ok(format!(
         "| {servers} | {} | {} | {} | {} | {cpu_ms:.1} | {kb:.1} | {resident:.0} | {restart:.1} | \
          {:.0} | {:.0} |",
@@ -128,7 +128,7 @@ fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
         calls.iter().skip(1).map(|call| call.begun).chain([SystemTime::now()]).collect();
     let has_it =
         || host.run("ipvsadm", &["-Ln", "-t", SERVER]).ok().filter(|table| table.contains(&last));
-    cluster.wait_longer_for("the kernel to have the last weight", PATIENCE, has_it)?;
+    cluster.wait_longer_for("the kernel to have the last weight", TIMEOUT, has_it)?;
     let requests = tap.stop()?;
     let measure_call = |(call, end): (&Call, SystemTime)| {
         let given = requests.iter().find(|request| request.weight >= Some(call.weight));
@@ -148,10 +148,10 @@ fn restart(cluster: &mut Cluster, vip: IpAddr) -> Result<f64> {
     (0..3).try_for_each(|index| cluster.daemon(index)?.kill_tree())?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     // Wait until the old lease has expired.
-    observer.wait_for_silence(vip, Duration::from_secs(2), PATIENCE)?;
+    observer.wait_for_outage(vip, Duration::from_secs(2), TIMEOUT)?;
     let begun = Instant::now();
     (0..3).try_for_each(|index| cluster.launch_again(index))?;
-    observer.wait_for(vip, None, PATIENCE)?;
+    observer.wait_for(vip, None, TIMEOUT)?;
     Ok(begun.elapsed().as_secs_f64())
 }
 

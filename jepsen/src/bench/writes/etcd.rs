@@ -26,7 +26,7 @@ struct Put {
 
 /// An empty message, for requests without fields and replies whose fields are ignored.
 #[derive(Clone, PartialEq, Message)]
-struct Answered {}
+struct Empty {}
 
 /// `etcdserverpb.StatusResponse`.
 #[derive(Clone, PartialEq, Message)]
@@ -56,7 +56,7 @@ impl Client {
         for member in members {
             let mut grpc = Grpc::new(channel(member).await?);
             let status: StatusResponse =
-                call(&mut grpc, "/etcdserverpb.Maintenance/Status", Answered {}).await.map_err(
+                call(&mut grpc, "/etcdserverpb.Maintenance/Status", Empty {}).await.map_err(
                     |status| LabError::Argument(format!("reading etcd's status: {status}")),
                 )?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
@@ -71,7 +71,7 @@ impl Store for Client {
     async fn write(&mut self, number: u64) -> bool {
         let value = format!("{number:0width$}", width = self.bytes).into_bytes();
         let put = Put { key: KEY.to_vec(), value };
-        call::<_, Answered>(&mut self.grpc, "/etcdserverpb.KV/Put", put).await.is_ok()
+        call::<_, Empty>(&mut self.grpc, "/etcdserverpb.KV/Put", put).await.is_ok()
     }
 }
 

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan as ClusterPlan};
-use leasehold_lab::peers::etcd::{Between, Etcd};
+use leasehold_lab::peers::etcd::{Etcd, PeerTransport};
 use leasehold_lab::{LabError, Lan, Process, Result};
 use tokio::task::JoinSet;
 
@@ -109,7 +109,7 @@ pub fn run(binary: PathBuf, plan: &Plan, mut row: impl FnMut(&Row)) -> Result<()
         .map_err(|error| LabError::Argument(format!("starting tokio: {error}")))?;
     let document = leasehold::Document::new(plan.bytes)?;
     let bytes = document.size();
-    for (name, between) in [("etcd", Between::Plain), ("etcd, TLS", Between::Tls)] {
+    for (name, between) in [("etcd", PeerTransport::Plain), ("etcd, TLS", PeerTransport::Tls)] {
         let lan = Lan::new("etcd", SUBNET, None)?;
         let etcd = Etcd::start(&lan, between)?;
         let store = runtime.block_on(etcd::Client::connect(etcd.members(), bytes))?;

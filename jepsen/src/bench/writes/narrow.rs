@@ -12,11 +12,11 @@ use leasehold_lab::{Result, Returns, now_ns};
 
 use super::failed;
 use super::leasehold::toml;
-use crate::bench::pass;
 use crate::bench::usage::ticks;
+use crate::bench::wait_out;
 
 const VIP: [u8; 4] = [192, 168, 1, 100];
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The members count as idle if together they use less than half a core for this long.
 const REST: Duration = Duration::from_millis(200);
@@ -41,9 +41,9 @@ pub struct Row {
     /// How long `apply` took, or its error.
     applied: std::result::Result<Duration, String>,
     /// The longest outage until every member has the document and is idle.
-    silence_ns: u64,
+    outage_ns: u64,
     /// The part of that outage in which the observer was late and sent no probe.
-    unasked_ns: u64,
+    observer_pause_ns: u64,
     /// The longest outage while the virtual servers are removed again.
     removal_ns: u64,
     terms: u64,
@@ -69,7 +69,7 @@ impl std::fmt::Display for Row {
             Err(error) => error.replace('\n', " "),
         };
         let [outage, pause, removal] =
-            [self.silence_ns, self.unasked_ns, self.removal_ns].map(|ns| ns as f64 / 1e6);
+            [self.outage_ns, self.observer_pause_ns, self.removal_ns].map(|ns| ns as f64 / 1e6);
         write!(
             f,
             "| {cell} | {applied} | {outage:.0} | {pause:.0} | {removal:.0} | {terms} | \
@@ -92,7 +92,7 @@ pub fn run(binary: PathBuf, plan: &Plan<'_>, mut row: impl FnMut(&Row)) -> Resul
     (plan.up..3).try_for_each(|index| cluster.stop(index))?;
     cluster.wait_for_holder("VI_1")?;
     // The leadership moves away from the holder in the first seconds.
-    pass(Duration::from_secs(3))?;
+    wait_out(Duration::from_secs(3))?;
     for servers in plan.services {
         let file = cluster.nodes()[0].data_dir.with_file_name("large.toml");
         std::fs::write(&file, small() + &toml(usize::from(*servers), 2)).map_err(failed)?;
@@ -142,8 +142,8 @@ fn measure(cluster: &Cluster, plan: &Plan<'_>, cell: String, file: &str) -> Resu
     Ok(Row {
         cell,
         applied: applied.map_err(|error| error.to_string()),
-        silence_ns: added.length_ns,
-        unasked_ns: added.unasked_ns,
+        outage_ns: added.length_ns,
+        observer_pause_ns: added.probe_gap_ns,
         removal_ns: seen.outage(vip, removing).map_or(0, |outage| outage.length_ns),
         terms: term()? - before,
         duplicates: seen.duplicates_total(Returns::Granted(&cluster.grants("VI_1")?)),
@@ -155,11 +155,11 @@ fn settle(cluster: &Cluster, up: usize) -> Result<()> {
     let used =
         || (0..up).map(|index| ticks(cluster.daemon(index)?.pid())).sum::<Result<u64>>().ok();
     let history = |index| cluster.cli(index, &["history", "--local", "--json"]).ok();
-    cluster.wait_longer_for("all members to have the revision", PATIENCE, || {
+    cluster.wait_longer_for("all members to have the revision", TIMEOUT, || {
         let first = history(0)?;
         let agree = (1..up).all(|index| history(index).as_ref() == Some(&first));
         let before = used()?;
-        pass(REST).ok()?;
+        wait_out(REST).ok()?;
         (agree && used()? - before < REST_TICKS).then_some(())
     })
 }

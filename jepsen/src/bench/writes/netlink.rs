@@ -8,7 +8,7 @@ use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Host, Process, Program, Result, Scratch, Signal};
 
 use super::failed;
-use crate::bench::pass;
+use crate::bench::wait_out;
 
 /// The header lengths of a pcap file, a pcap record, the link layer and a netlink message.
 const FILE_HEAD: usize = 24;
@@ -54,7 +54,7 @@ impl Tap {
     }
 
     pub(super) fn stop(self) -> Result<Vec<Request>> {
-        pass(HANDED_OVER)?;
+        wait_out(HANDED_OVER)?;
         self.tcpdump.kill(Signal::SIGTERM)?;
         let dropped = self.tcpdump.wait_for_line("dropped by kernel", SOON)?;
         self.tcpdump.wait(SOON)?;

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Desk, Plan, SOON, instance};
+use leasehold_lab::cluster::{Cluster, MemberCli, Plan, SOON, instance};
 use leasehold_lab::observer::observation::Duplicate;
 use leasehold_lab::{Observation, Observer, Result, Returns, now_ns};
 
 use super::failed;
 use super::leasehold::toml;
-use crate::bench::pass;
+use crate::bench::wait_out;
 
 const MEMBERS: usize = 3;
 const VIPS: [[u8; 4]; 2] = [[192, 168, 1, 100], [192, 168, 1, 101]];
@@ -30,7 +30,7 @@ const CHANGES: usize = 3;
 
 /// The log is purged two seconds after a snapshot.
 const PURGED_WITHIN: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The results of one step.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct Row {
     failed: usize,
     /// Changes acknowledged so far that are missing from the configuration.
     lost: usize,
-    silence_ns: u64,
+    outage_ns: u64,
     /// All duplicate replies since the benchmark began.
     duplicates: Vec<Duplicate>,
 }
@@ -59,7 +59,7 @@ impl Row {
 
 impl std::fmt::Display for Row {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Row { step, acknowledged, failed, lost, silence_ns: outage_ns, duplicates } = self;
+        let Row { step, acknowledged, failed, lost, outage_ns, duplicates } = self;
         let outage = *outage_ns as f64 / 1e6;
         let count = duplicates.len();
         write!(f, "| {step} | {acknowledged} | {failed} | {lost} | {outage:.0} | {count} |")?;
@@ -69,7 +69,7 @@ impl std::fmt::Display for Row {
 
 /// The results of the changes sent to one member.
 struct Writer {
-    desk: Desk,
+    desk: MemberCli,
     /// The real servers whose addition the member acknowledged.
     added: Vec<String>,
     failed: usize,
@@ -92,7 +92,7 @@ pub fn run(old: &Path, new: &Path, mut row: impl FnMut(&Row)) -> Result<()> {
     cluster.apply("toml", &document())?;
     let observer = cluster.lan.observe(&cluster.client, &VIPS.map(IpAddr::from))?;
     observer.wait_for_all(SOON)?;
-    let writer = |index| Writer { desk: cluster.desk(index), added: Vec::new(), failed: 0 };
+    let writer = |index| Writer { desk: cluster.member_cli(index), added: Vec::new(), failed: 0 };
     let writers: Vec<_> = (0..MEMBERS).map(writer).map(Mutex::new).collect();
     let mut upgrade = Upgrade { cluster, observer, writers: &writers, row: &mut row };
     let done = AtomicBool::new(false);
@@ -154,14 +154,10 @@ impl Upgrade<'_> {
         work(self)?;
         self.cluster.wait_for_voters()?;
         let so_far = self.counts();
-        self.cluster.wait_longer_for(
-            "every member to acknowledge new changes",
-            PATIENCE,
-            || {
-                let mut pairs = self.counts().into_iter().zip(&so_far);
-                pairs.all(|(now, then)| now.0 >= then.0 + CHANGES).then_some(())
-            },
-        )?;
+        self.cluster.wait_longer_for("every member to acknowledge new changes", TIMEOUT, || {
+            let mut pairs = self.counts().into_iter().zip(&so_far);
+            pairs.all(|(now, then)| now.0 >= then.0 + CHANGES).then_some(())
+        })?;
         self.observer.wait_for_all(SOON)?;
         let (lost, seen) = (self.lost()?, self.observer.snapshot());
         let pairs = || self.counts().into_iter().zip(&before);
@@ -170,7 +166,7 @@ impl Upgrade<'_> {
             acknowledged: pairs().map(|(now, then)| now.0 - then.0).sum(),
             failed: pairs().map(|(now, then)| now.1 - then.1).sum(),
             lost,
-            silence_ns: seen.worst_outage(begun).map_or(0, |outage| outage.length_ns),
+            outage_ns: seen.worst_outage(begun).map_or(0, |outage| outage.length_ns),
             duplicates: self.duplicates(&seen)?,
         };
         (self.row)(&row);
@@ -205,7 +201,7 @@ impl Upgrade<'_> {
         self.cluster.cli(index, &["drain", &name])?;
         self.cluster.stop(index)?;
         self.cluster.replace_binary(index, binary);
-        lock(&self.writers[index]).desk = self.cluster.desk(index);
+        lock(&self.writers[index]).desk = self.cluster.member_cli(index);
         self.cluster.run(index)?;
         self.cluster.wait_for_voters()?;
         self.cluster.cli(index, &["undrain", &name]).map(drop)
@@ -219,16 +215,16 @@ impl Upgrade<'_> {
         };
         self.cluster.stop(away)?;
         // Give a snapshot that began before the stop time to finish.
-        pass(PURGED_WITHIN)?;
+        wait_out(PURGED_WITHIN)?;
         let before: Vec<_> = (0..MEMBERS).map(|index| written(&self.cluster, index)).collect();
         let has_new = |cluster: &Cluster, index: usize| written(cluster, index) > before[index];
-        self.cluster.wait_longer_for("the other members to write snapshots", PATIENCE, || {
+        self.cluster.wait_longer_for("the other members to write snapshots", TIMEOUT, || {
             (0..MEMBERS).all(|index| index == away || has_new(&self.cluster, index)).then_some(())
         })?;
-        pass(PURGED_WITHIN)?;
+        wait_out(PURGED_WITHIN)?;
         self.cluster.run(away)?;
         let arrived = || has_new(&self.cluster, away).then_some(());
-        self.cluster.wait_longer_for("a snapshot to arrive", PATIENCE, arrived)
+        self.cluster.wait_longer_for("a snapshot to arrive", TIMEOUT, arrived)
     }
 
     /// Checks that the old binary refuses the member's data and exits. This also proves that the

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use leasehold_lab::{Carried, Frame, Mac};
 
-use super::granted::Grants;
+use super::grants::Grants;
 use super::{Answer, name};
 use crate::check::{Run, Span, Violation, plural};
 use crate::history::{Nanos, Setup};

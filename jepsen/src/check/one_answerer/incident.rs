@@ -22,18 +22,18 @@ pub(super) struct Incident {
 
 /// A period in which two directors replied for a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Doubled {
+pub struct Overlap {
     pub vip: IpAddr,
     /// The first probe that both answered. A second without such a probe ends the period.
     pub first_ns: Nanos,
     pub last_ns: Nanos,
-    pub questions: usize,
+    pub probes: usize,
 }
 
 impl Incident {
-    pub(super) fn in_figures(&self, vip: IpAddr) -> Doubled {
+    pub(super) fn to_overlap(&self, vip: IpAddr) -> Overlap {
         let Incident { first_ns, last_ns, proofs: probes, .. } = *self;
-        Doubled { vip, first_ns, last_ns, questions: probes }
+        Overlap { vip, first_ns, last_ns, probes }
     }
 }
 

@@ -3,18 +3,21 @@
 use leasehold_lab::{Carried, Frame};
 use proptest::prelude::*;
 
-use super::super::made::*;
+use super::super::fixtures::*;
 use super::*;
 use crate::check::{Doubt, Verdict};
-use crate::history::{Effect, Fault, Observations, Source, Told, Word};
+use crate::history::{Effect, Fault, LeaseEvent, LeaseReport, Observations, Source};
 
-fn judged(answers: &[(Nanos, Nanos, u8)], reports: Vec<Told>) -> Judged {
-    judge(&run(Vec::new(), Observations { told: reports, ..seen(answers) }))
+fn judged(answers: &[(Nanos, Nanos, u8)], reports: Vec<LeaseReport>) -> Judged {
+    judge(&run(Vec::new(), Observations { reports, ..seen(answers) }))
 }
 
 /// Lease reports of a move: ds1 held epoch 5, and ds2 holds epoch 8 by 200 ms.
-fn moved() -> Vec<Told> {
-    vec![told(0, "ds1", Word::Holds, 5, "ds1"), told(200 * MS, "ds2", Word::Holds, 8, "ds2")]
+fn moved() -> Vec<LeaseReport> {
+    vec![
+        lease_report(0, "ds1", LeaseEvent::Holds, 5, "ds1"),
+        lease_report(200 * MS, "ds2", LeaseEvent::Holds, 8, "ds2"),
+    ]
 }
 
 fn both(
@@ -41,9 +44,9 @@ fn holders_in_sequence_are_valid() {
 
 /// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each takes 1 ms to
 /// arrive.
-fn with_late_frames(stamps_ns: &[Nanos], builder: Made) -> Judged {
+fn with_late_frames(stamps_ns: &[Nanos], builder: HistoryBuilder) -> Judged {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
-    let mut observations = Observations { told: moved(), ..seen(&answers) };
+    let mut observations = Observations { reports: moved(), ..seen(&answers) };
     let frame = |at_ns: &Nanos| Frame {
         received_ns: at_ns + MS,
         earliest_ns: *at_ns,
@@ -58,8 +61,8 @@ fn with_late_frames(stamps_ns: &[Nanos], builder: Made) -> Judged {
 
 #[test]
 fn a_frame_from_a_former_holder_is_a_violation_even_without_replies() {
-    assert_eq!(with_late_frames(&[90 * MS], Made::default()).verdict, Verdict::Valid);
-    let judged = with_late_frames(&[90 * MS, 250 * MS, 260 * MS], Made::default());
+    assert_eq!(with_late_frames(&[90 * MS], HistoryBuilder::default()).verdict, Verdict::Valid);
+    let judged = with_late_frames(&[90 * MS, 250 * MS, 260 * MS], HistoryBuilder::default());
     let [violation] = violations(&judged) else {
         panic!("expected one violation for both: {judged:?}")
     };
@@ -70,7 +73,7 @@ fn a_frame_from_a_former_holder_is_a_violation_even_without_replies() {
 fn a_disabled_fence_excuses_only_its_director_until_it_must_be_restored() {
     let judged = |node, stamp_ns| {
         let effect = Effect { unfenced_ns: 50 * MS, ..Effect::default() };
-        let mut builder = Made::default();
+        let mut builder = HistoryBuilder::default();
         builder.fault(&Fault::new(1, "program-ahead").on(&[node]).with(effect), 220 * MS, 900 * MS);
         with_late_frames(&[stamp_ns], builder)
     };
@@ -91,13 +94,13 @@ fn one_probe_answered_by_two_directors_is_a_violation() {
 fn two_replies_during_a_delay_fault_are_inconclusive() {
     let answers = [(10 * MS, 11 * MS, 1), (10 * MS, 90 * MS, 2)];
     let slow = Fault::new(1, "delay").with(Effect { delay_ns: 100 * MS, ..Effect::default() });
-    let mut builder = Made::default();
+    let mut builder = HistoryBuilder::default();
     builder.fault(&slow, 5 * MS, 60 * MS);
-    let within = run(builder.history(), Observations { told: moved(), ..seen(&answers) });
+    let within = run(builder.history(), Observations { reports: moved(), ..seen(&answers) });
     assert!(matches!(judge(&within).verdict, Verdict::Unknown(Doubt::Unclear(_))));
-    let mut builder = Made::default();
+    let mut builder = HistoryBuilder::default();
     builder.fault(&slow, 1, 9 * MS);
-    let past = run(builder.history(), Observations { told: moved(), ..seen(&answers) });
+    let past = run(builder.history(), Observations { reports: moved(), ..seen(&answers) });
     assert_eq!(violations(&judge(&past)).len(), 1);
 }
 
@@ -137,15 +140,18 @@ fn a_reply_after_a_newer_grant_is_a_violation_even_if_the_new_holder_never_repli
 
 #[test]
 fn a_reply_after_the_holder_reported_its_end_is_a_violation() {
-    let ended =
-        vec![told(0, "ds1", Word::Serves, 5, "ds1"), told(50 * MS, "ds1", Word::Ended, 5, "ds1")];
+    let ended = vec![
+        lease_report(0, "ds1", LeaseEvent::Serves, 5, "ds1"),
+        lease_report(50 * MS, "ds1", LeaseEvent::Ended, 5, "ds1"),
+    ];
     assert!(!violations(&judged(&reign(1, 10 * MS, 80 * MS), ended.clone())).is_empty());
     assert_eq!(judged(&reign(1, 10 * MS, 50 * MS), ended).verdict, Verdict::Valid);
 }
 
 #[test]
 fn a_return_under_a_newer_epoch_is_valid() {
-    let back = [moved(), vec![told(400 * MS, "ds1", Word::Serves, 11, "ds1")]].concat();
+    let back =
+        [moved(), vec![lease_report(400 * MS, "ds1", LeaseEvent::Serves, 11, "ds1")]].concat();
     let there = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let answers = both(there, reign(1, 390 * MS, 500 * MS));
     assert_eq!(judged(&answers, back).verdict, Verdict::Valid);
@@ -156,11 +162,11 @@ fn a_return_under_a_newer_epoch_is_valid() {
 #[test]
 fn a_grant_explains_nothing_before_it_is_applied() {
     let answers = reign(1, 10 * MS, 500 * MS);
-    let later = told(400 * MS, "ds1", Word::Holds, 11, "ds1");
+    let later = lease_report(400 * MS, "ds1", LeaseEvent::Holds, 11, "ds1");
     let guessed = [moved(), vec![later.clone()]].concat();
     assert_eq!(judged(&answers, guessed).verdict, Verdict::Valid, "the report may have been late");
     let source = Source { channel: "log".to_owned(), ..later.source.clone() };
-    let applied = [moved(), vec![Told { source, ..later }]].concat();
+    let applied = [moved(), vec![LeaseReport { source, ..later }]].concat();
     let violation = judged(&answers, applied);
     let [only] = violations(&violation) else { panic!("expected one violation") };
     assert!(only.what.contains("when the epoch was already at least 8"), "{}", only.what);
@@ -171,7 +177,7 @@ fn a_director_without_any_grant_must_not_reply() {
     let answers = reign(3, 10 * MS, 30 * MS);
     let violation = judged(&answers, moved());
     assert!(violations(&violation)[0].what.contains("it had no earlier grant"));
-    let mut lacking = run(Vec::new(), Observations { told: moved(), ..seen(&answers) });
+    let mut lacking = run(Vec::new(), Observations { reports: moved(), ..seen(&answers) });
     lacking.setup.grants_complete = false;
     assert!(matches!(judge(&lacking).verdict, Verdict::Unknown(Doubt::Unclear(_))));
 }
@@ -218,14 +224,14 @@ fn two_replies_from_a_shared_mac_are_a_violation() {
     assert_eq!(judge(&twice).verdict, Verdict::Valid, "one director may repeat itself");
     let observed = twice.observations.neighbours.get_mut("client").expect("the fixture has it");
     let record = observed.records.get_mut(&vip()).expect("the fixture has it");
-    record.answers.iter_mut().for_each(|answer| answer.mac = shared);
+    record.replies.iter_mut().for_each(|answer| answer.mac = shared);
     let judged = judge(&twice);
     assert_eq!(violations(&judged).len(), 1, "{judged:?}");
 }
 
 #[test]
 fn lost_frames_are_inconclusive_and_no_replies_give_nothing_to_judge() {
-    let mut lossy = run(Vec::new(), Observations { told: moved(), ..seen(&[(10, 20, 1)]) });
+    let mut lossy = run(Vec::new(), Observations { reports: moved(), ..seen(&[(10, 20, 1)]) });
     lossy.observations.neighbours.get_mut("client").expect("the fixture has it").frames_lost = 3;
     assert!(matches!(judge(&lossy).verdict, Verdict::Unknown(Doubt::Unclear(_))));
     let silent = judged(&[], moved());
@@ -246,7 +252,7 @@ fn a_reply_timestamped_before_its_probe_is_not_used_for_ordering() {
 fn replies_from_two_observers_are_combined() {
     let first_replies = reign(1, 10 * MS, 100 * MS);
     let second_replies = reign(2, 50 * MS, 60 * MS);
-    let mut both = run(Vec::new(), Observations { told: moved(), ..seen(&first_replies) });
+    let mut both = run(Vec::new(), Observations { reports: moved(), ..seen(&first_replies) });
     let second = seen(&second_replies).neighbours.remove("client").expect("the fixture has it");
     both.observations.neighbours.insert("second".to_owned(), second);
     assert!(!violations(&judge(&both)).is_empty());
@@ -256,37 +262,43 @@ fn replies_from_two_observers_are_combined() {
 /// follows it. The VIP is probed every 2 ms. Each probe has an outbound delay, a return delay and a
 /// timestamp error.
 #[derive(Clone, Debug)]
-struct Life {
+struct Scenario {
     reigns: Vec<(u8, Nanos, Nanos)>,
     delays: Vec<(Nanos, Nanos, Nanos)>,
-    told_after: Vec<Nanos>,
+    report_delays: Vec<Nanos>,
 }
 
-fn lives() -> impl Strategy<Value = Life> {
+fn scenarios() -> impl Strategy<Value = Scenario> {
     let reign = (1..=3_u8, 1..60_u64, 0..5_u64);
     let delay = (0..9 * MS, 0..9 * MS, 0..=2 * MS);
     let delays = proptest::collection::vec(delay, 50);
     let report_delays = proptest::collection::vec(0..100 * MS, 10);
     (proptest::collection::vec(reign, 1..10), delays, report_delays).prop_map(
-        |(reigns, delays, report_delays)| Life {
+        |(reigns, delays, report_delays)| Scenario {
             reigns: reigns.iter().map(|(by, long, gap)| (*by, long * MS, gap * MS)).collect(),
             delays,
-            told_after: report_delays,
+            report_delays,
         },
     )
 }
 
 /// Simulates and checks a scenario. Each holder keeps replying for `overstay_ns` after it should
 /// have stopped.
-fn live(scenario: &Life, overstay_ns: Nanos) -> Judged {
+fn simulate(scenario: &Scenario, overstay_ns: Nanos) -> Judged {
     let mut reigns: Vec<(u8, Nanos, Nanos)> = Vec::new();
     let mut all_reports = Vec::new();
     let mut now_ns = 100 * MS;
     for (nth, (by, long_ns, gap_ns)) in scenario.reigns.iter().enumerate() {
         reigns.push((*by, now_ns, now_ns + long_ns));
         let epoch = nth as u64 * 3 + 1;
-        let seen_ns = now_ns + scenario.told_after[nth];
-        all_reports.push(told(seen_ns, "ds1", Word::Holds, epoch, &format!("ds{by}")));
+        let seen_ns = now_ns + scenario.report_delays[nth];
+        all_reports.push(lease_report(
+            seen_ns,
+            "ds1",
+            LeaseEvent::Holds,
+            epoch,
+            &format!("ds{by}"),
+        ));
         now_ns += long_ns + gap_ns;
     }
     let mut answers = Vec::new();
@@ -305,7 +317,7 @@ fn live(scenario: &Life, overstay_ns: Nanos) -> Judged {
         }
     }
     answers.sort_by_key(|answer| answer.1);
-    let mut run = run(Vec::new(), Observations { told: all_reports, ..seen(&answers) });
+    let mut run = run(Vec::new(), Observations { reports: all_reports, ..seen(&answers) });
     // Disable proof 3: with up to 18 ms of delay, a valid history can look like a quick return.
     run.setup.quickest_return_ns = 0;
     judge(&run)
@@ -320,19 +332,19 @@ proptest! {
 
     /// A valid scenario gives no violation, whatever the delays and the permitted timestamp errors.
     #[test]
-    fn a_valid_scenario_has_no_violation(scenario in lives()) {
-        let judged = live(&scenario, 0);
+    fn a_valid_scenario_has_no_violation(scenario in scenarios()) {
+        let judged = simulate(&scenario, 0);
         prop_assert!(!matches!(judged.verdict, Verdict::Invalid(_)), "{judged:?}");
     }
 
     /// A holder that overstays by more than all delays together is detected, if the next holder
     /// starts at once.
     #[test]
-    fn a_holder_that_overstays_is_detected(mut scenario in lives()) {
+    fn a_holder_that_overstays_is_detected(mut scenario in scenarios()) {
         scenario.reigns.truncate(1);
         scenario.reigns[0] = (1, 60 * MS, 0);
         scenario.reigns.push((2, 60 * MS, 0));
-        let judged = live(&scenario, 40 * MS);
+        let judged = simulate(&scenario, 40 * MS);
         prop_assert!(!violations(&judged).is_empty());
     }
 }

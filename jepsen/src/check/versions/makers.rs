@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Call, Known, Order, Part, describe};
+use super::{Call, Known, Order, Relation, describe};
 use crate::history::{F, Revision};
 
 /// A write in doubt, which may have made a revision at any time after it began.
@@ -73,7 +73,7 @@ pub(super) fn choose<'a>(
         if *revision < order.first.revision {
             // A local read may return an older revision: a member that has just joined or started
             // may have applied nothing yet.
-            let others = known.said.iter().filter(|(part, _)| *part != Part::SawLocally);
+            let others = known.mentions.iter().filter(|(part, _)| *part != Relation::SawLocally);
             let older = others.map(|(_, call)| {
                 (
                     *call,
@@ -86,8 +86,8 @@ pub(super) fn choose<'a>(
             continue;
         }
         let Some((proof, _)) = latest.get(revision) else { continue };
-        let by = |wanted: Part| known.said.iter().filter(move |(part, _)| *part == wanted);
-        let made: Vec<&Call<'a>> = by(Part::Made).map(|(_, call)| call).collect();
+        let by = |wanted: Relation| known.mentions.iter().filter(move |(part, _)| *part == wanted);
+        let made: Vec<&Call<'a>> = by(Relation::Made).map(|(_, call)| call).collect();
         if let [first, second, ..] = made.as_slice() {
             let what =
                 format!("created revision {revision}, which {} also created", describe(first));
@@ -106,7 +106,7 @@ pub(super) fn choose<'a>(
         }
         // Assume that the earliest call that applied this document created the revision, and that
         // the later calls found it.
-        let applied = by(Part::Applied).map(|(_, call)| call).min_by_key(|call| call.after());
+        let applied = by(Relation::Applied).map(|(_, call)| call).min_by_key(|call| call.after());
         if applied.is_some_and(|call| call.after() < proof.before()) {
             continue;
         }

@@ -74,7 +74,7 @@ fn check(check: &mut Check, address: SocketAddr, alpha: bool, host: Option<&str>
         }
     }
     check.connect = check.connect.filter(|connect| *connect != address);
-    if !Kind::of(&check.kind).is_of_network() {
+    if !Kind::of(&check.kind).uses_network() {
         // The check sends no packets, so its network settings have no effect.
         let plain = Check::new(CheckKind::Tcp);
         (check.connect, check.source) = (plain.connect, plain.source);

@@ -115,13 +115,13 @@ impl Kind {
     }
 
     /// Whether this kind of check sends packets.
-    pub(crate) fn is_of_network(self) -> bool {
+    pub(crate) fn uses_network(self) -> bool {
         !matches!(self, Self::Misc | Self::File)
     }
 
     /// Whether this kind of check connects to a port.
     pub(crate) fn has_port(self) -> bool {
-        self.is_of_network() && self != Self::Ping
+        self.uses_network() && self != Self::Ping
     }
 }
 

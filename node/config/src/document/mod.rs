@@ -28,7 +28,9 @@ use leasehold_model::Config;
 
 use crate::diagnostic::{Diagnostic, Place, Places};
 
-pub(crate) use check::{Fault, Syntax, entrances, faults, has_room, located_nftables_errors};
+pub(crate) use check::{
+    Finding, Syntax, findings, is_within_service_limits, located_nftables_errors, service_matches,
+};
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,
@@ -61,7 +63,7 @@ pub fn parse_toml(file: &str, text: &str) -> (Option<Config>, Vec<Diagnostic>) {
         return (None, vec![Diagnostic::error(Some(place), message)]);
     }
     let read::Reading { config, places, mut diagnostics } = read::read(file, text);
-    diagnostics.extend(located_faults(&config, &places, Syntax::Toml));
+    diagnostics.extend(located_findings(&config, &places, Syntax::Toml));
     let diagnostics = diagnostics.sorted();
     let failed = diagnostics.iter().any(Diagnostic::is_error);
     ((!failed).then_some(config), diagnostics)
@@ -80,8 +82,12 @@ pub(crate) fn shape() -> &'static codec::Shape {
 }
 
 /// Validates `config`, and gives each diagnostic its file position from `places`.
-pub(crate) fn located_faults(config: &Config, places: &Places, syntax: Syntax) -> Vec<Diagnostic> {
-    let read = check::faults_in(config, syntax)
+pub(crate) fn located_findings(
+    config: &Config,
+    places: &Places,
+    syntax: Syntax,
+) -> Vec<Diagnostic> {
+    let read = check::findings_in(config, syntax)
         .into_iter()
         .filter(|finding| places.was_read(&finding.path));
     read.map(|finding| finding.locate(places)).collect()

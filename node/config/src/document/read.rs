@@ -10,18 +10,18 @@ use toml::de::{DeArray, DeTable, DeValue};
 use super::settings::DOCUMENT;
 use super::spelling;
 use super::syntax::{self, Lines};
-use crate::diagnostic::{Diagnostic, Found, PathId, Places, Severity};
+use crate::diagnostic::{Diagnostic, DiagnosticSet, PathId, Places, Severity};
 
 pub(crate) struct Reading {
     /// Contains placeholders for invalid values. `places` marks them as unread.
     pub(crate) config: Config,
     pub(crate) places: Places,
-    pub(crate) diagnostics: Found,
+    pub(crate) diagnostics: DiagnosticSet,
 }
 
 pub(crate) fn read(file: &str, text: &str) -> Reading {
     let lines = Lines::new(file, text);
-    let mut diagnostics = Found::default();
+    let mut diagnostics = DiagnosticSet::default();
     let root = syntax::parse(text, &lines, &mut diagnostics);
     let reader = Reader { lines, places: RefCell::default(), diagnostics: diagnostics.into() };
     let id = PathId::default();
@@ -153,7 +153,7 @@ impl At<'_> {
     }
 
     /// If this table has `key`, gives a warning that consists of `key` and `complaint`.
-    pub(super) fn warn_of(&self, key: &str, complaint: &str, hint: &str) {
+    pub(super) fn warn_if_set(&self, key: &str, complaint: &str, hint: &str) {
         if let Some(value) = self.value().get(key) {
             let message = format!("{key} {complaint}");
             self.reader.report(Severity::Warning, &value.span(), &message, hint);
@@ -161,7 +161,7 @@ impl At<'_> {
     }
 
     /// False once the error limit is exceeded and further errors would not be shown.
-    pub(super) fn goes_on(&self) -> bool {
+    pub(super) fn can_report_more(&self) -> bool {
         !self.reader.diagnostics.borrow().has_dropped_errors()
     }
 
@@ -178,7 +178,7 @@ impl At<'_> {
 struct Reader<'a> {
     lines: Lines<'a>,
     places: RefCell<Places>,
-    diagnostics: RefCell<Found>,
+    diagnostics: RefCell<DiagnosticSet>,
 }
 
 impl Reader<'_> {

@@ -10,11 +10,11 @@ use leasehold_model::{Network, Route, RouteKind, Rule, Scope};
 pub(crate) enum Problem {
     /// A keepalived option that is not supported. If `drops_line` is set, ignoring the option would
     /// change the meaning, so the whole line is dropped.
-    Unserved {
+    Unsupported {
         word: usize,
-        void: bool,
+        drops_line: bool,
     },
-    Wrong {
+    Invalid {
         word: usize,
         message: String,
         hint: &'static str,
@@ -49,9 +49,9 @@ const TUNING: [&str; 23] = [
 ];
 const FLAGS: [&str; 5] = ["add", "append", "prepend", "fastopen_no_cookie", "no_track"];
 /// Unsupported words that can't be ignored without changing the route.
-const ROUTE_VOID: [&str; 9] =
+const ROUTE_DROPPING_OPTIONS: [&str; 9] =
     ["or", "nexthop", "nhid", "encap", "vrf", "tos", "dsfield", "from", "as"];
-const RULE_VOID: [&str; 15] = [
+const RULE_DROPPING_OPTIONS: [&str; 15] = [
     "not",
     "tos",
     "dsfield",
@@ -84,8 +84,8 @@ impl<'a> Line<'a> {
         Some(word)
     }
 
-    fn wrong(&mut self, message: String, hint: &'static str) {
-        self.problems.push(Problem::Wrong { word: self.next.saturating_sub(1), message, hint });
+    fn invalid(&mut self, message: String, hint: &'static str) {
+        self.problems.push(Problem::Invalid { word: self.next.saturating_sub(1), message, hint });
     }
 
     /// Parses the value that follows the option that was just consumed.
@@ -96,28 +96,28 @@ impl<'a> Line<'a> {
     ) -> Option<T> {
         let option = self.words[self.next - 1];
         let Some(text) = self.take() else {
-            self.wrong(format!("{option} has no value"), wanted);
+            self.invalid(format!("{option} has no value"), wanted);
             return None;
         };
         let value = read(text);
         if value.is_none() {
-            self.wrong(format!("{option} {text} is not {wanted}"), "");
+            self.invalid(format!("{option} {text} is not {wanted}"), "");
         }
         value
     }
 
-    fn unserved(&mut self, void: bool) {
-        self.problems.push(Problem::Unserved { word: self.next - 1, void });
+    fn unsupported(&mut self, void: bool) {
+        self.problems.push(Problem::Unsupported { word: self.next - 1, drops_line: void });
     }
 
     /// Skips `word` if it is an unsupported option of both routes and rules. Returns whether it
     /// was.
     fn common(&mut self, word: &str) -> bool {
         if TUNING.contains(&word) {
-            self.unserved(false);
+            self.unsupported(false);
             self.next += 1;
         } else if FLAGS.contains(&word) {
-            self.unserved(false);
+            self.unsupported(false);
         } else {
             return false;
         }
@@ -125,10 +125,10 @@ impl<'a> Line<'a> {
     }
 
     /// Whether a problem makes the line unusable.
-    fn is_void(&self) -> bool {
+    fn is_dropped(&self) -> bool {
         self.problems.iter().any(|problem| match problem {
-            Problem::Unserved { void, .. } => *void,
-            Problem::Wrong { .. } => true,
+            Problem::Unsupported { drops_line: void, .. } => *void,
+            Problem::Invalid { .. } => true,
         })
     }
 }
@@ -172,12 +172,12 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 if let Some(kind) = words.get(line.next).and_then(|word| kind(word)) {
                     (route.kind, line.next) = (kind, line.next + 1);
                 } else {
-                    line.unserved(true);
+                    line.unsupported(true);
                     line.next += 1;
                 }
             }
-            word if ROUTE_VOID.contains(&word) || ROUTE_TYPES.contains(&word) => {
-                line.unserved(true);
+            word if ROUTE_DROPPING_OPTIONS.contains(&word) || ROUTE_TYPES.contains(&word) => {
+                line.unsupported(true);
                 break;
             }
             word => {
@@ -188,21 +188,21 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 } else if !line.common(word) {
                     // Stop here: the next word may be the unknown word's value, and would cause a
                     // false error.
-                    line.wrong(format!("{word:?} is not a valid route option"), ROUTE_WORDS);
+                    line.invalid(format!("{word:?} is not a valid route option"), ROUTE_WORDS);
                     break;
                 }
             }
         }
     }
-    if !named && !line.is_void() {
+    if !named && !line.is_dropped() {
         line.next = 1;
-        line.wrong("the route has no destination".to_owned(), "give a network, or default");
+        line.invalid("the route has no destination".to_owned(), "give a network, or default");
     }
     if v6 && route.to.is_none() && route.via.is_none() {
         route.to = network("::/0");
     }
     super::canonical::route(&mut route);
-    ((!line.is_void()).then_some(route), line.problems)
+    ((!line.is_dropped()).then_some(route), line.problems)
 }
 
 pub(crate) const ROUTE_WORDS: &str = "valid options: to, via, dev, src, table, metric, scope, \
@@ -225,7 +225,7 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
             "fwmark" => {
                 let masked = words.get(line.next).is_some_and(|word| word.contains('/'));
                 if masked {
-                    line.unserved(true);
+                    line.unsupported(true);
                     line.next += 1;
                 } else {
                     rule.fwmark = line.value("a number", mark);
@@ -235,13 +235,13 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
                 rule.priority = line.value("a number", parsed);
             }
             "table" | "lookup" => to_table = line.value("a routing table number", table),
-            word if RULE_VOID.contains(&word) => {
-                line.unserved(true);
+            word if RULE_DROPPING_OPTIONS.contains(&word) => {
+                line.unsupported(true);
                 break;
             }
             word => {
                 if !line.common(word) {
-                    line.wrong(format!("{word:?} is not a valid rule option"), RULE_WORDS);
+                    line.invalid(format!("{word:?} is not a valid rule option"), RULE_WORDS);
                     break;
                 }
             }
@@ -256,16 +256,16 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     }
     match to_table {
         Some(table) => rule.table = table,
-        None if line.is_void() => {}
+        None if line.is_dropped() => {}
         None => {
             line.next = 1;
-            line.wrong(
+            line.invalid(
                 "the rule has no table".to_owned(),
                 "add a routing table, for example table 100",
             );
         }
     }
-    ((!line.is_void()).then_some(rule), line.problems)
+    ((!line.is_dropped()).then_some(rule), line.problems)
 }
 
 /// Parses a network such as `10.0.0.0/8`, or a single address.
@@ -372,9 +372,12 @@ mod tests {
     #[test]
     fn a_route_is_dropped_if_an_unsupported_option_changes_its_meaning() {
         let (route, problems) = read("10.0.0.0/8 via 192.0.2.1 or 192.0.2.2");
-        assert_eq!((route, problems), (None, vec![Problem::Unserved { word: 3, void: true }]));
+        assert_eq!(
+            (route, problems),
+            (None, vec![Problem::Unsupported { word: 3, drops_line: true }])
+        );
         let (route, problems) = read("10.0.0.0/8 via 192.0.2.1 hoplimit 9 mtu 1400");
-        assert_eq!(problems, [Problem::Unserved { word: 3, void: false }]);
+        assert_eq!(problems, [Problem::Unsupported { word: 3, drops_line: false }]);
         assert_eq!(route.and_then(|route| route.mtu), Some(1400));
     }
 
@@ -395,7 +398,7 @@ mod tests {
         }
         let reported = read("from 10.0.0.1").1;
         assert!(
-            matches!(&reported[..], [Problem::Wrong { message, .. }] if message.contains("table"))
+            matches!(&reported[..], [Problem::Invalid { message, .. }] if message.contains("table"))
         );
     }
 }

@@ -7,7 +7,7 @@ use toml::de::{DeTable, DeValue};
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
-use crate::diagnostic::{Diagnostic, Found, MAX_DIAGNOSTICS, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSet, MAX_DIAGNOSTICS, Place};
 use crate::text::Lookalike;
 
 /// The most memory that the parser may need for a document.
@@ -20,9 +20,9 @@ const MAX_RECOVERED: usize = 512 << 10;
 pub(super) fn parse<'a>(
     text: &'a str,
     lines: &Lines<'_>,
-    found: &mut Found,
+    found: &mut DiagnosticSet,
 ) -> Option<Spanned<DeValue<'a>>> {
-    if let Some(offset) = beyond_memory(text) {
+    if let Some(offset) = memory_limit_offset(text) {
         let message = format!(
             "there are too many tables and values: the limits are {MAX_TABLES} tables and {} MiB \
              of memory",
@@ -102,7 +102,7 @@ fn pasted(text: &str) -> impl Iterator<Item = (usize, Diagnostic)> {
 
 /// Estimates the offset at which the parser would exceed [`MAX_MEMORY`]. The length of the text is
 /// no guide: the two bytes `a.` create a table of a kilobyte.
-fn beyond_memory(text: &str) -> Option<usize> {
+fn memory_limit_offset(text: &str) -> Option<usize> {
     const TOKEN: usize = 24;
     const TABLE: usize = 1100;
     const KEYS_IN_TABLE: usize = 11;

@@ -54,7 +54,7 @@ impl Tracked {
     }
 
     /// The largest allowed weight. Its negation is the smallest.
-    pub(crate) fn most(self) -> i16 {
+    pub(crate) fn max_weight(self) -> i16 {
         match self {
             Self::Interface | Self::Script => 253,
             Self::Process | Self::File => 254,

@@ -147,7 +147,7 @@ pub(crate) enum Entries<'a, 'k> {
         keys_end: usize,
     },
     /// Collects each key with the text of its value, and skips inner sections.
-    Apart(&'a mut Vec<(&'k str, String)>),
+    Pairs(&'a mut Vec<(&'k str, String)>),
 }
 
 impl<'k> Entries<'_, 'k> {
@@ -182,7 +182,7 @@ impl<'k> Entries<'_, 'k> {
                 }
                 out.header.truncate(outer);
             }
-            Self::Apart(all) => {
+            Self::Pairs(all) => {
                 let text = Out::text_of(|out| is_key && write(out, layout));
                 all.extend(text.map(|text| (key, text)));
             }

@@ -67,7 +67,7 @@ pub(super) fn aliases(table: &Table) -> Vec<Alias> {
 }
 
 /// A hint for a keyword that belongs to another command.
-pub(super) fn elsewhere(noun: Noun, word: &str) -> Option<&'static str> {
+pub(super) fn other_command_hint(noun: Noun, word: &str) -> Option<&'static str> {
     match (noun, word) {
         (
             Noun::VirtualServer,

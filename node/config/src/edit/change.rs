@@ -3,14 +3,14 @@
 
 use leasehold_model::{Config, Protocol, RealServer, Service, VirtualServer};
 
-use super::fault::Judge;
+use super::blame::EditValidator;
 use super::put::put;
 use super::render::Rendered;
 use super::schema::{self, Table};
 use super::tree::{self, Node, Value};
 use super::{Edit, Edited, Names, Refused, Verb, name};
 use crate::document::{self, Reading};
-use crate::servers::{Read, find, virtual_server_named};
+use crate::servers::{ParsedName, find, virtual_server_named};
 
 /// The part of the configuration that an edit replaces.
 #[derive(Clone, Copy, Debug)]
@@ -22,16 +22,18 @@ pub(super) enum Part<'a> {
 }
 
 pub(super) fn change(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
-    change_alone(edit, config).map_or_else(|| change_whole(edit, config), Ok)
+    change_in_isolation(edit, config).map_or_else(|| change_whole(edit, config), Ok)
 }
 
 /// The fast path: edits and validates one virtual server without visiting the others. Returns
 /// `None` if there is any diagnostic, since it may depend on the other servers, or if the edited
 /// server could collide with another.
-fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
+fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
     let key = match &edit.names {
-        Names::Real { server, .. } => Read::of(server.trim()).key(),
-        Names::Server { server, .. } if config.groups.is_empty() => Read::of(server.trim()).key(),
+        Names::Real { server, .. } => ParsedName::of(server.trim()).key(),
+        Names::Server { server, .. } if config.groups.is_empty() => {
+            ParsedName::of(server.trim()).key()
+        }
         Names::Server { .. } | Names::Instance { .. } | Names::Global => return None,
     };
     let mut before = config.excerpt([&key]);
@@ -52,7 +54,7 @@ fn change_alone(edit: &Edit, config: &Config) -> Option<Edited> {
             .map(|server| server.real_servers.len() + usize::from(server.sorry_server.is_some()))
     };
     let is_sound = edited.config.virtual_servers.iter().all(|server| server.key() == key)
-        && (size(&edited.config) <= size(&before) || document::has_room(&now));
+        && (size(&edited.config) <= size(&before) || document::is_within_service_limits(&now));
     is_sound.then_some(Edited { config: now, ..edited })
 }
 
@@ -75,13 +77,13 @@ fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
 
 impl Edit {
     fn refuse(&self, word: usize, why: &str) -> Refused {
-        Refused(vec![format!("{}: {why}", self.words[word])])
+        Refused(vec![format!("{}: {why}", self.arguments[word])])
     }
 
     fn put(&self, node: &mut Node, table: &'static Table) -> Result<(), Refused> {
         let wrong = self.assignments.iter().filter_map(|assignment| {
             let put = put(node, table, &assignment.path, assignment);
-            put.err().map(|why| format!("{}: {why}", self.words[assignment.word]))
+            put.err().map(|why| format!("{}: {why}", self.arguments[assignment.word]))
         });
         let wrong: Vec<String> = wrong.collect();
         if wrong.is_empty() { Ok(()) } else { Err(Refused(wrong)) }
@@ -108,17 +110,24 @@ impl Edit {
         };
         let mut reading = document::read("", &rendered.text);
         let (now, path) = spliced(config, part, &mut reading);
-        let judge = Judge { edit: self, before: config, rendered: &rendered, reading: &reading };
-        let warnings = judge.judge(&now, &path)?;
+        let judge =
+            EditValidator { edit: self, before: config, rendered: &rendered, reading: &reading };
+        let warnings = judge.validate(&now, &path)?;
         Ok(Edited { config: now, warnings, done })
     }
 
     /// Validates `now`, the configuration after a removal.
-    fn without(&self, config: &Config, now: Config, done: String) -> Result<Edited, Refused> {
+    fn validate_removal(
+        &self,
+        config: &Config,
+        now: Config,
+        done: String,
+    ) -> Result<Edited, Refused> {
         let rendered = Rendered::of("global", &Node::empty());
         let reading = document::read("", "");
-        let judge = Judge { edit: self, before: config, rendered: &rendered, reading: &reading };
-        let warnings = judge.judge(&now, &["nothing".to_owned()])?;
+        let judge =
+            EditValidator { edit: self, before: config, rendered: &rendered, reading: &reading };
+        let warnings = judge.validate(&now, &["nothing".to_owned()])?;
         Ok(Edited { config: now, warnings, done })
     }
 }
@@ -147,7 +156,7 @@ fn change_server(
     if edit.verb == Verb::Rm {
         let mut now = config.clone();
         now.virtual_servers.remove(&server.key());
-        return edit.without(config, now, format!("{name} is removed"));
+        return edit.validate_removal(config, now, format!("{name} is removed"));
     }
     let mut tree = server_tree(server.clone())?;
     tree.word = Some(word);
@@ -184,7 +193,7 @@ fn change_real(
         (Verb::Rm, Some(nth)) => {
             let mut now = config.clone();
             now.virtual_servers[at].real_servers.remove(nth);
-            return edit.without(config, now, format!("{address} of {name} is removed"));
+            return edit.validate_removal(config, now, format!("{address} of {name} is removed"));
         }
         (Verb::Set, Some(nth)) => (nth, format!("{address} of {name} is changed")),
     };
@@ -224,7 +233,7 @@ fn change_instance(
         (Verb::Rm, Some(_)) => {
             let mut now = config.clone();
             now.instances.remove(name);
-            return edit.without(config, now, format!("{name} is removed"));
+            return edit.validate_removal(config, now, format!("{name} is removed"));
         }
         (Verb::Set, Some(instance)) => {
             let instances = [(name.to_owned(), instance.clone())].into();

@@ -10,15 +10,15 @@ pub struct Flag {
     /// The placeholder for the option's value in the help; `None` if the option takes no value.
     pub value: Option<&'static str>,
     /// The default, if the value is optional.
-    pub otherwise: Option<&'static str>,
+    pub default: Option<&'static str>,
     /// Whether the option may be given several times.
     pub many: bool,
     pub help: &'static str,
-    pub(super) means: Means,
+    pub(super) action: FlagAction,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Means {
+pub(super) enum FlagAction {
     /// Names a virtual server with this protocol.
     Service(&'static str),
     Fwmark,
@@ -31,10 +31,15 @@ pub(super) enum Means {
     Fixed(&'static str, &'static str),
 }
 
-use Means::{Fixed, Fwmark, Inet6, Key, RealServer, Service};
+use FlagAction::{Fixed, Fwmark, Inet6, Key, RealServer, Service};
 
-const fn flag(long: &'static str, short: Option<char>, means: Means, help: &'static str) -> Flag {
-    Flag { long, short, value: None, otherwise: None, many: false, help, means }
+const fn flag(
+    long: &'static str,
+    short: Option<char>,
+    means: FlagAction,
+    help: &'static str,
+) -> Flag {
+    Flag { long, short, value: None, default: None, many: false, help, action: means }
 }
 
 impl Flag {
@@ -44,7 +49,7 @@ impl Flag {
     }
 
     const fn or(mut self, otherwise: &'static str) -> Self {
-        self.otherwise = Some(otherwise);
+        self.default = Some(otherwise);
         self
     }
 

@@ -13,9 +13,9 @@ use crate::document;
 pub struct Listed {
     pub name: String,
     /// The settings as `KEY=VALUE` arguments for `add`.
-    pub words: Vec<String>,
+    pub arguments: Vec<String>,
     /// A virtual server's real servers.
-    pub below: Vec<Listed>,
+    pub real_servers: Vec<Listed>,
 }
 
 /// The configured objects of one kind, in the order of the document.
@@ -31,16 +31,16 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
             let Some(Value::Table(all)) = all.map(|node| node.value) else { return Vec::new() };
             let listed = all.into_iter().map(|(name, node)| Listed {
                 name,
-                words: words(&schema::INSTANCE, &node, &[]),
-                below: Vec::new(),
+                arguments: words(&schema::INSTANCE, &node, &[]),
+                real_servers: Vec::new(),
             });
             listed.collect()
         }
         Noun::Global => {
             let alone = Config { global: config.global.clone(), ..Config::default() };
             let node = part(&alone, "global").unwrap_or_else(Node::empty);
-            let words = words(&schema::GLOBAL, &node, &[]);
-            vec![Listed { name: "global".to_owned(), words, below: Vec::new() }]
+            let arguments = words(&schema::GLOBAL, &node, &[]);
+            vec![Listed { name: "global".to_owned(), arguments, real_servers: Vec::new() }]
         }
     }
 }
@@ -54,14 +54,14 @@ fn server(virtual_server: &VirtualServer) -> Listed {
     let real = node.get_mut("real_server").and_then(Node::items_mut).map(std::mem::take);
     let below = real.into_iter().flatten().map(|real| Listed {
         name: real.get("address").and_then(Node::as_text).unwrap_or_default().to_owned(),
-        words: words(&schema::REAL, &real, &["address"]),
-        below: Vec::new(),
+        arguments: words(&schema::REAL, &real, &["address"]),
+        real_servers: Vec::new(),
     });
     let skipped = ["address", "fwmark", "family", "group", "protocol", "real_server"];
     Listed {
         name: virtual_server.name(),
-        below: below.collect(),
-        words: words(&schema::SERVER, &node, &skipped),
+        real_servers: below.collect(),
+        arguments: words(&schema::SERVER, &node, &skipped),
     }
 }
 
@@ -165,9 +165,9 @@ impl Listed {
     /// the shell.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
+        let words: Vec<String> = self.arguments.iter().map(|word| quoted(word)).collect();
         let mut text = format!("{} {}", self.name, words.join(" ")).trim_end().to_owned();
-        for real in &self.below {
+        for real in &self.real_servers {
             text.push_str("\n  -> ");
             text.push_str(&real.to_text());
         }

@@ -4,8 +4,8 @@
 //! nothing that a file would not. Each error names the argument that caused it.
 
 mod alias;
+mod blame;
 mod change;
-mod fault;
 mod flags;
 mod list;
 mod name;
@@ -23,7 +23,7 @@ use leasehold_model::Config;
 pub use alias::keywords;
 pub use flags::{Flag, flags};
 pub use list::{Listed, list};
-pub use words::Word;
+pub use words::Argument;
 
 use put::Assignment;
 
@@ -50,7 +50,7 @@ pub struct Edit {
     names: Names,
     assignments: Vec<Assignment>,
     /// The command's arguments as typed, for messages.
-    words: Vec<String>,
+    arguments: Vec<String>,
 }
 
 /// The object to change, and the indices of the arguments that name it.
@@ -85,13 +85,13 @@ pub struct Edited {
 impl Edit {
     /// # Errors
     /// If the arguments are not a valid command, whatever the configuration.
-    pub fn of(noun: Noun, verb: Verb, words: &[Word]) -> Result<Self, Usage> {
+    pub fn of(noun: Noun, verb: Verb, words: &[Argument]) -> Result<Self, Usage> {
         words::edit(noun, verb, words)
     }
 
     /// # Errors
     /// If the named object is missing, or exists already for `add`, or the result is invalid.
-    pub fn of_config(&self, config: &Config) -> Result<Edited, Refused> {
+    pub fn apply(&self, config: &Config) -> Result<Edited, Refused> {
         change::change(self, config)
     }
 }

@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{Config, Protocol, Service, VirtualServer};
 
-use crate::servers::{Read, default_port};
+use crate::servers::{ParsedName, default_port};
 
 /// # Errors
 /// If `asked` is not the name of a virtual server.
 pub(super) fn service(config: &Config, asked: &str) -> Result<(Service, Protocol), String> {
-    let Read { service, protocol } = Read::of(asked.trim());
+    let ParsedName { service, protocol } = ParsedName::of(asked.trim());
     let bare = match &service {
         Service::Group(name) => !asked.starts_with("group ") && !config.groups.contains_key(name),
         Service::Address(_) | Service::Fwmark(_) => false,

@@ -14,8 +14,8 @@ pub(super) fn of(kind: &Kind, text: &str) -> Result<Node, String> {
     match kind {
         Kind::Plain(kind) => Ok(of_plain(*kind, text)),
         Kind::List(item) => list(text, |text| of(item, text)),
-        Kind::Tables(table) => list(text, |text| one(table, text)),
-        Kind::Table(table) => one(table, text),
+        Kind::Tables(table) => list(text, |text| parse_table(table, text)),
+        Kind::Table(table) => parse_table(table, text),
         Kind::Map(inner) => map(inner, text),
     }
 }
@@ -76,7 +76,7 @@ fn not_toml(why: &str) -> String {
     format!("invalid TOML: {why}")
 }
 
-fn one(table: &Table, text: &str) -> Result<Node, String> {
+fn parse_table(table: &Table, text: &str) -> Result<Node, String> {
     if text.starts_with('{') {
         return tree::value(text).map_err(|why| not_toml(&why));
     }

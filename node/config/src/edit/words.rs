@@ -1,7 +1,7 @@
 //! Parses the arguments of a command into the name of an object and a list of assignments.
 
 use super::alias::{self, Change};
-use super::flags::{Means, flags};
+use super::flags::{FlagAction, flags};
 use super::put::{Assignment, Op};
 use super::schema::{self, Kind, Table};
 use super::{Edit, Names, Noun, Usage, Verb};
@@ -9,7 +9,7 @@ use crate::document::spelling;
 
 /// One argument of the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum Argument {
     /// An option, by its long name.
     Flag { long: String, value: Option<String> },
     /// A name, or `KEY=VALUE`.
@@ -27,7 +27,7 @@ pub(super) fn table(noun: Noun) -> &'static Table {
 
 /// # Errors
 /// If the arguments are not a valid command, whatever the configuration.
-pub(super) fn edit(noun: Noun, verb: Verb, words: &[Word]) -> Result<Edit, Usage> {
+pub(super) fn edit(noun: Noun, verb: Verb, words: &[Argument]) -> Result<Edit, Usage> {
     let mut parser = Parser::new(noun, verb);
     for word in words {
         parser.take(word)?;
@@ -65,10 +65,10 @@ impl Parser {
         }
     }
 
-    fn take(&mut self, word: &Word) -> Result<(), Usage> {
+    fn take(&mut self, word: &Argument) -> Result<(), Usage> {
         let number = self.words.len();
         match word {
-            Word::Plain(text) => {
+            Argument::Plain(text) => {
                 self.words.push(text.clone());
                 match split_assignment(text) {
                     Some((key, op, value)) => self.assign(number, key, op, value),
@@ -78,7 +78,7 @@ impl Parser {
                     }
                 }
             }
-            Word::Flag { long, value } => {
+            Argument::Flag { long, value } => {
                 let mut all = flags(self.noun, self.verb);
                 let flag = all
                     .find(|flag| flag.long == long)
@@ -87,16 +87,16 @@ impl Parser {
                     Some(short) => format!("-{short}"),
                     None => format!("--{long}"),
                 };
-                let given = value.as_deref().filter(|value| Some(*value) != flag.otherwise);
+                let given = value.as_deref().filter(|value| Some(*value) != flag.default);
                 self.words.push(given.map_or(name.clone(), |value| format!("{name} {value}")));
-                self.flag(number, flag.means, value.as_deref().unwrap_or_default())
+                self.flag(number, flag.action, value.as_deref().unwrap_or_default())
             }
         }
     }
 
-    fn flag(&mut self, number: usize, means: Means, value: &str) -> Result<(), Usage> {
+    fn flag(&mut self, number: usize, means: FlagAction, value: &str) -> Result<(), Usage> {
         match means {
-            Means::Service(protocol) => {
+            FlagAction::Service(protocol) => {
                 let name = with_port(value);
                 let name = match protocol {
                     "tcp" => name,
@@ -104,17 +104,17 @@ impl Parser {
                 };
                 self.name_server(name, number)
             }
-            Means::Fwmark => self.name_server(format!("fwmark {value}"), number),
-            Means::Inet6 => {
+            FlagAction::Fwmark => self.name_server(format!("fwmark {value}"), number),
+            FlagAction::Inet6 => {
                 self.inet6 = Some(number);
                 Ok(())
             }
-            Means::RealServer => {
+            FlagAction::RealServer => {
                 self.real = Some((value.to_owned(), number));
                 Ok(())
             }
-            Means::Key(key) => self.set(number, key, value),
-            Means::Fixed(key, value) => self.set(number, key, value),
+            FlagAction::Key(key) => self.set(number, key, value),
+            FlagAction::Fixed(key, value) => self.set(number, key, value),
         }
     }
 
@@ -229,7 +229,7 @@ impl Parser {
             let last = assignment.path.last().map(String::as_str).unwrap_or_default();
             (assignment.path.len(), !creating_keys.contains(&last))
         });
-        Ok(Edit { verb: self.verb, names, assignments: self.assignments, words: self.words })
+        Ok(Edit { verb: self.verb, names, assignments: self.assignments, arguments: self.words })
     }
 
     fn names(&mut self) -> Result<Names, Usage> {
@@ -337,7 +337,7 @@ fn split(key: &str) -> Option<Vec<String>> {
 fn check(noun: Noun, table: &'static Table, path: &[String]) -> Result<(), String> {
     let (name, rest) = path.split_first().ok_or("the name of a setting is missing")?;
     let Some(key) = table.key(name) else {
-        if let Some(why) = alias::elsewhere(noun, name) {
+        if let Some(why) = alias::other_command_hint(noun, name) {
             return Err(why.to_owned());
         }
         return Err(unknown(noun, table, name));

@@ -55,7 +55,7 @@ pub fn to_config(
     includes: &dyn Includes,
 ) -> (Option<Config>, Vec<Diagnostic>) {
     let (config, places, mut report) = read(sources, includes);
-    for finding in document::located_faults(&config, &places, Syntax::Keepalived) {
+    for finding in document::located_findings(&config, &places, Syntax::Keepalived) {
         report.push(finding);
     }
     let diagnostics = report.finish();

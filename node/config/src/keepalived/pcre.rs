@@ -21,12 +21,12 @@ pub(super) const FLAGS: [(&str, char); 5] =
 pub(super) enum Refused {
     Unknown,
     /// Unsupported, and ignoring it would change what the pattern matches.
-    Unserved {
+    Unsupported {
         why: &'static str,
         hint: &'static str,
     },
     /// Ignoring it does not change what the pattern matches.
-    Idle {
+    NoEffect {
         why: &'static str,
     },
 }
@@ -69,28 +69,32 @@ impl Options {
             "dollar_endonly" => &mut self.dollar_endonly,
             "utf" | "ucp" => &mut self.unicode,
             "firstline" => {
-                return Err(Refused::Unserved {
+                return Err(Refused::Unsupported {
                     why: "a match can't be restricted to the first line",
                     hint: "use regex_max_offset, or begin the pattern with \\A[^\\n]*",
                 });
             }
             "allow_empty_class" | "alt_bsux" => {
-                return Err(Refused::Unserved {
+                return Err(Refused::Unsupported {
                     why: "JavaScript pattern syntax is not available",
                     hint: "rewrite the pattern without this option; write a character by its code \
                          as in \\x{2019}",
                 });
             }
             "alt_circumflex" => {
-                return Err(Refused::Idle { why: "with multiline, ^ matches after every newline" });
+                return Err(Refused::NoEffect {
+                    why: "with multiline, ^ matches after every newline",
+                });
             }
             "match_unset_backref" | "dupnames" => {
-                return Err(Refused::Idle { why: "backreferences are not supported" });
+                return Err(Refused::NoEffect { why: "backreferences are not supported" });
             }
             "auto_callout" | "never_ucp" | "never_utf" | "never_backslash_c"
             | "no_auto_capture" | "no_auto_possess" | "no_dotstar_anchor" | "no_start_optimize"
             | "alt_verbnames" | "use_offset_limit" => {
-                return Err(Refused::Idle { why: "it does not change what the pattern matches" });
+                return Err(Refused::NoEffect {
+                    why: "it does not change what the pattern matches",
+                });
             }
             _ => {
                 let index = FLAGS.iter().position(|(option, _)| *option == name);

@@ -1,7 +1,7 @@
 //! Source positions, and the diagnostics that all steps of an import collect.
 
 use super::repeats::Repeats;
-use crate::diagnostic::{Diagnostic, Found, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSet, Place};
 
 /// The position of a character. `file` is the index that [`Report::open`] returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ pub(super) struct At<T> {
 pub(super) struct Report {
     files: Vec<String>,
     repeats: Repeats,
-    pub(super) diagnostics: Found,
+    pub(super) diagnostics: DiagnosticSet,
     pub(super) errors: usize,
 }
 

@@ -104,7 +104,7 @@ fn an_unknown_server_is_reported_with_the_closest_match() {
     );
     assert_eq!(far("192.168.1.100:80", "x"), format!("! x {no_real} 10.0.0.9:80"));
     assert_eq!(far("192.168.1.101:80", "x"), "! 192.168.1.101:80 has no real servers");
-    assert_eq!(find(&Config::default(), "x", "y"), Err(NotThere::Nothing));
+    assert_eq!(find(&Config::default(), "x", "y"), Err(LookupError::NoVirtualServers));
 }
 
 #[test]

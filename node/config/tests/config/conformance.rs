@@ -23,7 +23,7 @@ fn keepalived_files_become_one_configuration() {
             text,
         });
         let sources: Vec<Source<'_>> = nodes.collect();
-        let (config, diagnostics) = keepalived::to_config(&sources, &Beside(&case));
+        let (config, diagnostics) = keepalived::to_config(&sources, &CaseIncludes(&case));
         compare(&case, config.as_ref(), &diagnostics);
     }
 }
@@ -81,9 +81,9 @@ fn nftables_hints_use_keepalived_syntax() {
 }
 
 /// Resolves includes from the `include` folder of a test case.
-struct Beside<'a>(&'a Path);
+struct CaseIncludes<'a>(&'a Path);
 
-impl Includes for Beside<'_> {
+impl Includes for CaseIncludes<'_> {
     fn include(&self, _from: &str, pattern: &str) -> Result<Included, String> {
         let (prefix, suffix) = pattern.split_once('*').unwrap_or((pattern, ""));
         let all = inputs(&self.0.join("include"), "inc");

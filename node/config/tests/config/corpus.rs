@@ -14,9 +14,9 @@ use leasehold_node_config::keepalived::{self, Included, Includes, Source};
 const SHOWN: usize = 12;
 
 /// Matches no include: the corpus files stand alone.
-struct Nothing;
+struct NoMatches;
 
-impl Includes for Nothing {
+impl Includes for NoMatches {
     fn include(&self, _from: &str, _pattern: &str) -> Result<Included, String> {
         Ok(Included::default())
     }
@@ -39,7 +39,7 @@ fn verdict(path: &Path) -> String {
     // Decode lossily like the CLI, so that invalid UTF-8 is reported with its position.
     let text = String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
     let source = Source { node: Some("ds1"), file: name, text: &text };
-    let (config, diagnostics) = keepalived::to_config(&[source], &Nothing);
+    let (config, diagnostics) = keepalived::to_config(&[source], &NoMatches);
     let mut out = format!("# {name}: ");
     match &config {
         Some(config) => {

@@ -78,8 +78,8 @@ fn ignored_keywords_are_reported_with_the_reason() {
             .iter()
             .any(|message| message.contains(&format!("`{name}`")) && message.contains(note));
         match keyword.status {
-            Status::Served => assert!(!is_warned, "{name}: {reported:?}"),
-            Status::NotYet | Status::NoMeaning => assert!(is_warned, "{name}: {reported:?}"),
+            Status::Supported => assert!(!is_warned, "{name}: {reported:?}"),
+            Status::NotYet | Status::NotApplicable => assert!(is_warned, "{name}: {reported:?}"),
         }
     }
 }

@@ -29,9 +29,9 @@ const MOST_TIME: Duration = Duration::from_secs(8);
 const MOST_MEMORY: u64 = 640 << 10;
 
 /// Resolves an include to files of the corpus, sometimes to the including file itself.
-struct Others<'a>(&'a Texts);
+struct CorpusIncludes<'a>(&'a Texts);
 
-impl Includes for Others<'_> {
+impl Includes for CorpusIncludes<'_> {
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String> {
         let sum: usize = pattern.bytes().map(usize::from).sum();
         let skipped = vec![(pattern.to_owned(), "a directory".to_owned())];
@@ -77,11 +77,11 @@ fn run(texts: &Texts, text: &str, toml: bool) {
         Source { node: Some("ds1"), file: "ds1.conf", text },
         Source { node: Some("ds2"), file: "ds2.conf", text },
     ];
-    let (config, diagnostics) = keepalived::to_config(&sources[..1], &Others(texts));
+    let (config, diagnostics) = keepalived::to_config(&sources[..1], &CorpusIncludes(texts));
     check(config.as_ref(), &diagnostics);
     if config.is_some() {
         // Two nodes with the same text must merge, or give a diagnostic.
-        let (config, diagnostics) = keepalived::to_config(&sources, &Others(texts));
+        let (config, diagnostics) = keepalived::to_config(&sources, &CorpusIncludes(texts));
         check(config.as_ref(), &diagnostics);
     }
 }

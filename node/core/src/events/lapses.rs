@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::{State, What};
+use leasehold_raft_core::state::{EventKind, State};
 
 use super::ms;
 
@@ -21,7 +21,7 @@ pub struct Lapses {
 
 impl Lapses {
     /// Whether `open`, sorted by group, equals the open leases of the last call of `handle_open`.
-    pub fn knows(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
+    pub fn is_unchanged(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
         open.eq(self.open.iter().map(|(group, epoch)| (*group, *epoch)))
     }
 
@@ -32,7 +32,7 @@ impl Lapses {
         node: NodeId,
         state: &State,
         now: BootNanos,
-    ) -> Vec<What> {
+    ) -> Vec<EventKind> {
         let before = std::mem::replace(&mut self.open, open);
         let gone = before.into_iter().filter(|(group, _)| !self.open.contains_key(group));
         self.closed.extend(gone.map(|(group, epoch)| (group, (epoch, now))));
@@ -42,7 +42,7 @@ impl Lapses {
         let Some(since) = ended.values().map(|(_, since)| *since).min() else { return Vec::new() };
         let instances = state.all_groups().filter(|(_, group)| ended.contains_key(group));
         let instances: Vec<String> = instances.map(|(name, _)| name.clone()).collect();
-        let lapse = |instances: &[String]| What::Lapsed {
+        let lapse = |instances: &[String]| EventKind::Lapsed {
             instances: instances.to_vec(),
             node: state.name_of(node),
             closed_ms: ms(now.since(since)),

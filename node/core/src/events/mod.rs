@@ -11,16 +11,16 @@ mod read;
 mod recorder;
 #[cfg(test)]
 mod tests;
-mod words;
+mod text;
 
 use std::time::Duration;
 
 pub use lapses::Lapses;
 pub use outbox::Outbox;
 pub use quorum::{NoQuorum, QuorumWatch, Voters};
-pub use read::{Filter, known, unseen};
+pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;
-pub use words::{Level, Told, tell, time_of_day};
+pub use text::{DescribedEvent, Level, describe_event, time_of_day};
 
 fn ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)

@@ -3,74 +3,74 @@
 
 use std::collections::VecDeque;
 
-use leasehold_raft_core::state::{Event, News, What};
+use leasehold_raft_core::state::{Event, EventKind, JournalRecord};
 
 /// The maximum length of the queue. When it is full, the oldest item is dropped.
-const WAITING: usize = 256;
+const QUEUE_MAX: usize = 256;
 
 /// The maximum number of queued [routine](What::is_routine) events. Further ones are only counted.
-const ROUTINE_WAITING: usize = 32;
+const ROUTINE_MAX: usize = 32;
 
 /// Limits for one log entry: the number of items, and the approximate number of instance names.
-const NEWS_TOGETHER: usize = 48;
-const NAMES_TOGETHER: usize = 1000;
+const ITEMS_PER_ENTRY: usize = 48;
+const NAMES_PER_ENTRY: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
-    waiting: VecDeque<News>,
+    queue: VecDeque<JournalRecord>,
     omitted: u64,
 }
 
 impl Outbox {
-    pub fn push(&mut self, news: News) {
-        if matches!(&news, News::Event(event) if event.what.is_routine())
-            && self.events().filter(|queued| queued.what.is_routine()).count() >= ROUTINE_WAITING
+    pub fn push(&mut self, news: JournalRecord) {
+        if matches!(&news, JournalRecord::Event(event) if event.what.is_routine())
+            && self.events().filter(|queued| queued.what.is_routine()).count() >= ROUTINE_MAX
         {
             self.omitted += 1;
             return;
         }
-        if self.waiting.len() >= WAITING {
-            self.waiting.pop_front();
+        if self.queue.len() >= QUEUE_MAX {
+            self.queue.pop_front();
         }
-        self.waiting.push_back(news);
+        self.queue.push_back(news);
     }
 
     /// The items for the next log entry. While a disk is full, only events about lost and returned
     /// members are included, because the disk reserve is kept for leases.
     #[must_use]
-    pub fn next_entry(&self, has_full_disk: bool) -> Vec<News> {
+    pub fn next_entry(&self, has_full_disk: bool) -> Vec<JournalRecord> {
         let mut names = 0;
-        let fits = |news: &&News| {
-            let has_room = names < NAMES_TOGETHER;
-            if let News::Event(event) = news {
+        let fits = |news: &&JournalRecord| {
+            let has_room = names < NAMES_PER_ENTRY;
+            if let JournalRecord::Event(event) = news {
                 names += event.what.instances().len();
             }
             has_room
         };
-        let due = self.waiting.iter().filter(|news| !has_full_disk || news.is_presence());
-        due.take(NEWS_TOGETHER).take_while(fits).cloned().collect()
+        let due = self.queue.iter().filter(|news| !has_full_disk || news.is_presence());
+        due.take(ITEMS_PER_ENTRY).take_while(fits).cloned().collect()
     }
 
     /// Removes the committed items from the queue. If `node` dropped events, queues an event with
     /// their number.
-    pub fn handle_recorded(&mut self, recorded: &[News], node: &str, unix_ms: u64) {
-        self.waiting.retain(|news| !recorded.contains(news));
+    pub fn handle_recorded(&mut self, recorded: &[JournalRecord], node: &str, unix_ms: u64) {
+        self.queue.retain(|news| !recorded.contains(news));
         let count = std::mem::take(&mut self.omitted);
         if count > 0 {
-            let what = What::Omitted { node: node.to_owned(), count };
-            self.waiting.push_back(News::Event(Event::new(unix_ms, what)));
+            let what = EventKind::Omitted { node: node.to_owned(), count };
+            self.queue.push_back(JournalRecord::Event(Event::new(unix_ms, what)));
         }
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.queue.is_empty()
     }
 
     pub fn events(&self) -> impl Iterator<Item = &Event> {
-        self.waiting.iter().filter_map(|news| match news {
-            News::Event(event) => Some(event),
-            News::Account { .. } => None,
+        self.queue.iter().filter_map(|news| match news {
+            JournalRecord::Event(event) => Some(event),
+            JournalRecord::Account { .. } => None,
         })
     }
 }

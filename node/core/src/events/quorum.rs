@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::BootNanos;
 use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::state::{Event, What};
+use leasehold_raft_core::state::{Event, EventKind};
 use serde::Serialize;
 
 use super::ms;
@@ -30,35 +30,41 @@ pub struct NoQuorum {
 pub struct QuorumWatch {
     node: String,
     /// How long the member may have no leader: enough for an election and for polling every voter.
-    patience: Duration,
+    grace_period: Duration,
     /// When this member last had a leader, or else when it started.
-    led: BootNanos,
+    last_leader_at: BootNanos,
     /// The first poll that found no leader. The grace period starts here, so that a pause of the
     /// machine does not count as a lost quorum.
-    leaderless: Option<BootNanos>,
+    leaderless_since: Option<BootNanos>,
     lost: Option<NoQuorum>,
 }
 
-fn patience(timing: &Timing) -> Duration {
+fn grace_period(timing: &Timing) -> Duration {
     timing.ttl * 3 / 2
 }
 
 impl QuorumWatch {
     #[must_use]
     pub fn new(node: String, timing: &Timing, now: BootNanos) -> Self {
-        Self { node, patience: patience(timing), led: now, leaderless: None, lost: None }
+        Self {
+            node,
+            grace_period: grace_period(timing),
+            last_leader_at: now,
+            leaderless_since: None,
+            lost: None,
+        }
     }
 
     pub fn handle_timing(&mut self, timing: &Timing) {
-        self.patience = patience(timing);
+        self.grace_period = grace_period(timing);
     }
 
     /// Records that this member has a leader, whose last message arrived `ago`.
     pub fn handle_leader(&mut self, ago: Duration, now: BootNanos, unix_ms: u64) -> Option<Event> {
-        let lost_ms = ms(now.since(self.led));
-        (self.led, self.leaderless) = (now.before(ago), None);
+        let lost_ms = ms(now.since(self.last_leader_at));
+        (self.last_leader_at, self.leaderless_since) = (now.before(ago), None);
         self.lost.take()?;
-        Some(Event::new(unix_ms, What::QuorumBack { node: self.node.clone(), lost_ms }))
+        Some(Event::new(unix_ms, EventKind::QuorumBack { node: self.node.clone(), lost_ms }))
     }
 
     pub fn handle_no_leader(
@@ -75,12 +81,12 @@ impl QuorumWatch {
         if voters.voters == 0 {
             return None;
         }
-        if now.since(*self.leaderless.get_or_insert(now)) < self.patience {
+        if now.since(*self.leaderless_since.get_or_insert(now)) < self.grace_period {
             return None;
         }
-        let since_unix_ms = unix_ms.saturating_sub(ms(now.since(self.led)));
+        let since_unix_ms = unix_ms.saturating_sub(ms(now.since(self.last_leader_at)));
         let (node, reached) = (self.node.clone(), voters.reached());
-        let what = What::QuorumLost { node, reached, voters: voters.voters };
+        let what = EventKind::QuorumLost { node, reached, voters: voters.voters };
         self.lost = Some(NoQuorum { since_unix_ms, voters });
         Some(Event::new(since_unix_ms, what))
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
-use leasehold_raft_core::state::{Act, Event, Move, State, What};
+use leasehold_raft_core::state::{Event, EventKind, Move, OperatorAction, State};
 
 use super::Outbox;
 use crate::plan::summary;
@@ -12,7 +12,7 @@ use crate::plan::summary;
 /// All events, oldest first: the journal, the revisions later than `after`, and this member's
 /// uncommitted events.
 #[must_use]
-pub fn known(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<Event>> {
+pub fn known_events(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<Event>> {
     let mut all = revisions(state, after);
     all.extend(state.journal.events().cloned());
     // An event can be in the journal a moment before it is removed from the outbox.
@@ -42,7 +42,7 @@ fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {
     for stored in state.revisions() {
         let before = previous.replace(stored.config);
         let Some(origin) = stored.origin.filter(|_| stored.revision > after) else { continue };
-        let what = What::Revised {
+        let what = EventKind::Revised {
             revision: stored.revision,
             author: Some(origin.note.author.clone()).filter(|author| !author.is_empty()),
             message: origin.note.message.clone(),
@@ -79,7 +79,7 @@ impl Filter {
             let mut named = state.journal.events().flat_map(|event| event.what.instances());
             instances.insert(named.find(|instance| *instance == name)?.clone());
         }
-        let homes = state.config.homes();
+        let homes = state.config.vip_index();
         let served = state.config.virtual_servers.iter().filter(|server| {
             let mut all = homes.of_server(server).into_iter().filter_map(|(_, home)| home);
             all.any(|home| instances.contains(home))
@@ -91,27 +91,30 @@ impl Filter {
     /// Returns the event if it matches, with its list of instances reduced to the filter's
     /// instances.
     #[must_use]
-    pub fn pass(&self, event: &Event) -> Option<Event> {
+    pub fn apply(&self, event: &Event) -> Option<Event> {
         let mut event = event.clone();
         let passes = match &mut event.what {
-            What::Moved(Move { instances, .. })
-            | What::Lapsed { instances, .. }
-            | What::Revised { instances, .. }
-            | What::Asked { act: Act::Move { instances, .. } | Act::Unpin { instances }, .. } => {
+            EventKind::Moved(Move { instances, .. })
+            | EventKind::Lapsed { instances, .. }
+            | EventKind::Revised { instances, .. }
+            | EventKind::Asked {
+                act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },
+                ..
+            } => {
                 instances.retain(|name| self.instances.contains(name));
                 !instances.is_empty()
             }
-            What::RealServer { virtual_server, .. }
-            | What::VirtualServer { virtual_server, .. }
-            | What::Asked { act: Act::RealServer { virtual_server, .. }, .. } => {
+            EventKind::RealServer { virtual_server, .. }
+            | EventKind::VirtualServer { virtual_server, .. }
+            | EventKind::Asked { act: OperatorAction::RealServer { virtual_server, .. }, .. } => {
                 self.virtual_servers.contains(virtual_server)
             }
-            What::MemberLost { .. }
-            | What::MemberBack { .. }
-            | What::QuorumLost { .. }
-            | What::QuorumBack { .. }
-            | What::Asked { .. } => true,
-            What::Repaired { .. } | What::Omitted { .. } => false,
+            EventKind::MemberLost { .. }
+            | EventKind::MemberBack { .. }
+            | EventKind::QuorumLost { .. }
+            | EventKind::QuorumBack { .. }
+            | EventKind::Asked { .. } => true,
+            EventKind::Repaired { .. } | EventKind::Omitted { .. } => false,
         };
         passes.then_some(event)
     }

@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::state::{Account, EVENTS, Event, Move, News, State, What};
+use leasehold_raft_core::state::{
+    EVENTS, Event, EventKind, JournalRecord, Move, MoveDetails, State,
+};
 
 use super::{ms, time_of_day};
-use crate::leader::{Reports, Situation};
+use crate::leader::{PlacementInput, Reports};
 use crate::placement::{Bar, Director, Reach, Standing};
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
@@ -27,7 +29,7 @@ pub struct EventRecorder {
     timing: Timing,
     state: Arc<State>,
     term: Option<Term>,
-    news: VecDeque<News>,
+    news: VecDeque<JournalRecord>,
 }
 
 /// The state that is kept for one term as leader.
@@ -38,20 +40,20 @@ struct Term {
     /// When the cluster last had a leader before this one.
     led_until: BootNanos,
     /// Each member's last confirmed renewal, or its start.
-    heard: BTreeMap<NodeId, BootNanos>,
+    last_renewal: BTreeMap<NodeId, BootNanos>,
     /// Each member's last confirmed renewal that contained a lease.
-    served: BTreeMap<NodeId, BootNanos>,
+    last_lease_renewal: BTreeMap<NodeId, BootNanos>,
     /// The groups that no director serves, each with the start of its outage.
-    quiet: BTreeMap<GroupId, Since>,
+    outages: BTreeMap<GroupId, OutageStart>,
     /// The moves whose reason and outage are not reported yet, by the group of their first
     /// instance.
-    open: BTreeMap<GroupId, Open>,
+    pending_moves: BTreeMap<GroupId, UnreportedMove>,
     /// The last event about each member: whether it reported the member as absent, and when.
-    said: BTreeMap<NodeId, (bool, BootNanos)>,
+    last_reported: BTreeMap<NodeId, (bool, BootNanos)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Since {
+enum OutageStart {
     At(BootNanos),
     /// The outage began before this term. The time is looked up later, because the voters may not
     /// have replied yet.
@@ -59,10 +61,10 @@ enum Since {
 }
 
 #[derive(Debug)]
-struct Open {
+struct UnreportedMove {
     moved: Move,
     seen: BootNanos,
-    since: Since,
+    since: OutageStart,
     /// When the new holder first renewed.
     served: Option<BootNanos>,
 }
@@ -85,7 +87,7 @@ impl EventRecorder {
         if term == self.term.as_ref().map(|own| own.number) {
             return;
         }
-        self.account(|_| true, reports, now, unix_ms);
+        self.report_moves(|_| true, reports, now, unix_ms);
         self.term =
             term.map(|number| Term { number, elected: now, led_until: now, ..Term::default() });
     }
@@ -104,10 +106,10 @@ impl EventRecorder {
         // Count a daemon's start as contact: the start is logged just before the first renewal.
         for (node, member) in &state.members {
             if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
-                term.heard.insert(*node, now);
+                term.last_renewal.insert(*node, now);
             }
         }
-        if Arc::ptr_eq(&before.journal, &state.journal) || state.format_read() < EVENTS {
+        if Arc::ptr_eq(&before.journal, &state.journal) || state.common_format() < EVENTS {
             return;
         }
         let new = state.journal.moves().take_while(|(_, moved)| moved.epoch.0 > before.applied);
@@ -118,33 +120,37 @@ impl EventRecorder {
                 (Some(from), _) => term.last_served(state.node_named(from).map(|found| found.0)),
                 (None, Some(free)) => {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
-                    Since::At(now.before(Duration::from_millis(free_ms)))
+                    OutageStart::At(now.before(Duration::from_millis(free_ms)))
                 }
-                (None, None) => Since::At(now),
+                (None, None) => OutageStart::At(now),
             };
             for group in groups {
-                term.quiet.entry(group).or_insert(since);
+                term.outages.entry(group).or_insert(since);
             }
-            let open =
-                Open { moved: moved.clone(), seen: now, since: term.quiet[&first], served: None };
-            term.open.insert(first, open);
+            let open = UnreportedMove {
+                moved: moved.clone(),
+                seen: now,
+                since: term.outages[&first],
+                served: None,
+            };
+            term.pending_moves.insert(first, open);
         }
-        term.quiet.retain(|group, _| state.leases.contains_key(group));
-        term.open.retain(|group, _| state.leases.contains_key(group));
+        term.outages.retain(|group, _| state.leases.contains_key(group));
+        term.pending_moves.retain(|group, _| state.leases.contains_key(group));
     }
 
     /// Records that `from` has stopped serving these leases.
     pub fn handle_release(&mut self, from: NodeId, leases: &[(GroupId, Epoch)], now: BootNanos) {
-        let Some(term) = self.term.as_mut().filter(|_| self.state.format_read() >= EVENTS) else {
+        let Some(term) = self.term.as_mut().filter(|_| self.state.common_format() >= EVENTS) else {
             return;
         };
         // A late release, as after an election, does not show when the outage began.
         let since = match term.last_served(Some(from)) {
-            Since::At(served) if now.since(served) < self.timing.ttl => Since::At(now),
-            earlier @ (Since::At(_) | Since::BeforeTerm) => earlier,
+            OutageStart::At(served) if now.since(served) < self.timing.ttl => OutageStart::At(now),
+            earlier @ (OutageStart::At(_) | OutageStart::BeforeTerm) => earlier,
         };
         for (group, _) in leases.iter().filter(|lease| self.state.is_held(lease.0, lease.1, from)) {
-            term.quiet.entry(*group).or_insert(since);
+            term.outages.entry(*group).or_insert(since);
         }
     }
 
@@ -157,27 +163,27 @@ impl EventRecorder {
         unix_ms: u64,
     ) {
         self.handle_release(node, leases, now);
-        self.say(node, true, now, unix_ms);
+        self.report_presence(node, true, now, unix_ms);
     }
 
     /// Records a renewal by `from` that a quorum has confirmed. `good` lists its valid leases.
     pub fn handle_confirmed(&mut self, from: NodeId, good: &[(GroupId, Epoch)], now: BootNanos) {
         let Some(term) = &mut self.term else { return };
-        term.heard.insert(from, now);
+        term.last_renewal.insert(from, now);
         if !good.is_empty() {
-            term.served.insert(from, now);
+            term.last_lease_renewal.insert(from, now);
         }
-        if term.open.is_empty() {
+        if term.pending_moves.is_empty() {
             return;
         }
         for (group, epoch) in good {
-            let open = term.open.get_mut(group);
+            let open = term.pending_moves.get_mut(group);
             if let Some(open) =
                 open.filter(|open| open.moved.epoch == *epoch && open.served.is_none())
             {
                 open.served = Some(now);
                 for group in groups(&self.state, &open.moved) {
-                    term.quiet.remove(&group);
+                    term.outages.remove(&group);
                 }
             }
         }
@@ -187,55 +193,59 @@ impl EventRecorder {
     pub fn handle_idle(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         // A holder that gives up a lease sends the reason with its next renewal, so wait for that.
         let patience = self.timing.renew_interval * 2;
-        let is_due = |open: &Open| {
+        let is_due = |open: &UnreportedMove| {
             (open.served.is_some() || open.moved.to.is_none())
                 && (open.moved.cause != Cause::Unserviceable || now.since(open.seen) >= patience)
         };
-        self.account(is_due, reports, now, unix_ms);
-        self.call_roll(reports, now, unix_ms);
+        self.report_moves(is_due, reports, now, unix_ms);
+        self.check_presence(reports, now, unix_ms);
     }
 
-    pub fn poll_news(&mut self) -> Option<News> {
+    pub fn poll_news(&mut self) -> Option<JournalRecord> {
         self.news.pop_front()
     }
 
-    fn account(
+    fn report_moves(
         &mut self,
-        is_due: impl Fn(&Open) -> bool,
+        is_due: impl Fn(&UnreportedMove) -> bool,
         reports: &Reports,
         now: BootNanos,
         unix_ms: u64,
     ) {
         let Some(term) = &mut self.term else { return };
-        let due: Vec<_> = term.open.extract_if(.., |_, open| is_due(open)).collect();
+        let due: Vec<_> = term.pending_moves.extract_if(.., |_, open| is_due(open)).collect();
         // Computing eligibility takes a pass over all groups, so do it only for causes that need
         // it.
         let (mut directors, mut slots) = (Vec::new(), Vec::new());
-        if due.iter().any(|(_, open)| has_standing(open.moved.cause)) {
-            let input = Situation::new(&self.state, reports, |_, _| false);
+        if due.iter().any(|(_, open)| needs_reason(open.moved.cause)) {
+            let input = PlacementInput::new(&self.state, reports, |_, _| false);
             (directors, slots) = (input.directors(), input.slots());
         }
         let reach = Reach::of(&directors, &slots);
-        for (group, Open { mut moved, since, served, .. }) in due {
+        for (group, UnreportedMove { mut moved, since, served, .. }) in due {
             let since = term.resolve(since);
             let why = match &moved.from {
                 Some(from) if moved.cause == Cause::Expired => {
                     let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
                     Some(format!("{from} was last seen at {at}"))
                 }
-                Some(_) if has_standing(moved.cause) => {
+                Some(_) if needs_reason(moved.cause) => {
                     let slot = slots.iter().find(|slot| slot.group == group);
-                    slot.and_then(|slot| unfitness(&moved, &directors, &reach.standings(slot)))
+                    slot.and_then(|slot| move_reason(&moved, &directors, &reach.standings(slot)))
                 }
                 Some(_) | None => None,
             };
             let why = why.map(|why| why[..why.floor_char_boundary(WHY_MAX)].to_owned());
             let ends_silence = moved.to.is_some() && moved.cause != Cause::Created;
             let silent_ms = ends_silence.then(|| ms(served.unwrap_or(now).since(since)));
-            let account = Account { why, silent_ms };
-            if account != Account::default() {
+            let account = MoveDetails { why, silent_ms };
+            if account != MoveDetails::default() {
                 let instance = moved.instances.swap_remove(0);
-                self.news.push_back(News::Account { epoch: moved.epoch, instance, account });
+                self.news.push_back(JournalRecord::Account {
+                    epoch: moved.epoch,
+                    instance,
+                    account,
+                });
             }
         }
     }
@@ -243,60 +253,65 @@ impl EventRecorder {
     /// Reports members as lost or back. A member is lost only if a quorum confirmed this leader
     /// more than a ttl after the member's last renewal. Otherwise a leader that is cut off would
     /// report every member as lost.
-    fn call_roll(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
+    fn check_presence(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         let state = self.state.clone();
         for (node, member) in state.members.iter().filter(|(_, member)| member.incarnation > 0) {
             let Some(term) = &mut self.term else { return };
             let is_absent = state.journal.absent.contains_key(&member.name);
             // The journal has the last event. Forget it, as the same event may be due again at
             // once.
-            if term.said.get(node).is_some_and(|(said, _)| *said == is_absent) {
-                term.said.remove(node);
+            if term.last_reported.get(node).is_some_and(|(said, _)| *said == is_absent) {
+                term.last_reported.remove(node);
             }
-            let Some(confirmed) = term.heard.values().max() else { return };
-            let heard = term.heard.get(node).copied();
+            let Some(confirmed) = term.last_renewal.values().max() else { return };
+            let heard = term.last_renewal.get(node).copied();
             let is_overdue = confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl;
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
             match (reports.get(*node), is_absent) {
                 (None, false) if is_overdue => {
                     let ago = now.since(heard.unwrap_or(term.led_until));
-                    self.say(*node, true, now, unix_ms.saturating_sub(ms(ago)));
+                    self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
                 }
                 (Some(report), true) if !report.eligibility.stopping && is_fresh => {
-                    self.say(*node, false, now, unix_ms);
+                    self.report_presence(*node, false, now, unix_ms);
                 }
                 (None | Some(_), true | false) => {}
             }
         }
     }
 
-    fn say(&mut self, node: NodeId, is_absent: bool, now: BootNanos, at_unix_ms: u64) {
-        let Some(term) = self.term.as_mut().filter(|_| self.state.format_read() >= EVENTS) else {
+    fn report_presence(&mut self, node: NodeId, is_absent: bool, now: BootNanos, at_unix_ms: u64) {
+        let Some(term) = self.term.as_mut().filter(|_| self.state.common_format() >= EVENTS) else {
             return;
         };
         let is_recent = |at| now.since(at) < self.timing.ttl * REPEAT_AFTER;
-        if term.said.get(&node).is_some_and(|(said, at)| *said == is_absent && is_recent(*at)) {
+        if term
+            .last_reported
+            .get(&node)
+            .is_some_and(|(said, at)| *said == is_absent && is_recent(*at))
+        {
             return;
         }
-        term.said.insert(node, (is_absent, now));
+        term.last_reported.insert(node, (is_absent, now));
         let node = self.state.name_of(node);
         let what = match is_absent {
-            true => What::MemberLost { node, stopped: false },
-            false => What::MemberBack { node },
+            true => EventKind::MemberLost { node, stopped: false },
+            false => EventKind::MemberBack { node },
         };
-        self.news.push_back(News::Event(Event::new(at_unix_ms, what)));
+        self.news.push_back(JournalRecord::Event(Event::new(at_unix_ms, what)));
     }
 }
 
 impl Term {
-    fn last_served(&self, node: Option<NodeId>) -> Since {
-        node.and_then(|node| self.served.get(&node)).map_or(Since::BeforeTerm, |at| Since::At(*at))
+    fn last_served(&self, node: Option<NodeId>) -> OutageStart {
+        node.and_then(|node| self.last_lease_renewal.get(&node))
+            .map_or(OutageStart::BeforeTerm, |at| OutageStart::At(*at))
     }
 
-    fn resolve(&self, since: Since) -> BootNanos {
+    fn resolve(&self, since: OutageStart) -> BootNanos {
         match since {
-            Since::At(at) => at,
-            Since::BeforeTerm => self.led_until,
+            OutageStart::At(at) => at,
+            OutageStart::BeforeTerm => self.led_until,
         }
     }
 }
@@ -306,12 +321,12 @@ fn groups<'a>(state: &'a State, moved: &'a Move) -> impl Iterator<Item = GroupId
 }
 
 /// Whether the old holder's eligibility and priority help to explain a move with this cause.
-fn has_standing(cause: Cause) -> bool {
+fn needs_reason(cause: Cause) -> bool {
     matches!(cause, Cause::Preempted | Cause::Unserviceable | Cause::Yielded)
 }
 
 /// Why the old holder ranked below the new holder: a fault, an impairment or a lower priority.
-fn unfitness(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
+fn move_reason(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
     let of = |name: &Option<String>| {
         let index = directors.iter().position(|director| Some(director.name) == name.as_deref())?;
         Some((directors[index].name, &standings[index]))

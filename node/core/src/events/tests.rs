@@ -6,7 +6,9 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
-use leasehold_raft_core::state::{Command, Entry, Event, FORMAT, Member, News, State, What};
+use leasehold_raft_core::state::{
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, State,
+};
 
 use super::*;
 use crate::leader::Reports;
@@ -18,7 +20,7 @@ const WEB: GroupId = GroupId(1);
 /// A cluster in which ds2 leads and ds1 holds `web`. The boot clock and wall clock start at 0.
 struct Bench {
     state: Arc<State>,
-    chronicler: EventRecorder,
+    recorder: EventRecorder,
     ms: u64,
 }
 
@@ -37,7 +39,7 @@ impl Bench {
             members: [DS1, DS2].map(|node| (node, member(node))).into(),
             ..State::default()
         });
-        let mut bench = Self { state, chronicler: EventRecorder::new(timing()), ms: 60_000 };
+        let mut bench = Self { state, recorder: EventRecorder::new(timing()), ms: 60_000 };
         let text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = [\"10.0.0.1\"]";
         let config = Arc::new(parse_toml("site.toml", text).0.unwrap());
         bench.commit(Command::Apply { config, if_revision: None, note: None });
@@ -52,13 +54,13 @@ impl Bench {
     }
 
     fn lead(&mut self, term: Option<u64>) {
-        self.chronicler.handle_leadership(term, &Reports::default(), at(self.ms), self.ms);
+        self.recorder.handle_leadership(term, &Reports::default(), at(self.ms), self.ms);
     }
 
     fn commit(&mut self, command: Command) {
         let index = self.state.applied + 1;
         Arc::make_mut(&mut self.state).apply(index, &Entry { at_unix_ms: self.ms, command });
-        self.chronicler.handle_applied(&self.state, at(self.ms));
+        self.recorder.handle_applied(&self.state, at(self.ms));
     }
 
     fn lease(&self) -> (GroupId, Epoch) {
@@ -68,7 +70,7 @@ impl Bench {
     fn renew(&mut self, after_ms: u64, node: NodeId) {
         self.ms += after_ms;
         let held = (self.state.leases[&WEB].holder == Some(node)).then(|| self.lease());
-        self.chronicler.handle_confirmed(node, held.as_slice(), at(self.ms));
+        self.recorder.handle_confirmed(node, held.as_slice(), at(self.ms));
     }
 
     fn expire(&mut self) {
@@ -78,12 +80,12 @@ impl Bench {
 
     /// Commits the pending events, and returns the text of all events except the first grant.
     fn lines(&mut self) -> Vec<String> {
-        self.chronicler.handle_idle(&Reports::default(), at(self.ms), self.ms);
-        let news = std::iter::from_fn(|| self.chronicler.poll_news()).collect();
+        self.recorder.handle_idle(&Reports::default(), at(self.ms), self.ms);
+        let news = std::iter::from_fn(|| self.recorder.poll_news()).collect();
         self.commit(Command::Record { news });
-        let mut all = known(&self.state, &Outbox::default(), Revision(0));
+        let mut all = known_events(&self.state, &Outbox::default(), Revision(0));
         all.retain(|event| event.as_move().is_none_or(|moved| moved.cause != Cause::Created));
-        all.iter().map(|event| tell(event).text).collect()
+        all.iter().map(|event| describe_event(event).text).collect()
     }
 }
 
@@ -110,7 +112,7 @@ fn an_expiry_outage_lasts_from_the_last_renewal_to_the_next_holders_first() {
 fn an_outage_includes_the_time_without_a_leader() {
     let mut bench = Bench::new();
     bench.expire();
-    bench.chronicler.handle_takeover(1, at(30_000));
+    bench.recorder.handle_takeover(1, at(30_000));
     bench.renew(500, DS2);
     assert!(bench.lines()[0].contains("(down for up to 30.5 s)"), "{:?}", bench.lines());
 }
@@ -121,7 +123,7 @@ fn a_handover_outage_starts_at_the_release_even_if_the_leadership_moves() {
     bench.renew(100, DS1);
     bench.ms += 100;
     let (group, epoch) = bench.lease();
-    bench.chronicler.handle_release(DS1, &[(group, epoch)], at(bench.ms));
+    bench.recorder.handle_release(DS1, &[(group, epoch)], at(bench.ms));
     bench.commit(Command::Release { group, epoch, next: Some(DS2), cause: Cause::Stopped });
     bench.ms += 7;
     bench.lead(None);
@@ -156,8 +158,11 @@ fn only_a_lease_that_reopens_under_its_epoch_has_lapsed() {
         lapses.handle_open(leases, DS1, &bench.state, at(ms))
     };
     assert!(open(&bench, true, 0).is_empty() && open(&bench, false, 1000).is_empty());
-    let lapse =
-        What::Lapsed { instances: vec!["web".to_owned()], node: "ds1".to_owned(), closed_ms: 4000 };
+    let lapse = EventKind::Lapsed {
+        instances: vec!["web".to_owned()],
+        node: "ds1".to_owned(),
+        closed_ms: 4000,
+    };
     assert_eq!(open(&bench, true, 5000), [lapse]);
     open(&bench, false, 6000);
     let replaces = bench.lease().1;
@@ -176,10 +181,11 @@ fn a_lost_quorum_is_reported_once_and_not_for_an_election_or_a_pause() {
     assert_eq!(watch.handle_no_leader(voters(), at(61_000), 61_000), None);
     assert_eq!(watch.handle_leader(Duration::ZERO, at(62_000), 62_000), None);
     let events = (63..70).filter_map(|s| watch.handle_no_leader(voters(), at(s * 1000), s * 1000));
-    let texts: Vec<_> = events.map(|event| (event.at_unix_ms, tell(&event).text)).collect();
+    let texts: Vec<_> =
+        events.map(|event| (event.at_unix_ms, describe_event(&event).text)).collect();
     assert_eq!(texts, [(62_000, "ds3 has no quorum: it reaches 1 of 3 voters".to_owned())]);
     let back = watch.handle_leader(Duration::ZERO, at(70_000), 70_000).unwrap();
-    assert_eq!(tell(&back).text, "ds3 has a quorum again, after 8.0 s");
+    assert_eq!(describe_event(&back).text, "ds3 has a quorum again, after 8.0 s");
     assert_eq!(watch.lost(), None);
 }
 
@@ -188,16 +194,16 @@ fn excess_routine_events_are_counted_and_do_not_displace_other_events() {
     let mut outbox = Outbox::default();
     let node = || "ds1".to_owned();
     for at in 0..10_000 {
-        let what = What::Repaired { node: node(), repair: "a\x1b[2J\nb".to_owned() };
-        outbox.push(News::Event(Event::new(at, what)));
+        let what = EventKind::Repaired { node: node(), repair: "a\x1b[2J\nb".to_owned() };
+        outbox.push(JournalRecord::Event(Event::new(at, what)));
     }
-    assert_eq!(tell(outbox.events().next().unwrap()).text, "ds1: a [2J b");
-    let back = News::Event(Event::new(1, What::MemberBack { node: node() }));
+    assert_eq!(describe_event(outbox.events().next().unwrap()).text, "ds1: a [2J b");
+    let back = JournalRecord::Event(Event::new(1, EventKind::MemberBack { node: node() }));
     outbox.push(back.clone());
-    assert!(outbox.next_entry(true).iter().all(News::is_presence));
+    assert!(outbox.next_entry(true).iter().all(JournalRecord::is_presence));
     let entry = outbox.next_entry(false);
     assert_eq!((entry.len(), entry.last()), (33, Some(&back)));
     outbox.handle_recorded(&entry, "ds1", 2);
     let left: Vec<_> = outbox.events().map(|event| &event.what).collect();
-    assert_eq!(left, [&What::Omitted { node: node(), count: 9968 }]);
+    assert_eq!(left, [&EventKind::Omitted { node: node(), count: 9968 }]);
 }

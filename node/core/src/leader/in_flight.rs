@@ -9,11 +9,11 @@ use leasehold_raft_core::state::Command;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     /// Ends the group's current epoch. The group's renewals are not confirmed in the meantime.
-    Ends(GroupId),
+    EndEpoch(GroupId),
     /// Asks the group's holder to hand over.
-    Asks(GroupId),
-    Retires,
-    Shortens,
+    Handover(GroupId),
+    Retire,
+    ShortenTtl,
 }
 
 /// One change that is to be proposed.
@@ -59,12 +59,12 @@ impl InFlight {
         !self.proposals.is_empty()
     }
 
-    pub(super) fn is_under_way(&self, subject: Subject) -> bool {
+    pub(super) fn is_pending(&self, subject: Subject) -> bool {
         self.subjects.contains_key(&subject)
     }
 
-    pub(super) fn is_about(&self, group: GroupId) -> bool {
-        self.is_under_way(Subject::Ends(group)) || self.is_under_way(Subject::Asks(group))
+    pub(super) fn affects(&self, group: GroupId) -> bool {
+        self.is_pending(Subject::EndEpoch(group)) || self.is_pending(Subject::Handover(group))
     }
 
     pub(super) fn is_releasing(&self, lease: (GroupId, Epoch)) -> bool {
@@ -121,7 +121,7 @@ mod tests {
     fn release() -> [Change; 1] {
         let (group, epoch) = LEASE;
         let command = Command::Release { group, epoch, next: None, cause: Cause::Stopped };
-        [Change { subject: Subject::Ends(group), command }]
+        [Change { subject: Subject::EndEpoch(group), command }]
     }
 
     #[test]
@@ -133,7 +133,7 @@ mod tests {
             assert!(!in_flight.is_releasing((LEASE.0, Epoch(8))));
             assert!(in_flight.settle(number, definite).is_some());
             assert!(!in_flight.is_releasing(LEASE), "asked again, it is proposed again");
-            assert_eq!(in_flight.is_about(LEASE.0), !definite);
+            assert_eq!(in_flight.affects(LEASE.0), !definite);
         }
     }
 
@@ -144,6 +144,6 @@ mod tests {
         assert_eq!(in_flight.abandon(), [5]);
         in_flight.begin(&release(), None);
         assert!(in_flight.settle(earlier, true).is_none());
-        assert!(in_flight.is_about(LEASE.0));
+        assert!(in_flight.affects(LEASE.0));
     }
 }

@@ -13,13 +13,13 @@
 
 mod command;
 mod in_flight;
-mod look;
-mod patience;
+mod overdue;
+mod placement_input;
 mod progress;
 mod propose;
 mod reports;
 mod retime;
-mod situation;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -32,17 +32,17 @@ use leasehold_raft_core::state::State;
 
 use crate::placement::{Explanation, Lag, Placer};
 use in_flight::InFlight;
-use look::Look;
-use patience::Patience;
+use overdue::OverdueHolders;
 use progress::Progress;
+use schedule::PlacementSchedule;
 
 pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
+pub use placement_input::PlacementInput;
 pub use reports::{Report, Reports};
-pub use situation::Situation;
 
 /// The number of ttls for which renewals are still confirmed while the holder fails to apply a log
 /// entry.
-const PATIENCE: u32 = 4;
+const GRACE_TTLS: u32 = 4;
 
 /// After this many stalls in a row, the leader steps down.
 const STALLS_MAX: u32 = 3;
@@ -69,10 +69,10 @@ pub struct Leader {
     grantor: Grantor,
     reports: Reports,
     placer: Placer,
-    patience: Patience,
+    overdue: OverdueHolders,
     progress: Progress,
     in_flight: InFlight,
-    look: Look,
+    schedule: PlacementSchedule,
     /// When the loop is to wake up. A much later wake-up is a stall.
     wake: BootNanos,
     last_stall: BootNanos,
@@ -97,10 +97,10 @@ impl Leader {
             grantor: Grantor::new(timing),
             reports: Reports::default(),
             placer: Placer::new(),
-            patience: Patience::default(),
+            overdue: OverdueHolders::default(),
             progress: Progress::new(timing.ttl),
             in_flight: InFlight::default(),
-            look: Look::default(),
+            schedule: PlacementSchedule::default(),
             wake: now,
             last_stall: now,
             stalls: 0,
@@ -114,8 +114,8 @@ impl Leader {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
             self.state = state;
-            self.follow_timing();
-            self.follow_state(now);
+            self.update_timing();
+            self.handle_state(now);
         }
     }
 
@@ -143,7 +143,7 @@ impl Leader {
             None => self.grantor.handle_deposed(now),
             Some(term) => {
                 self.grantor.handle_elected(term, now);
-                self.follow_state(now);
+                self.handle_state(now);
                 self.commands.push_back(LeaderCommand::AskVoters { term });
             }
         }
@@ -153,7 +153,7 @@ impl Leader {
     /// `latest`.
     pub fn handle_takeover_bound(&mut self, term: u64, latest: BootNanos) {
         self.grantor.handle_takeover_bound(term, latest);
-        self.look.now();
+        self.schedule.trigger();
     }
 
     /// Handles a renewal. `request` identifies the renewal in the reply.
@@ -169,16 +169,16 @@ impl Leader {
             return self.answer(Some(request), Reply::AskAgain);
         }
         let Renewal { mut leases, programmed, eligibility } = renewal;
-        contact.answers |= !self.has_listened(now);
+        contact.answers |= !self.can_detect_unreachable(now);
         if self.reports.get(from).is_none() {
             self.progress.handle_return(from);
         }
-        leases.retain(|lease| self.patience.lasts(*lease, self.timing.ttl * PATIENCE, now));
-        if self.reports.heard(from, programmed, *eligibility, contact, now) {
+        leases.retain(|lease| self.overdue.may_renew(*lease, self.timing.ttl * GRACE_TTLS, now));
+        if self.reports.record(from, programmed, *eligibility, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
             // The member may have dropped an address that another director waits for.
-            self.look.now();
+            self.schedule.trigger();
         }
         // A renewal without leases needs no quorum round of its own, if a recent round succeeded.
         let is_recent = |at| now.since(at) < self.timing.report_interval();
@@ -208,10 +208,10 @@ impl Leader {
 
     /// Runs the timers that are due, and runs placement if an event has changed its inputs.
     pub fn handle_timeout(&mut self, now: BootNanos) {
-        self.notice_stall(now);
+        self.detect_stall(now);
         self.grantor.handle_timeout(now);
         self.progress.handle_timeout(now);
-        self.patience.follow(&self.state, &self.reports.programmed(), now);
+        self.overdue.update(&self.state, &self.reports.programmed(), now);
         self.wake = now.after(self.timing.renew_interval);
         if self.term.is_none() {
             return;
@@ -219,15 +219,15 @@ impl Leader {
         if self.reports.expire(self.timing.ttl, now) {
             self.publish();
         }
-        self.judge_lags(now);
+        self.update_lags(now);
         self.shorten_timing(now);
-        if self.look.is_due(now) && self.state.applied < self.inherited {
+        if self.schedule.is_due(now) && self.state.applied < self.inherited {
             // Skip this round. Applying the next entry schedules placement again.
-            self.look.made(None, now);
-        } else if self.look.is_due(now) {
+            self.schedule.handle_started(None, now);
+        } else if self.schedule.is_due(now) {
             let again = self.decide(now);
             self.balance_leadership(now);
-            self.look.made(again, now);
+            self.schedule.handle_started(again, now);
         }
     }
 
@@ -246,8 +246,8 @@ impl Leader {
 
     /// Computes the next wake-up. Call this after executing all commands, before sleeping.
     pub fn handle_idle(&mut self, now: BootNanos) {
-        self.look.ended(now);
-        let placement = self.term.map(|_| self.look.due());
+        self.schedule.handle_finished(now);
+        let placement = self.term.map(|_| self.schedule.due());
         let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
         // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
         let begun = self.wake.before(self.timing.renew_interval);
@@ -266,19 +266,20 @@ impl Leader {
     pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
         self.term?;
         let is_over = |group, epoch| self.grantor.is_over(group, epoch, now);
-        let input = Situation::new(&self.state, &self.reports, is_over).dated(unix_ms);
+        let input =
+            PlacementInput::new(&self.state, &self.reports, is_over).with_wall_clock(unix_ms);
         self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
     }
 
-    fn follow_state(&mut self, now: BootNanos) {
+    fn handle_state(&mut self, now: BootNanos) {
         self.grantor.handle_applied(&self.state, now);
-        self.look.now();
+        self.schedule.trigger();
     }
 
-    fn judge_lags(&mut self, now: BootNanos) {
+    fn update_lags(&mut self, now: BootNanos) {
         let mut changed = false;
         for (node, report) in self.reports.iter_mut() {
-            let by_log = self.progress.judge(*node, report.programmed, &self.state, now);
+            let by_log = self.progress.lag_of(*node, report.programmed, &self.state, now);
             let lag = if report.contact.answers { by_log } else { Lag::Unreached };
             if std::mem::replace(&mut report.lag, lag) == lag {
                 continue;
@@ -299,7 +300,7 @@ impl Leader {
 
     /// Detects a late wake-up. A stalled leader has not read the renewals that arrived meanwhile,
     /// and must not treat their senders as unreachable (etcd#15247).
-    fn notice_stall(&mut self, now: BootNanos) {
+    fn detect_stall(&mut self, now: BootNanos) {
         let late = now.since(self.wake);
         if late <= self.timing.slack {
             return;
@@ -319,7 +320,7 @@ impl Leader {
     }
 
     /// Whether this node has led without a stall for long enough to declare a member unreachable.
-    fn has_listened(&self, now: BootNanos) -> bool {
+    fn can_detect_unreachable(&self, now: BootNanos) -> bool {
         let awake = now.since(self.elected.max(self.last_stall));
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
     }
@@ -350,7 +351,7 @@ impl Leader {
 
     /// Publishes the members' reports after a change, and schedules a placement round.
     fn publish(&mut self) {
-        self.look.now();
+        self.schedule.trigger();
         self.commands.push_back(LeaderCommand::Publish(Arc::new(self.reports.clone())));
     }
 

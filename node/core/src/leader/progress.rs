@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_raft_core::state::State;
 
-use super::PATIENCE;
+use super::GRACE_TTLS;
 use crate::placement::Lag;
 
 /// The minimum and maximum probation, in ttls. A director that missed a grant ranks below the other
@@ -29,11 +29,11 @@ pub(super) struct Progress {
     /// The index that this node had applied one ttl ago. A grant to a member that is further behind
     /// would expire before the member sees it.
     due: u64,
-    members: BTreeMap<NodeId, Trail>,
+    members: BTreeMap<NodeId, MemberProgress>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Trail {
+struct MemberProgress {
     /// While the member is behind: its log index, and since when that has not advanced.
     behind: Option<(u64, BootNanos)>,
     /// The member has missed a grant since it fell behind.
@@ -75,7 +75,7 @@ impl Progress {
     }
 
     /// How far `node` lags, given the log index `programmed` that it last reported.
-    pub(super) fn judge(
+    pub(super) fn lag_of(
         &mut self,
         node: NodeId,
         programmed: u64,
@@ -102,6 +102,6 @@ impl Progress {
         trail.missed |= held.any(|lease| lease.epoch.0 > programmed);
         let unmoved = trail.behind.filter(|(index, _)| *index == programmed);
         let (_, since) = *trail.behind.insert(unmoved.unwrap_or((programmed, now)));
-        if now.since(since) > self.ttl * PATIENCE { Lag::Stuck } else { Lag::Behind }
+        if now.since(since) > self.ttl * GRACE_TTLS { Lag::Stuck } else { Lag::Behind }
     }
 }

@@ -6,7 +6,7 @@ use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_raft_core::state::{Cause, Command, Retiring, State};
 
 use super::in_flight::{Change, Subject};
-use super::{Leader, LeaderCommand, Leases, PATIENCE, Reply, Settled, Situation};
+use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
 use crate::member::yields;
 use crate::placement::{self, Decision, Director, Slot};
 
@@ -19,12 +19,12 @@ impl Leader {
     pub fn handle_settled(&mut self, proposal: u64, settled: Settled) {
         let Some(proposal) = self.in_flight.settle(proposal, settled.definite) else { return };
         for subject in proposal.subjects.into_iter().filter(|_| settled.definite) {
-            if let Subject::Ends(group) = subject {
+            if let Subject::EndEpoch(group) = subject {
                 self.grantor.unblock(group);
             }
         }
         self.answer(proposal.request, settled.reply);
-        self.look.now();
+        self.schedule.trigger();
     }
 
     /// Runs placement and proposes the decisions that are not in flight yet. Returns when to run
@@ -32,7 +32,7 @@ impl Leader {
     pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
         let state = &self.state.clone();
         self.retire(state, now);
-        let input = Situation::new(state, &self.reports, |group, epoch| {
+        let input = PlacementInput::new(state, &self.reports, |group, epoch| {
             self.grantor.is_over(group, epoch, now)
         });
         let (directors, slots) = (input.directors(), input.slots());
@@ -52,13 +52,13 @@ impl Leader {
         let orphans = slots.iter().filter(|slot| is_orphaned(slot, &directors) || is_lost(slot));
         let orphans = orphans.map(|slot| slot.group);
         let orphans =
-            orphans.filter(|group| !granted.contains(group) && !self.in_flight.is_about(*group));
+            orphans.filter(|group| !granted.contains(group) && !self.in_flight.affects(*group));
         let ended =
             orphans.filter_map(|group| Some(expired((group, state.leases.get(&group)?.epoch))));
         let new = placement
             .decisions
             .into_iter()
-            .filter(|decision| !self.in_flight.is_about(decision.group()));
+            .filter(|decision| !self.in_flight.affects(decision.group()));
         let (spared, needed): (Vec<_>, Vec<_>) =
             new.partition(|decision| self.can_be_renewed(decision, now));
         let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
@@ -78,9 +78,9 @@ impl Leader {
     fn can_be_renewed(&self, decision: &Decision, now: BootNanos) -> bool {
         let Decision::Grant { group, to, .. } = *decision else { return false };
         let Some(lease) = self.state.leases.get(&group) else { return false };
-        let limit = self.timing.ttl * PATIENCE;
+        let limit = self.timing.ttl * GRACE_TTLS;
         (lease.holder, lease.handover) == (Some(to), None)
-            && self.patience.lasts((group, lease.epoch), limit, now)
+            && self.overdue.may_renew((group, lease.epoch), limit, now)
             && self.grantor.over_at(group, lease.epoch).is_some_and(|over| now.since(over) < limit)
     }
 
@@ -105,7 +105,7 @@ impl Leader {
             [].into()
         } else {
             let groups = leases.iter().filter(|lease| held(lease)).map(|lease| lease.0).collect();
-            let input = Situation::new(&state, &self.reports, |_, _| false);
+            let input = PlacementInput::new(&state, &self.reports, |_, _| false);
             let (directors, slots) = (input.directors(), input.slots());
             placement::successors(&directors, &slots, self.node, &groups, from)
         };
@@ -120,7 +120,7 @@ impl Leader {
             let cause = asked.map_or(cause, |current| current.cause);
             let next = active.and_then(|_| next.get(&group).copied());
             let command = Command::Release { group, epoch, next, cause };
-            Some(Change { subject: Subject::Ends(group), command })
+            Some(Change { subject: Subject::EndEpoch(group), command })
         };
         let changes: Vec<Change> = leases.iter().filter_map(change).collect();
         if changes.is_empty() {
@@ -131,7 +131,7 @@ impl Leader {
 
     /// Frees retiring addresses whose old holder has applied the change, or whose lease has ended.
     fn retire(&mut self, state: &State, now: BootNanos) {
-        if state.retiring.is_empty() || self.in_flight.is_under_way(Subject::Retires) {
+        if state.retiring.is_empty() || self.in_flight.is_pending(Subject::Retire) {
             return;
         }
         let programmed = self.reports.programmed();
@@ -143,14 +143,14 @@ impl Leader {
         let mut over = BTreeSet::new();
         for item in state.retiring.iter().filter(|item| !done.contains(item)) {
             let (group, epoch) = (item.group, item.epoch);
-            if self.grantor.is_over(group, epoch, now) && !self.in_flight.is_about(group) {
+            if self.grantor.is_over(group, epoch, now) && !self.in_flight.affects(group) {
                 over.insert((group, epoch));
             }
         }
         self.propose(&over.into_iter().map(expired).collect::<Vec<_>>(), None);
         if !done.is_empty() {
             let command = Command::Retired { items: done.into_iter().take(CHANGES_MAX).collect() };
-            self.propose(&[Change { subject: Subject::Retires, command }], None);
+            self.propose(&[Change { subject: Subject::Retire, command }], None);
         }
     }
 
@@ -159,11 +159,11 @@ impl Leader {
     pub(super) fn propose(&mut self, changes: &[Change], request: Option<u64>) {
         let Some(term) = self.term else { return };
         for change in changes {
-            if let Subject::Ends(group) = change.subject {
+            if let Subject::EndEpoch(group) = change.subject {
                 self.grantor.block(group);
             }
         }
-        let together = if self.state.format_read() > 1 { CHANGES_MAX } else { 1 };
+        let together = if self.state.common_format() > 1 { CHANGES_MAX } else { 1 };
         let mut entries = changes.chunks(together).peekable();
         while let Some(entry) = entries.next() {
             let proposal =
@@ -181,11 +181,11 @@ fn change(state: &State, decision: Decision) -> Option<Change> {
     let epoch = state.leases.get(&decision.group())?.epoch;
     Some(match decision {
         Decision::Grant { group, to, cause } => Change {
-            subject: Subject::Ends(group),
+            subject: Subject::EndEpoch(group),
             command: Command::Grant { group, holder: to, replaces: epoch, cause },
         },
         Decision::Handover { group, to, cause } => Change {
-            subject: Subject::Asks(group),
+            subject: Subject::Handover(group),
             command: Command::Handover { group, epoch, to, cause },
         },
     })
@@ -193,7 +193,7 @@ fn change(state: &State, decision: Decision) -> Option<Change> {
 
 fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     let command = Command::Release { group, epoch, next: None, cause: Cause::Expired };
-    Change { subject: Subject::Ends(group), command }
+    Change { subject: Subject::EndEpoch(group), command }
 }
 
 /// Whether the lease has expired while some director reports that it failed to serve the group.

@@ -13,7 +13,7 @@ pub struct Report {
     pub eligibility: Eligibility,
     /// The log index that the member's fence and addresses reflect.
     pub(super) programmed: u64,
-    heard: BootNanos,
+    received_at: BootNanos,
     pub(super) contact: Contact,
     pub(super) lag: Lag,
 }
@@ -23,7 +23,7 @@ pub struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
     /// Stores a report. True if its eligibility or contact differs from the last one.
-    pub(super) fn heard(
+    pub(super) fn record(
         &mut self,
         node: NodeId,
         programmed: u64,
@@ -41,7 +41,7 @@ impl Reports {
         // that no warning is logged.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
         let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |last| last.lag));
-        self.0.insert(node, Report { eligibility, programmed, heard: now, contact, lag });
+        self.0.insert(node, Report { eligibility, programmed, received_at: now, contact, lag });
         is_news
     }
 
@@ -71,14 +71,14 @@ impl Reports {
     /// Drops reports that are older than `limit`. Returns whether any were dropped.
     pub(super) fn expire(&mut self, limit: Duration, now: BootNanos) -> bool {
         let before = self.0.len();
-        self.0.retain(|_, report| now.since(report.heard) <= limit);
+        self.0.retain(|_, report| now.since(report.received_at) <= limit);
         self.0.len() != before
     }
 
     /// Resets the age of all reports, so that a stall of the leader does not expire them.
     pub(super) fn handle_stall(&mut self, now: BootNanos) {
         for report in self.0.values_mut() {
-            report.heard = now;
+            report.received_at = now;
         }
     }
 

@@ -1,13 +1,13 @@
 //! Applies changes of the cluster's timing, and completes a change to a shorter ttl.
 
 use leasehold_model::BootNanos;
-use leasehold_raft_core::state::{Command, Lease, Retimed};
+use leasehold_raft_core::state::{Command, Lease, TimingChange};
 
 use super::Leader;
 use super::in_flight::{Change, Subject};
 
 impl Leader {
-    pub(super) fn follow_timing(&mut self) {
+    pub(super) fn update_timing(&mut self) {
         self.timing = self.state.longest_timing(self.timing);
         self.grantor.handle_timing(self.timing);
         self.progress.handle_ttl(self.timing.ttl);
@@ -16,7 +16,9 @@ impl Leader {
     /// Proposes [`Command::Shortened`] once every lease that was renewed with the longer ttl has
     /// run out.
     pub(super) fn shorten_timing(&mut self, now: BootNanos) {
-        let Some(Retimed { index, longer: Some(longer), .. }) = self.state.retimed else { return };
+        let Some(TimingChange { index, longer: Some(longer), .. }) = self.state.retimed else {
+            return;
+        };
         let has_applied =
             |node| self.reports.get(node).is_some_and(|report| report.programmed >= index);
         let knows = |lease: &Lease| lease.epoch.0 > index || lease.holder.is_none_or(has_applied);
@@ -24,10 +26,10 @@ impl Leader {
             None if self.state.leases.values().all(knows) => self.adopted = Some((index, now)),
             Some((_, since))
                 if now >= longer.grantor_over(since)
-                    && !self.in_flight.is_under_way(Subject::Shortens) =>
+                    && !self.in_flight.is_pending(Subject::ShortenTtl) =>
             {
                 let command = Command::Shortened { index };
-                self.propose(&[Change { subject: Subject::Shortens, command }], None);
+                self.propose(&[Change { subject: Subject::ShortenTtl, command }], None);
             }
             None | Some(_) => {}
         }

@@ -27,7 +27,7 @@ impl Site {
     }
 
     /// Runs `ticks` ticks, and counts the ticks in which no director had a confirmed lease.
-    fn silence_in(&mut self, ticks: u32) -> u32 {
+    fn outage_in(&mut self, ticks: u32) -> u32 {
         let tick = |_| {
             self.run(1);
             u32::from(self.server().is_none())
@@ -46,7 +46,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     let mut site = Site::new(1);
     site.director(DS2).delay = Duration::MAX;
     site.kill(DS1);
-    assert!(site.silence_in(60 * TTL) <= TTL + 2);
+    assert!(site.outage_in(60 * TTL) <= TTL + 2);
     assert_eq!(site.server(), Some(DS3));
     assert_eq!(site.transfers, [], "nor is it offered the leadership");
     let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
@@ -63,7 +63,7 @@ fn a_slow_director_gets_grants_less_and_less_often() {
     site.director(DS2).delay = TICK * TTL * 2;
     site.kill(DS1);
     site.run(600 * TTL);
-    assert!(site.silence_in(500 * TTL) <= 2 * TTL);
+    assert!(site.outage_in(500 * TTL) <= 2 * TTL);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_slow_director_serves_where_no_other_can() {
     let amid_writes = |site: &mut Site| -> u32 {
         let write = |_| {
             site.commit(Command::Unpin { group: GROUP });
-            site.silence_in(TTL / 2)
+            site.outage_in(TTL / 2)
         };
         (0..40).map(write).sum()
     };
@@ -181,7 +181,7 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
         site.commit(Command::Drain { node: DS3, drained: true });
         site.run(2 * TTL);
         site.commit(command);
-        assert_eq!(site.silence_in(10 * TTL), 0);
+        assert_eq!(site.outage_in(10 * TTL), 0);
     }
 }
 

@@ -40,7 +40,7 @@ impl Lingering {
     /// Adds the `fenced` VIPs that are missing from the configuration (`wanted`); the serial `next`
     /// will unbind them. Drops VIPs that are configured again, or were unbound by a serial up to
     /// `done`.
-    pub(super) fn follow<'a, Of>(
+    pub(super) fn update<'a, Of>(
         &mut self,
         fenced: impl Iterator<Item = &'a Zoned>,
         wanted: &BTreeMap<Zoned, Of>,
@@ -89,7 +89,7 @@ impl Desired {
     }
 
     /// Whether `other` has the same addresses, interfaces and routes, for the same leases.
-    pub fn binds_as(&self, other: &Desired) -> bool {
+    pub fn has_same_bindings(&self, other: &Desired) -> bool {
         self.bindings == other.bindings
             && (&self.macvlans, &self.routing) == (&other.macvlans, &other.routing)
             && self.owned == other.owned
@@ -97,7 +97,7 @@ impl Desired {
     }
 
     /// Whether `state` has the same virtual servers: the same revision and operator overrides.
-    pub(super) fn serves_as(&self, state: &State) -> bool {
+    pub(super) fn has_same_services(&self, state: &State) -> bool {
         self.state.revision == state.revision && self.state.overrides == state.overrides
     }
 }
@@ -162,7 +162,7 @@ mod tests {
         let vip = Zoned::new([192, 0, 2, 1].into(), "eth0");
         let (mut lingering, nothing) = (Lingering::default(), BTreeMap::<Zoned, ()>::new());
         let mut follow = |next, done| {
-            lingering.follow([vip].iter(), &nothing, next, done);
+            lingering.update([vip].iter(), &nothing, next, done);
             lingering.0.get(&vip).copied()
         };
         assert_eq!(follow(8, 7), Some(8));
@@ -175,20 +175,20 @@ mod tests {
     fn an_address_that_is_configured_again_stops_lingering() {
         let vip = Zoned::new([192, 0, 2, 1].into(), "eth0");
         let mut lingering = Lingering::default();
-        lingering.follow([vip].iter(), &BTreeMap::<Zoned, ()>::new(), 8, 7);
-        lingering.follow([vip].iter(), &BTreeMap::from([(vip, ())]), 9, 7);
+        lingering.update([vip].iter(), &BTreeMap::<Zoned, ()>::new(), 8, 7);
+        lingering.update([vip].iter(), &BTreeMap::from([(vip, ())]), 9, 7);
         assert_eq!(lingering.vips().count(), 0);
     }
 
     #[test]
     fn an_override_changes_the_services_as_a_revision_does() {
         let desired = Desired::default();
-        assert!(desired.serves_as(&State { applied: 9, ..State::default() }));
-        assert!(!desired.serves_as(&State { revision: Revision(9), ..State::default() }));
+        assert!(desired.has_same_services(&State { applied: 9, ..State::default() }));
+        assert!(!desired.has_same_services(&State { revision: Revision(9), ..State::default() }));
         let service = Service::Fwmark(Fwmark { mark: 1, family: Family::Inet });
         let address = ([10, 0, 0, 9], 80).into();
         let name = RealName { service, protocol: Protocol::Tcp, address };
         let overrides = Arc::new([(name, Override::Drain)].into());
-        assert!(!desired.serves_as(&State { overrides, ..State::default() }));
+        assert!(!desired.has_same_services(&State { overrides, ..State::default() }));
     }
 }

@@ -25,7 +25,7 @@ impl Handover {
     /// its release. The remaining groups may have a new holder, whose connection entries must not
     /// be overwritten.
     #[must_use]
-    pub fn left(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
+    pub fn remaining(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
         let left = self.groups.iter().filter(|(_, wait)| !wait.is_over(done, now));
         left.map(|(group, wait)| (*group, wait.until)).collect()
     }
@@ -44,19 +44,19 @@ struct Waiting {
     until: BootNanos,
     /// The first request that included this lease. `None` while the lease's addresses may still
     /// serve traffic.
-    asked: Option<u64>,
+    requested_in: Option<u64>,
 }
 
 impl Waiting {
     fn is_over(&self, done: u64, now: BootNanos) -> bool {
-        self.until <= now || self.asked.is_some_and(|asked| asked <= done)
+        self.until <= now || self.requested_in.is_some_and(|asked| asked <= done)
     }
 }
 
 impl Handovers {
     /// Delays the release of this lease until its connections are sent, but not beyond `until`.
     pub(super) fn expect(&mut self, lease: (GroupId, Epoch), until: BootNanos) {
-        self.waiting.insert(lease, Waiting { until, asked: None });
+        self.waiting.insert(lease, Waiting { until, requested_in: None });
     }
 
     /// Removes the leases that must wait for their connections from `closed`, the leases whose
@@ -70,12 +70,12 @@ impl Handovers {
         let (next, mut is_new) = (self.serial + 1, false);
         closed.retain(|lease| {
             let Some(waiting) = self.waiting.get_mut(lease) else { return true };
-            is_new |= *waiting.asked.get_or_insert(next) == next;
+            is_new |= *waiting.requested_in.get_or_insert(next) == next;
             false
         });
         is_new.then(|| {
             self.serial = next;
-            let asked = self.waiting.iter().filter(|(_, wait)| wait.asked.is_some());
+            let asked = self.waiting.iter().filter(|(_, wait)| wait.requested_in.is_some());
             let groups = asked.map(|((group, _), wait)| (*group, *wait)).collect();
             Handover { serial: next, groups, state: state.clone() }
         })
@@ -89,7 +89,7 @@ impl Handovers {
     /// Returns the leases whose release was being delayed.
     pub(super) fn finish(&mut self, now: BootNanos) -> Leases {
         let over = self.waiting.extract_if(.., |_, wait| wait.is_over(self.done, now));
-        over.filter(|(_, wait)| wait.asked.is_some()).map(|(lease, _)| lease).collect()
+        over.filter(|(_, wait)| wait.requested_in.is_some()).map(|(lease, _)| lease).collect()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
@@ -109,9 +109,9 @@ mod tests {
             handovers.expect(lease, until);
             handovers.hold_back(&mut vec![lease], &Arc::default()).unwrap()
         });
-        assert_eq!(latest.left(0, now).len(), 2, "the first request was never read");
-        assert_eq!(latest.left(1, now), [(second.0, until)].into());
-        assert_eq!(latest.left(0, until).len(), 0);
+        assert_eq!(latest.remaining(0, now).len(), 2, "the first request was never read");
+        assert_eq!(latest.remaining(1, now), [(second.0, until)].into());
+        assert_eq!(latest.remaining(0, until).len(), 0);
         handovers.handle_done(1);
         assert_eq!(handovers.finish(now), [first]);
     }

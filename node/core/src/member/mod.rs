@@ -7,8 +7,8 @@
 //! before it is bound, and that a fence is closed before its release is sent.
 
 mod desired;
-mod given_up;
 mod handover;
+mod pending_releases;
 #[cfg(test)]
 mod tests;
 
@@ -22,8 +22,8 @@ use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
 use desired::Lingering;
-use given_up::GivenUp;
 use handover::Handovers;
+use pending_releases::PendingReleases;
 
 pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yields};
 pub use handover::Handover;
@@ -32,7 +32,7 @@ pub use handover::Handover;
 pub const CLOSED: GroupId = GroupId(0);
 
 /// During a burst of configuration changes, other threads are woken at most once in this time.
-pub const REST: Duration = Duration::from_millis(10);
+pub const UPDATE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the fence keeps dropping packets for a released VIP. Such packets arrive until the next
 /// holder has announced the VIP, and clients retransmit the dropped ones. If this machine routed
@@ -128,7 +128,7 @@ pub struct Member {
     open: OpenLeases,
     /// The reason for giving up each surrendered lease.
     causes: BTreeMap<(GroupId, Epoch), Cause>,
-    given_up: GivenUp,
+    pending_releases: PendingReleases,
     handovers: Handovers,
     /// The last desired state that was published, and when.
     desired: Desired,
@@ -138,7 +138,7 @@ pub struct Member {
     /// The last serial that the kernel thread has applied.
     done: u64,
     /// For each serial that is not in effect yet, the log index that it reflects.
-    followed: BTreeMap<u64, u64>,
+    pending_indices: BTreeMap<u64, u64>,
     /// The log index that this node's fence and addresses reflect.
     reflected: u64,
     commands: VecDeque<MemberCommand>,
@@ -158,13 +158,13 @@ impl Member {
             lingering: Lingering::default(),
             open: OpenLeases::new(),
             causes: BTreeMap::new(),
-            given_up: GivenUp::default(),
+            pending_releases: PendingReleases::default(),
             handovers: Handovers::default(),
             desired: Desired::default(),
             desired_at: BootNanos::default(),
             postponed: None,
             done: 0,
-            followed: BTreeMap::new(),
+            pending_indices: BTreeMap::new(),
             reflected: 0,
             commands: VecDeque::new(),
         }
@@ -172,7 +172,7 @@ impl Member {
 
     /// Handles a newly applied state, in which leases and addresses may have changed.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
-        let (was_started, state) = (self.is_started(), state.seen_by(self.settings.node));
+        let (was_started, state) = (self.is_started(), state.view_for(self.settings.node));
         // Most entries only move a lease. That changes the fenced addresses only if an instance has
         // `foreign_master = yield`.
         let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
@@ -225,7 +225,7 @@ impl Member {
 
     /// Renews at once. Call this when the leader has changed, or this node has something new to
     /// report.
-    pub fn handle_news(&mut self, now: BootNanos) {
+    pub fn renew_now(&mut self, now: BootNanos) {
         self.holder.handle_leader_changed(now);
         self.advance(false, now);
     }
@@ -312,17 +312,14 @@ impl Member {
                 continue;
             }
             for (vip, place) in places(instance, &self.settings.name) {
-                vips.insert(
-                    place,
-                    if elsewhere.holds_back(instance, vip) { CLOSED } else { group },
-                );
+                vips.insert(place, if elsewhere.blocks(instance, vip) { CLOSED } else { group });
             }
         }
         // Until this daemon's start is in the log, the configuration may be outdated and lack VIPs.
         // Keep such VIPs fenced even when unbound: NAT entries and IPv6 sockets may still send from
         // them.
         let done = if self.is_started() { self.done } else { 0 };
-        self.lingering.follow(self.fenced.keys(), &vips, self.desired.serial + 1, done);
+        self.lingering.update(self.fenced.keys(), &vips, self.desired.serial + 1, done);
         vips.extend(self.lingering.vips().map(|vip| (*vip, CLOSED)));
         let differs = vips != self.fenced;
         if differs {
@@ -368,9 +365,9 @@ impl Member {
             self.bind(now);
         }
         for (group, epoch) in released {
-            self.given_up.add(group, epoch, self.desired.serial);
+            self.pending_releases.add(group, epoch, self.desired.serial);
         }
-        self.follow_kernel(now);
+        self.handle_kernel_progress(now);
         let programmed = if self.is_started() { self.reflected } else { 0 };
         let renew = |(sent, leases)| MemberCommand::Renew { sent, leases, programmed };
         self.commands.extend(renewals.into_iter().map(renew));
@@ -394,9 +391,10 @@ impl Member {
     fn bind(&mut self, now: BootNanos) {
         let director = (self.settings.node, self.settings.name.as_str());
         let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
-        let same_addresses = self.desired.binds_as(&next) && self.desired.serial >= next.awaited;
-        let same_servers = self.desired.serves_as(&self.state);
-        let earliest = self.desired_at.after(REST);
+        let same_addresses =
+            self.desired.has_same_bindings(&next) && self.desired.serial >= next.awaited;
+        let same_servers = self.desired.has_same_services(&self.state);
+        let earliest = self.desired_at.after(UPDATE_INTERVAL);
         self.postponed = (same_addresses && !same_servers && now < earliest).then_some(earliest);
         if !(same_addresses && same_servers) && self.postponed.is_none() {
             self.desired = Desired { serial: self.desired.serial + 1, ..next };
@@ -404,22 +402,22 @@ impl Member {
             self.kernel(KernelCommand::Bind(self.desired.clone()));
         }
         // Even if nothing changed, the last serial reflects this log index.
-        self.followed.insert(self.desired.serial, self.state.applied);
+        self.pending_indices.insert(self.desired.serial, self.state.applied);
     }
 
     /// Advances `reflected`, and releases the leases that this node has stopped serving.
-    fn follow_kernel(&mut self, now: BootNanos) {
+    fn handle_kernel_progress(&mut self, now: BootNanos) {
         let in_effect = match self.settings.fencing {
             Fencing::Program | Fencing::Nothing => u64::MAX,
             Fencing::Lifetime => self.done,
         };
         while let Some(oldest) =
-            self.followed.first_entry().filter(|entry| *entry.key() <= in_effect)
+            self.pending_indices.first_entry().filter(|entry| *entry.key() <= in_effect)
         {
             self.reflected = oldest.remove();
             self.holder.handle_programmed(self.reflected);
         }
-        let mut closed = self.given_up.take(in_effect);
+        let mut closed = self.pending_releases.take(in_effect);
         if let Some(handover) = self.handovers.hold_back(&mut closed, &self.state) {
             self.kernel(KernelCommand::HandOver(handover));
         }
@@ -428,7 +426,7 @@ impl Member {
         for lease in closed {
             by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
         }
-        let together = if self.state.format_read() > 1 { usize::MAX } else { 1 };
+        let together = if self.state.common_format() > 1 { usize::MAX } else { 1 };
         for (cause, leases) in by_cause {
             let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
             self.commands.extend(leases.chunks(together).map(release));

@@ -55,7 +55,7 @@ impl Bench {
     fn syncing(fencing: Fencing) -> Self {
         let mut bench = Self::holding(fencing);
         bench.configure_with("192.0.2.1", "[global]\nlvs_sync_daemon = { interface = \"eth0\" }");
-        bench.wait(REST);
+        bench.wait(UPDATE_INTERVAL);
         bench.programmed();
         bench
     }
@@ -232,7 +232,7 @@ fn a_restarted_member_opens_no_lease_of_its_earlier_start() {
 fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
     let renew = |bench: &mut Bench| {
         bench.now = bench.now.after(Duration::from_millis(1));
-        bench.member.handle_news(bench.now);
+        bench.member.renew_now(bench.now);
         bench.commands()
     };
     let mut bench = Bench::holding(Fencing::Lifetime);

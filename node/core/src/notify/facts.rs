@@ -45,9 +45,9 @@ pub struct MemberFacts {
     /// Why this director can't hold the instance.
     pub fault: Option<String>,
     /// `notify_deleted` is set. Without it, removal from the configuration is reported as FAULT.
-    pub tells_deletion: bool,
+    pub notifies_deletion: bool,
     /// `notify_priority_changes` is on.
-    pub tells_priority: bool,
+    pub notifies_priority: bool,
 }
 
 impl UnitFacts {
@@ -57,7 +57,7 @@ impl UnitFacts {
     }
 
     /// The key and facts of each instance, followed by those of the sync group.
-    pub(super) fn described(&self) -> Vec<((Kind, String), MemberFacts)> {
+    pub(super) fn entries(&self) -> Vec<((Kind, String), MemberFacts)> {
         let described = self.members.iter().chain(&self.group).cloned();
         let keys = self.keys().map(|(kind, name)| (kind, name.to_owned()));
         keys.zip(described).collect()
@@ -77,7 +77,7 @@ impl Facts {
             held: unit.members.first().and_then(|(name, _)| held(name)),
             group: unit.sync_group.map(|group| MemberFacts {
                 name: unit.name.to_owned(),
-                ..MemberFacts::default().told_as(&group.notify)
+                ..MemberFacts::default().with_settings(&group.notify)
             }),
             members: members(&unit, director, report),
         });
@@ -86,10 +86,10 @@ impl Facts {
 }
 
 impl MemberFacts {
-    fn told_as(self, notify: &Notify) -> Self {
+    fn with_settings(self, notify: &Notify) -> Self {
         Self {
-            tells_deletion: notify.notify_deleted.is_some(),
-            tells_priority: notify.notify_priority_changes == Some(true),
+            notifies_deletion: notify.notify_deleted.is_some(),
+            notifies_priority: notify.notify_priority_changes == Some(true),
             ..self
         }
     }
@@ -125,7 +125,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
             name: (*name).to_owned(),
             priority: standing.effective,
             fault: standing.bars.iter().find(|bar| is_fault(bar)).map(ToString::to_string),
-            ..MemberFacts::default().told_as(&instance.notify_at(director))
+            ..MemberFacts::default().with_settings(&instance.notify_at(director))
         }
     };
     unit.members.iter().map(facts).collect()

@@ -35,7 +35,7 @@ impl World {
     }
 
     /// The new transitions as FIFO lines, each with its epoch.
-    fn look(&mut self) -> Vec<String> {
+    fn poll(&mut self) -> Vec<String> {
         self.notifier.handle_facts(&self.facts);
         let lines = std::iter::from_fn(|| self.notifier.poll_transition());
         lines.map(|transition| format!("{transition} {}", transition.epoch.0)).collect()
@@ -48,7 +48,7 @@ impl World {
 
 fn begun() -> World {
     let mut world = World::of(vec![unit(None, &["web"])]);
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0"]);
     world
 }
 
@@ -61,60 +61,60 @@ fn the_initial_state_is_backup_or_fault() {
     begun();
     let mut world = World::of(vec![unit(None, &["web"])]);
     fault(&mut world, "eth0 is down");
-    assert_eq!(world.look(), ["INSTANCE \"web\" FAULT 100 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" FAULT 100 0"]);
 }
 
 #[test]
 fn an_instance_held_from_the_start_is_backup_first() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     world.web().held = held(7);
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 7"]);
 }
 
 #[test]
 fn no_state_is_notified_twice() {
     let mut world = begun();
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
     world.web().held = held(7);
-    assert_eq!(world.look(), ["INSTANCE \"web\" MASTER 100 7"]);
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" MASTER 100 7"]);
+    assert_eq!(world.poll(), [""; 0]);
     fault(&mut world, "eth0 is down");
     world.web().held = None;
-    assert_eq!(world.look(), ["INSTANCE \"web\" FAULT 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" FAULT 100 7"]);
     fault(&mut world, "another reason");
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
 }
 
 #[test]
 fn a_fault_is_notified_only_after_the_release() {
     let mut world = begun();
     world.web().held = held(7);
-    world.look();
+    world.poll();
     fault(&mut world, "eth0 is down");
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
     world.web().held = None;
-    assert_eq!(world.look(), ["INSTANCE \"web\" FAULT 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" FAULT 100 7"]);
     world.web().members[0].fault = None;
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 7"]);
 }
 
 #[test]
 fn fault_changes_to_master_through_backup() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     fault(&mut world, "eth0 is down");
-    world.look();
+    world.poll();
     world.web().members[0].fault = None;
     world.web().held = held(9);
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 9"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 9"]);
 }
 
 #[test]
 fn a_new_epoch_is_notified_as_backup_then_master() {
     let mut world = begun();
     world.web().held = held(7);
-    world.look();
+    world.poll();
     world.web().held = held(12);
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 7", "INSTANCE \"web\" MASTER 100 12"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 7", "INSTANCE \"web\" MASTER 100 12"]);
 }
 
 #[test]
@@ -129,93 +129,93 @@ fn a_group_is_notified_after_its_members_at_every_step() {
             .to_vec()
     };
     world.web().held = held(7);
-    assert_eq!(world.look(), [each("BACKUP", 0), each("MASTER", 7)].concat());
+    assert_eq!(world.poll(), [each("BACKUP", 0), each("MASTER", 7)].concat());
     // A fault in one member puts the whole group in FAULT.
     world.web().held = None;
     world.web().members[1].fault = Some("eth1 is down".to_owned());
-    assert_eq!(world.look(), each("FAULT", 7));
+    assert_eq!(world.poll(), each("FAULT", 7));
     world.facts.stopping = true;
-    assert_eq!(world.look(), each("STOP", 7));
+    assert_eq!(world.poll(), each("STOP", 7));
 }
 
 #[test]
 fn stop_comes_once_the_lease_is_closed_and_nothing_comes_after_it() {
     let mut world = begun();
     world.web().held = held(7);
-    world.look();
+    world.poll();
     world.facts.stopping = true;
-    assert_eq!(world.look(), [""; 0], "the lease is open still");
+    assert_eq!(world.poll(), [""; 0], "the lease is open still");
     assert!(!world.notifier.is_stopped());
     world.web().held = None;
     fault(&mut world, "eth0 is down");
-    assert_eq!(world.look(), ["INSTANCE \"web\" STOP 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" STOP 100 7"]);
     assert!(world.notifier.is_stopped());
     world.web().held = held(8);
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
     world.notifier.handle_lower_advert("web");
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
 }
 
 #[test]
 fn deleted_is_sent_only_with_notify_deleted() {
     let mut world = World::of(vec![unit(Some("G"), &["a", "b"]), unit(None, &["c"])]);
-    world.web().members[0].tells_deletion = true;
-    world.look();
+    world.web().members[0].notifies_deletion = true;
+    world.poll();
     world.facts.units.remove(0);
     let lines =
         ["INSTANCE \"a\" DELETED 100 0", "INSTANCE \"b\" FAULT 100 0", "GROUP \"G\" FAULT 0 0"];
-    assert_eq!(world.look(), lines);
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), lines);
+    assert_eq!(world.poll(), [""; 0]);
 }
 
 #[test]
 fn deleted_is_sent_after_a_fault_too() {
     let mut world = World::of(vec![unit(None, &["a"]), unit(None, &["b"])]);
     for (unit, notifies) in world.facts.units.iter_mut().zip([true, false]) {
-        unit.members[0].tells_deletion = notifies;
+        unit.members[0].notifies_deletion = notifies;
         unit.members[0].fault = Some("a script failed".to_owned());
     }
-    world.look();
+    world.poll();
     world.facts.units.clear();
-    assert_eq!(world.look(), ["INSTANCE \"a\" DELETED 100 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"a\" DELETED 100 0"]);
 }
 
 #[test]
 fn an_instance_that_is_added_again_starts_as_backup() {
     let mut world = begun();
     let unit = world.facts.units.remove(0);
-    world.look();
+    world.poll();
     world.facts.units.push(unit);
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP 100 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0"]);
 }
 
 #[test]
 fn joining_a_group_notifies_only_instances_whose_state_changes() {
     let mut world = World::of(vec![unit(None, &["a"]), unit(None, &["b"])]);
     world.facts.units[0].held = held(3);
-    world.look();
+    world.poll();
     world.facts.units = vec![unit(Some("G"), &["a", "b"])];
-    assert_eq!(world.look(), ["INSTANCE \"a\" BACKUP 100 3", "GROUP \"G\" BACKUP 0 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"a\" BACKUP 100 3", "GROUP \"G\" BACKUP 0 0"]);
 }
 
 #[test]
 fn priority_changes_are_notified_if_enabled_and_the_state_is_unchanged() {
     let mut world = begun();
     world.web().members[0].priority = 90;
-    assert_eq!(world.look(), [""; 0]);
-    world.web().members[0].tells_priority = true;
+    assert_eq!(world.poll(), [""; 0]);
+    world.web().members[0].notifies_priority = true;
     world.web().members[0].priority = 80;
-    assert_eq!(world.look(), ["INSTANCE \"web\" BACKUP_PRIORITY 80 0"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP_PRIORITY 80 0"]);
     world.web().held = held(7);
     world.web().members[0].priority = 120;
-    assert_eq!(world.look(), ["INSTANCE \"web\" MASTER 120 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" MASTER 120 7"]);
     world.web().members[0].priority = 110;
-    assert_eq!(world.look(), ["INSTANCE \"web\" MASTER_PRIORITY 110 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" MASTER_PRIORITY 110 7"]);
     world.web().held = None;
     fault(&mut world, "eth0 is down");
-    world.look();
+    world.poll();
     world.web().members[0].priority = 1;
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
 }
 
 #[test]
@@ -223,11 +223,11 @@ fn a_lower_advert_is_notified_only_while_master() {
     let mut world = begun();
     world.notifier.handle_lower_advert("web");
     world.notifier.handle_lower_advert("unheard of");
-    assert_eq!(world.look(), [""; 0]);
+    assert_eq!(world.poll(), [""; 0]);
     world.web().held = held(7);
-    world.look();
+    world.poll();
     world.notifier.handle_lower_advert("web");
-    assert_eq!(world.look(), ["INSTANCE \"web\" MASTER_RX_LOWER_PRI 100 7"]);
+    assert_eq!(world.poll(), ["INSTANCE \"web\" MASTER_RX_LOWER_PRI 100 7"]);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn every_transition_has_a_cause() {
     fault(&mut world, "interface eth0 is down or missing");
     world.notifier.handle_facts(&world.facts);
     let causes: Vec<_> = std::iter::from_fn(|| world.notifier.poll_transition())
-        .map(|transition| format!("{}: {}", transition.state.word(), transition.cause))
+        .map(|transition| format!("{}: {}", transition.state.keyword(), transition.cause))
         .collect();
     assert_eq!(
         causes,
@@ -284,12 +284,12 @@ fn facts_combine_the_configuration_and_the_directors_report() {
     let out = MemberFacts {
         name: "out".to_owned(),
         priority: 100,
-        tells_deletion: true,
+        notifies_deletion: true,
         ..MemberFacts::default()
     };
     assert_eq!(unit.members[0], out);
     let inside = &unit.members[1];
-    assert_eq!((inside.priority, inside.tells_priority), (70, true));
+    assert_eq!((inside.priority, inside.notifies_priority), (70, true));
     assert_eq!(inside.fault.as_deref(), Some("interface eth1 is down or missing"));
 }
 
@@ -301,7 +301,7 @@ fn a_directors_notify_overrides_apply_only_to_that_director() {
     inside.directors.entry("ds1".to_owned()).or_default().notify = own;
     for (director, notifies) in [("ds1", true), ("ds2", false)] {
         let facts = Facts::gather(&config, director, &Eligibility::default(), |_| None);
-        assert_eq!(facts.units[0].members[1].tells_deletion, notifies, "{director}");
+        assert_eq!(facts.units[0].members[1].notifies_deletion, notifies, "{director}");
     }
 }
 
@@ -337,7 +337,7 @@ proptest! {
             let mut now = unit(Some("G"), &["a", "b"]);
             now.held = epoch.and_then(held);
             now.members[1].priority = priority;
-            now.members[1].tells_priority = true;
+            now.members[1].notifies_priority = true;
             now.members[1].fault = is_fault.then(|| "broken".to_owned());
             world.facts.units = if exists { vec![now] } else { vec![] };
             world.notifier.handle_facts(&world.facts);

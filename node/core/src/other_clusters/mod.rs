@@ -37,17 +37,17 @@ const LATER_PROBES: u32 = 25;
 
 /// The maximum number of probes per round. More replies might overflow the socket's buffer, and a
 /// dropped reply would make a VIP look free.
-const PROBES_A_ROUND: usize = 128;
+const PROBES_PER_ROUND: usize = 128;
 
 /// A VIP, and the name of the interface on whose link it is served.
 pub type LinkedVip = (String, IpAddr);
 
 /// What was received on a link in one round.
 #[derive(Clone, Debug, Default)]
-pub struct Heard {
+pub struct LinkTraffic {
     /// The senders of hellos, and whether each belongs to this cluster.
-    pub greeters: BTreeMap<Mac, bool>,
-    pub answers: BTreeMap<IpAddr, BTreeSet<Mac>>,
+    pub hello_senders: BTreeMap<Mac, bool>,
+    pub replies: BTreeMap<IpAddr, BTreeSet<Mac>>,
 }
 
 /// The VIPs that this director may bind.
@@ -82,7 +82,7 @@ impl Clearance {
 }
 
 #[derive(Debug, Default)]
-pub struct Census {
+pub struct ConflictDetector {
     round: u32,
     /// The links that are up and can carry hellos, by interface.
     links: BTreeMap<String, Link>,
@@ -103,7 +103,7 @@ struct Link {
     rounds: u32,
     /// For each sender of hellos: whether it belongs to this cluster, and the round of its last
     /// hello.
-    greeters: BTreeMap<Mac, (bool, u32)>,
+    hello_senders: BTreeMap<Mac, (bool, u32)>,
 }
 
 #[derive(Debug, Default)]
@@ -121,7 +121,7 @@ struct Check {
 
 impl Link {
     fn has_other_cluster(&self) -> bool {
-        self.greeters.values().any(|(is_own, _)| !is_own)
+        self.hello_senders.values().any(|(is_own, _)| !is_own)
     }
 
     fn is_quiet(&self) -> bool {
@@ -129,7 +129,7 @@ impl Link {
     }
 }
 
-impl Census {
+impl ConflictDetector {
     /// Loads the VIPs to check from `config`. `director` is this director's name.
     pub fn handle_config(&mut self, config: &Arc<Config>, revision: Revision, director: &str) {
         self.revision = revision;
@@ -161,14 +161,14 @@ impl Census {
     /// can carry hellos. `is_held` returns whether the log names a holder for an instance.
     pub fn handle_round(
         &mut self,
-        received: &BTreeMap<String, Heard>,
+        received: &BTreeMap<String, LinkTraffic>,
         is_held: impl Fn(&str) -> bool,
     ) -> &[LinkedVip] {
         self.round += 1;
-        self.note_greeters(received);
+        self.record_hellos(received);
         for vip in std::mem::take(&mut self.probed) {
-            let answers = received.get(&vip.0).and_then(|received| received.answers.get(&vip.1));
-            self.note_answers(&vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
+            let answers = received.get(&vip.0).and_then(|received| received.replies.get(&vip.1));
+            self.record_replies(&vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
         }
         self.decide(&is_held);
         if !self.unserved.values().any(|check| check.is_undecided) {
@@ -179,7 +179,7 @@ impl Census {
         let mut due: Vec<_> =
             self.unserved.iter_mut().filter(|(vip, _)| is_contested(vip)).collect();
         due.sort_by_key(|(_, check)| check.probed_in);
-        for (vip, check) in due.into_iter().take(PROBES_A_ROUND) {
+        for (vip, check) in due.into_iter().take(PROBES_PER_ROUND) {
             check.probed_in = self.round;
             self.probed.push(vip.clone());
         }
@@ -226,20 +226,20 @@ impl Census {
         Some(report)
     }
 
-    fn note_greeters(&mut self, received: &BTreeMap<String, Heard>) {
+    fn record_hellos(&mut self, received: &BTreeMap<String, LinkTraffic>) {
         let mut before = std::mem::take(&mut self.links);
         for (interface, received) in received {
             let known = before.remove(interface);
             let known = known.map(|link| Link { rounds: link.rounds.saturating_add(1), ..link });
             let mut link = known.unwrap_or_default();
-            link.greeters.retain(|_, (_, round)| self.round - *round < ROUNDS);
-            let greeters = received.greeters.iter();
-            link.greeters.extend(greeters.map(|(mac, is_own)| (*mac, (*is_own, self.round))));
+            link.hello_senders.retain(|_, (_, round)| self.round - *round < ROUNDS);
+            let greeters = received.hello_senders.iter();
+            link.hello_senders.extend(greeters.map(|(mac, is_own)| (*mac, (*is_own, self.round))));
             self.links.insert(interface.clone(), link);
         }
     }
 
-    fn note_answers(
+    fn record_replies(
         &mut self,
         vip: &LinkedVip,
         answers: &BTreeSet<Mac>,
@@ -250,7 +250,7 @@ impl Census {
         };
         // No hellos come from a virtual MAC address, and both clusters may use the same one. It
         // counts as ours while this cluster holds the instance.
-        let is_own = |mac: &Mac| match link.greeters.get(mac) {
+        let is_own = |mac: &Mac| match link.hello_senders.get(mac) {
             Some((is_own, _)) => Some(*is_own),
             None => (check.virtual_mac == Some(*mac)).then(|| is_held(&check.instance)),
         };

@@ -29,69 +29,73 @@ fn instance(numbers: impl IntoIterator<Item = u8>) -> Instance {
 /// A director, and the behaviour of the other machines on its link.
 #[derive(Default)]
 struct Site {
-    census: Census,
-    greeters: BTreeMap<Mac, bool>,
+    detector: ConflictDetector,
+    hello_senders: BTreeMap<Mac, bool>,
     /// The MAC address that replies for each VIP, by the VIP's last octet.
-    answerers: BTreeMap<u8, Mac>,
+    responders: BTreeMap<u8, Mac>,
     is_held: bool,
     probes: Vec<LinkedVip>,
 }
 
 impl Site {
     fn beside_another_cluster(instance: Instance) -> Self {
-        let mut site = Self { greeters: [(OWN, true), (OTHER, false)].into(), ..Self::default() };
+        let mut site =
+            Self { hello_senders: [(OWN, true), (OTHER, false)].into(), ..Self::default() };
         site.configure(instance);
         site
     }
 
     fn configure(&mut self, instance: Instance) {
         let config = Config { instances: [("web".into(), instance)].into(), ..Config::default() };
-        let revision = Revision(self.census.revision.0 + 1);
-        self.census.handle_config(&Arc::new(config), revision, "ds1");
+        let revision = Revision(self.detector.revision.0 + 1);
+        self.detector.handle_config(&Arc::new(config), revision, "ds1");
     }
 
     fn run(&mut self, rounds: u32) {
         for _ in 0..rounds {
             let answers =
-                self.answerers.iter().map(|(number, mac)| (address(*number), [*mac].into()));
+                self.responders.iter().map(|(number, mac)| (address(*number), [*mac].into()));
             let answers = answers.filter(|(vip, _)| self.probes.contains(&("eth0".into(), *vip)));
-            let received = Heard { greeters: self.greeters.clone(), answers: answers.collect() };
+            let received = LinkTraffic {
+                hello_senders: self.hello_senders.clone(),
+                replies: answers.collect(),
+            };
             let received = [("eth0".to_owned(), received)].into();
-            self.probes = self.census.handle_round(&received, |_| self.is_held).to_vec();
+            self.probes = self.detector.handle_round(&received, |_| self.is_held).to_vec();
         }
     }
 
     fn allows(&self, number: u8) -> bool {
-        self.census.clearance().allows("eth0", address(number))
+        self.detector.clearance().allows("eth0", address(number))
     }
 
     fn report(&self) -> OtherClusters {
-        self.census.report().expect("a report")
+        self.detector.report().expect("a report")
     }
 }
 
 #[test]
 fn without_another_cluster_nothing_is_probed_and_no_new_vip_waits() {
-    let mut site = Site { greeters: [(OWN, true)].into(), ..Site::default() };
+    let mut site = Site { hello_senders: [(OWN, true)].into(), ..Site::default() };
     site.run(LISTENING_ROUNDS);
     assert!(!site.allows(1), "it has not listened for long enough");
     site.run(1);
     site.configure(instance([1]));
     assert!(site.allows(1));
     site.run(1);
-    assert_eq!((site.probes, site.census.report()), (vec![], None));
+    assert_eq!((site.probes, site.detector.report()), (vec![], None));
 }
 
 #[test]
 fn a_vip_of_another_cluster_stays_blocked_during_its_failovers_until_it_is_released() {
     let mut site = Site::beside_another_cluster(instance([1]));
-    site.answerers.insert(1, OTHER);
+    site.responders.insert(1, OTHER);
     site.run(1);
     assert_eq!(site.report().checked, Revision(0));
     site.run(1);
     assert_eq!(site.report().checked, Revision(1));
     assert!(site.report().blocked["web"].contains("192.0.2.1 on eth0, from 02:00:00:00:00:02"));
-    site.answerers.clear();
+    site.responders.clear();
     site.run(LATER_PROBES - 1);
     assert!(!site.allows(1));
     site.run(1);
@@ -101,24 +105,24 @@ fn a_vip_of_another_cluster_stays_blocked_during_its_failovers_until_it_is_relea
 #[test]
 fn a_cluster_that_is_gone_blocks_nothing_and_gets_the_vip_if_it_returns() {
     let mut site = Site::beside_another_cluster(instance([1]));
-    site.answerers.insert(1, OTHER);
+    site.responders.insert(1, OTHER);
     site.run(5);
-    let other = (std::mem::take(&mut site.greeters), std::mem::take(&mut site.answerers));
+    let other = (std::mem::take(&mut site.hello_senders), std::mem::take(&mut site.responders));
     site.run(ROUNDS);
     assert!(site.allows(1));
 
     site.is_held = true;
     site.run(5);
-    (site.greeters, site.answerers) = other;
+    (site.hello_senders, site.responders) = other;
     site.run(2);
-    assert!(site.census.clearance().is_in_use("eth0", address(1)) && !site.allows(1));
+    assert!(site.detector.clearance().is_in_use("eth0", address(1)) && !site.allows(1));
 }
 
 #[test]
 fn a_proxy_blocks_nothing_even_with_a_virtual_mac_address() {
     for proxy in [PROXY, VIRTUAL] {
         let mut site = Site::beside_another_cluster(instance([1]));
-        site.answerers.insert(1, proxy);
+        site.responders.insert(1, proxy);
         site.run(FIRST_PROBES + 1);
         assert!(site.allows(1));
     }
@@ -129,7 +133,7 @@ fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
     for is_held in [false, true] {
         let mut site = Site { is_held, ..Site::beside_another_cluster(instance([1])) };
         site.run(FIRST_PROBES + 1);
-        site.answerers.insert(1, OTHER);
+        site.responders.insert(1, OTHER);
         site.run(2);
         assert_eq!(site.allows(1), is_held);
     }
@@ -138,7 +142,7 @@ fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
 #[test]
 fn only_the_new_vip_of_a_served_instance_is_blocked() {
     let mut site = Site { is_held: true, ..Site::beside_another_cluster(instance([1])) };
-    site.answerers = [(1, OWN), (2, OTHER)].into();
+    site.responders = [(1, OWN), (2, OTHER)].into();
     site.run(2);
     site.configure(instance([1, 2]));
     assert_eq!((site.allows(1), site.allows(2)), (true, false));
@@ -152,7 +156,7 @@ fn a_virtual_mac_address_is_this_clusters_only_while_it_holds_the_instance() {
     for is_held in [false, true] {
         let instance = Instance { use_vmac: Some(Vmac::default()), ..instance([1]) };
         let mut site = Site { is_held, ..Site::beside_another_cluster(instance) };
-        site.answerers.insert(1, VIRTUAL);
+        site.responders.insert(1, VIRTUAL);
         site.run(FIRST_PROBES + 1);
         assert_eq!(site.allows(1), is_held);
     }
@@ -168,9 +172,9 @@ fn an_instance_that_yields_is_not_checked() {
 #[test]
 fn many_vips_are_probed_in_turn() {
     let mut site = Site::beside_another_cluster(instance(0..=255));
-    site.answerers.insert(255, OTHER);
+    site.responders.insert(255, OTHER);
     site.run(1);
-    assert_eq!(site.probes.len(), PROBES_A_ROUND);
+    assert_eq!(site.probes.len(), PROBES_PER_ROUND);
     site.run(2 * FIRST_PROBES);
     assert!((0..255).all(|number| site.allows(number)) && !site.allows(255));
 }

@@ -19,7 +19,7 @@
 mod contest;
 mod decide;
 mod explain;
-mod outlook;
+mod failover_preview;
 mod reach;
 mod shares;
 mod standing;
@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use decide::{BALANCE_AFTER, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
-pub use outlook::{Outlook, Prospect, vips_in_use};
+pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
 pub use reach::{Reach, complaints, networks};
 pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing, wire_of};
 

@@ -127,8 +127,9 @@ impl<'a> Reach<'a> {
     /// fault of a single director. A director that has not checked the same revision yet counts as
     /// having the fault.
     fn all_have(&self, lack: &ConnectivityFault) -> bool {
-        let is_alike =
-            |other: &ConnectivityFault| other.is_like(lack) && other.cut_off >= lack.cut_off;
+        let is_alike = |other: &ConnectivityFault| {
+            other.is_same_problem(lack) && other.cut_off >= lack.cut_off
+        };
         self.directors.iter().filter_map(ways).all(|report| {
             report.looking || report.revision < lack.since || report.lacks.iter().any(is_alike)
         })

@@ -8,7 +8,7 @@ mod world;
 
 use std::time::Duration;
 
-use leasehold_model::{Foreigner, GroupId, NodeId, Revision, Role};
+use leasehold_model::{ForeignRouter, GroupId, NodeId, Revision, Role};
 
 use super::*;
 use world::World;
@@ -79,7 +79,7 @@ fn synced() -> World {
 
 fn hears(world: &mut World, node: u64, priority: u8) {
     let master = Some(([192, 0, 2, 9].into(), priority));
-    let heard = Foreigner { master, listens: false };
+    let heard = ForeignRouter { master, listens: false };
     world.report(node).foreigners.insert("web".to_owned(), heard);
 }
 
@@ -99,7 +99,7 @@ fn all_directors_yield_to_a_foreign_master_that_one_reports() {
 }
 
 fn quiet(world: &mut World, node: u64) {
-    let heard = Foreigner { master: None, listens: false };
+    let heard = ForeignRouter { master: None, listens: false };
     world.report(node).foreigners.insert("web".to_owned(), heard);
 }
 

@@ -14,7 +14,7 @@ use super::{Change, Setting, What};
 pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     let (less, more) = differing(before, after);
     let mut all = Vec::new();
-    let (old, new) = (written(&less), written(&more));
+    let (old, new) = (to_table(&less), to_table(&more));
     let none = Table::new();
     let global = settings(table(&old, "global", &none), table(&new, "global", &none));
     if !global.is_empty() {
@@ -44,18 +44,18 @@ fn differing(before: &Config, after: &Config) -> (Config, Config) {
         } else {
             config.global.clone()
         },
-        instances: unlike(&config.instances, &other.instances),
-        sync_groups: unlike(&config.sync_groups, &other.sync_groups),
-        scripts: unlike(&config.scripts, &other.scripts),
-        processes: unlike(&config.processes, &other.processes),
-        files: unlike(&config.files, &other.files),
-        groups: unlike(&config.groups, &other.groups),
+        instances: differing_entries(&config.instances, &other.instances),
+        sync_groups: differing_entries(&config.sync_groups, &other.sync_groups),
+        scripts: differing_entries(&config.scripts, &other.scripts),
+        processes: differing_entries(&config.processes, &other.processes),
+        files: differing_entries(&config.files, &other.files),
+        groups: differing_entries(&config.groups, &other.groups),
         virtual_servers: config.virtual_servers.only(&servers),
     };
     (of(before, after), of(after, before))
 }
 
-fn unlike<T: Clone + PartialEq>(
+fn differing_entries<T: Clone + PartialEq>(
     own: &BTreeMap<String, T>,
     other: &BTreeMap<String, T>,
 ) -> BTreeMap<String, T> {
@@ -63,7 +63,7 @@ fn unlike<T: Clone + PartialEq>(
     own.iter().filter(differs).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn written(config: &Config) -> Table {
+fn to_table(config: &Config) -> Table {
     document::to_toml(config).parse().expect("what is written is TOML: a property test reads it")
 }
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
-pub use moves::{Outlook, moves};
+pub use moves::{ClusterView, moves};
 pub use summary::summary;
 
 /// The result of a dry run. [`std::fmt::Display`] formats it for the terminal.
@@ -84,7 +84,7 @@ pub enum Subject {
 
 /// Predicts the effect of replacing the configuration `before` with `after`.
 #[must_use]
-pub fn plan(before: &Config, after: &Config, cluster: &Outlook<'_>) -> Plan {
+pub fn plan(before: &Config, after: &Config, cluster: &ClusterView<'_>) -> Plan {
     let (moves, more_moves) = moves(before, after, cluster);
     Plan { changes: changes(before, after), moves, more_moves }
 }

@@ -8,18 +8,18 @@ use leasehold_model::{BootNanos, Cause, Config, GroupId, NodeId};
 
 use super::{Move, Subject};
 use crate::placement::{Decision, Director, Placer, Slot, standing};
-use crate::tracking::foresee;
+use crate::tracking::predict_report;
 
 /// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
 /// one instance per round and can reach this limit.
 pub(super) const ROUNDS: usize = 64;
 
 /// The text for the holders of a shared instance, when they are not listed by name.
-const SHARERS: &str = "the sharing directors";
+const SHARED_HOLDERS: &str = "the sharing directors";
 
 /// The leader's view of the cluster, from which the prediction starts.
 #[derive(Clone, Copy, Debug)]
-pub struct Outlook<'a> {
+pub struct ClusterView<'a> {
     pub directors: &'a [Director<'a>],
     /// The leases as they would be right after the change.
     pub slots: &'a [Slot<'a>],
@@ -30,7 +30,7 @@ pub struct Outlook<'a> {
 
 /// The state of a lease group once placement has settled.
 #[derive(Clone, Copy, Debug, Default)]
-struct Rest {
+struct SettledLease {
     holder: Option<NodeId>,
     /// The cause and simulated time of the last placement decision.
     decided: Option<(Cause, BootNanos)>,
@@ -40,16 +40,17 @@ struct Rest {
 /// director because they move to another instance. The flag is true if the list is incomplete
 /// because placement did not settle within the round limit.
 #[must_use]
-pub fn moves(before: &Config, after: &Config, cluster: &Outlook<'_>) -> (Vec<Move>, bool) {
-    let report =
-        |director: &Director<'_>| Some(foresee(before, after, director.name, director.report?));
+pub fn moves(before: &Config, after: &Config, cluster: &ClusterView<'_>) -> (Vec<Move>, bool) {
+    let report = |director: &Director<'_>| {
+        Some(predict_report(before, after, director.name, director.report?))
+    };
     let reports: Vec<_> = cluster.directors.iter().map(report).collect();
     let directors: Vec<_> = std::iter::zip(cluster.directors, &reports)
         .map(|(director, report)| Director { report: report.as_ref(), ..*director })
         .collect();
-    let cluster = &Outlook { directors: &directors, ..*cluster };
+    let cluster = &ClusterView { directors: &directors, ..*cluster };
     let (settled, more) = settle(cluster);
-    let homes: BTreeMap<&str, (&Slot<'_>, Rest)> = cluster
+    let homes: BTreeMap<&str, (&Slot<'_>, SettledLease)> = cluster
         .slots
         .iter()
         .flat_map(|slot| {
@@ -78,7 +79,8 @@ pub fn moves(before: &Config, after: &Config, cluster: &Outlook<'_>) -> (Vec<Mov
     }
     for instance in before.instances.keys().filter(|name| !after.instances.contains_key(*name)) {
         let from = cluster.held.get(instance).copied().map(name);
-        let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARERS.to_owned())) else {
+        let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARED_HOLDERS.to_owned()))
+        else {
             continue;
         };
         let (name, why) = (instance.clone(), "it is removed".to_owned());
@@ -91,8 +93,8 @@ pub fn moves(before: &Config, after: &Config, cluster: &Outlook<'_>) -> (Vec<Mov
 
 /// The change of holders for an instance that is shared before or after the change.
 fn shared(
-    cluster: &Outlook<'_>,
-    settled: &BTreeMap<GroupId, Rest>,
+    cluster: &ClusterView<'_>,
+    settled: &BTreeMap<GroupId, SettledLease>,
     instance: &str,
     was_shared: bool,
 ) -> Option<Move> {
@@ -107,7 +109,7 @@ fn shared(
     let to = names(&|slot| settled.get(&slot.group)?.holder);
     let (from, reason) = match (was_shared, slots.first()?.owner) {
         (true, Some(_)) => (names(&|slot| slot.holder), "every eligible director serves it"),
-        (true, None) => (Some(SHARERS.to_owned()), "it is no longer shared"),
+        (true, None) => (Some(SHARED_HOLDERS.to_owned()), "it is no longer shared"),
         (false, _) => {
             let holder = cluster.held.get(instance);
             (holder.map(|node| Director::name_of(cluster.directors, *node)), "it is shared")
@@ -118,7 +120,7 @@ fn shared(
     }
     let why = match to {
         Some(_) => reason.to_owned(),
-        None => why(cluster.directors, slots[0], None, &Rest::default()),
+        None => why(cluster.directors, slots[0], None, &SettledLease::default()),
     };
     Some(Move { subject: Subject::Instance, name: instance.to_owned(), from, to, why })
 }
@@ -130,7 +132,7 @@ fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
 
 /// Runs placement until it settles, applying each decision at once. The flag is true if the round
 /// limit was reached first.
-fn settle(cluster: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
+fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) {
     let is_reachable = |node: NodeId| {
         cluster.directors.iter().any(|director| director.node == node && director.report.is_some())
     };
@@ -174,12 +176,17 @@ fn settle(cluster: &Outlook<'_>) -> (BTreeMap<GroupId, Rest>, bool) {
     };
     let lease = |slot: &Slot<'_>| {
         let holder = slot.holder.filter(|node| !slot.over && serves(slot, *node));
-        (slot.group, Rest { holder, decided: decided.get(&slot.group).copied() })
+        (slot.group, SettledLease { holder, decided: decided.get(&slot.group).copied() })
     };
     (slots.iter().map(lease).collect(), more)
 }
 
-fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, lease: &Rest) -> String {
+fn why(
+    directors: &[Director<'_>],
+    slot: &Slot<'_>,
+    from: Option<NodeId>,
+    lease: &SettledLease,
+) -> String {
     let bars = |node: NodeId| {
         let director = Director::find(directors, node)?;
         let bar = standing(director, slot).bars.into_iter().next()?;
@@ -218,10 +225,10 @@ fn why(directors: &[Director<'_>], slot: &Slot<'_>, from: Option<NodeId>, lease:
 fn vips(
     before: &Config,
     after: &Config,
-    cluster: &Outlook<'_>,
+    cluster: &ClusterView<'_>,
     new_holder: impl Fn(&str) -> Option<NodeId>,
 ) -> Vec<Move> {
-    let (was, is) = (homes(before), homes(after));
+    let (was, is) = (instances_by_vip(before), instances_by_vip(after));
     let mut all = Vec::new();
     for (address, new) in is {
         let Some(old) = was.get(&address).filter(|old| **old != new) else { continue };
@@ -229,7 +236,7 @@ fn vips(
         let (was_shared, is_shared) = (before.instances[*old].shared, after.instances[new].shared);
         let holder = match from {
             _ if was_shared && is_shared => continue,
-            _ if was_shared => SHARERS.to_owned(),
+            _ if was_shared => SHARED_HOLDERS.to_owned(),
             Some(holder) if from != to || is_shared => Director::name_of(cluster.directors, holder),
             _ => continue,
         };
@@ -238,7 +245,7 @@ fn vips(
             subject: Subject::Vip,
             name: address.to_string(),
             to: if is_shared {
-                Some(SHARERS.to_owned())
+                Some(SHARED_HOLDERS.to_owned())
             } else {
                 to.map(|node| Director::name_of(cluster.directors, node))
             },
@@ -249,7 +256,7 @@ fn vips(
     all
 }
 
-fn homes(config: &Config) -> BTreeMap<IpAddr, &str> {
+fn instances_by_vip(config: &Config) -> BTreeMap<IpAddr, &str> {
     let instances = config.instances.iter();
     instances
         .flat_map(|(name, instance)| instance.vips().map(|vip| (vip.address, name.as_str())))

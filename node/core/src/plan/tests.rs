@@ -172,7 +172,7 @@ impl Site {
             .collect();
         let directors = self.directors();
         let cluster =
-            Outlook { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
+            ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
         plan(before, after, &cluster)
     }
 }

@@ -7,7 +7,7 @@ use leasehold_model::{
 };
 use leasehold_node_config::servers::find;
 
-use super::{Sight, Witness, disagreements, sight, text};
+use super::{DirectorReport, RealServerHealth, disagreements, health_of, text};
 
 fn server(service: Service, protocol: Protocol, real: &[&str]) -> VirtualServer {
     let mut server = VirtualServer::new(service, protocol);
@@ -51,7 +51,7 @@ fn down(names: &[&RealName], unnamed: u32) -> Option<Down> {
 
 fn explained(config: &Config, reports: &[(&'static str, Option<Down>)]) -> String {
     let directors: Vec<_> =
-        reports.iter().map(|(name, down)| Witness { name, down: down.clone() }).collect();
+        reports.iter().map(|(name, down)| DirectorReport { name, down: down.clone() }).collect();
     text(&disagreements(config, &directors, Some("ds1"), |instance| instance == "web"))
 }
 
@@ -108,10 +108,10 @@ fn servers_missing_from_a_truncated_report_are_unknown() {
     let nine = find(&config, "192.168.1.100:80", "10.0.0.9:80").unwrap();
     let eight = find(&config, "192.168.1.100:80", "10.0.0.8:80").unwrap();
     let some = down(&[&nine], 1);
-    assert_eq!(sight(some.as_ref(), &nine), Sight::Down("no route"));
-    assert_eq!(sight(some.as_ref(), &eight), Sight::Unknown);
-    assert_eq!(sight(down(&[&nine], 0).as_ref(), &eight), Sight::Up);
-    assert_eq!(sight(None, &eight), Sight::Unknown);
+    assert_eq!(health_of(some.as_ref(), &nine), RealServerHealth::Down("no route"));
+    assert_eq!(health_of(some.as_ref(), &eight), RealServerHealth::Unknown);
+    assert_eq!(health_of(down(&[&nine], 0).as_ref(), &eight), RealServerHealth::Up);
+    assert_eq!(health_of(None, &eight), RealServerHealth::Unknown);
 }
 
 #[test]

@@ -45,12 +45,12 @@ fn config(tracking: Tracking) -> Config {
 
 fn verdict(config: &Config, facts: &Facts) -> (i16, bool) {
     let fit = single("VI_1", Verdict::default());
-    let verdict = judge(config, "ds1", facts, &fit).remove("VI_1").unwrap();
+    let verdict = evaluate(config, "ds1", facts, &fit).remove("VI_1").unwrap();
     (verdict.priority_delta, verdict.fault.is_some())
 }
 
-fn not_well() -> Condition {
-    Condition::NotWell("exited with 1".to_owned())
+fn failure() -> Condition {
+    Condition::Failed("exited with 1".to_owned())
 }
 
 /// The change of priority, and whether there is a fault.
@@ -73,13 +73,21 @@ fn healthy_and_failed_items_count_as_in_keepalived() {
     for (weight, well, failed) in EFFECTS {
         let tracked = Tracking { scripts: single("chk", weight), ..Tracking::default() };
         let facts = |found| Facts { scripts: single("chk", found), ..Facts::default() };
-        assert_eq!(verdict(&config(tracked.clone()), &facts(Condition::Well)), well, "{weight:?}");
-        assert_eq!(verdict(&config(tracked), &facts(not_well())), failed, "{weight:?}");
+        assert_eq!(
+            verdict(&config(tracked.clone()), &facts(Condition::Healthy)),
+            well,
+            "{weight:?}"
+        );
+        assert_eq!(verdict(&config(tracked), &facts(failure())), failed, "{weight:?}");
 
         let tracked = Tracking { processes: single("lb", weight), ..Tracking::default() };
         let facts = |found| Facts { processes: single("lb", found), ..Facts::default() };
-        assert_eq!(verdict(&config(tracked.clone()), &facts(Condition::Well)), well, "{weight:?}");
-        assert_eq!(verdict(&config(tracked), &facts(not_well())), failed, "{weight:?}");
+        assert_eq!(
+            verdict(&config(tracked.clone()), &facts(Condition::Healthy)),
+            well,
+            "{weight:?}"
+        );
+        assert_eq!(verdict(&config(tracked), &facts(failure())), failed, "{weight:?}");
 
         let tracked = Tracking { interfaces: single("eth1", weight), ..Tracking::default() };
         let up = Facts { interfaces_up: ["eth1".to_owned()].into(), ..Facts::default() };
@@ -90,7 +98,7 @@ fn healthy_and_failed_items_count_as_in_keepalived() {
 
 #[test]
 fn the_weight_of_a_track_entry_overrides_that_of_the_definition() {
-    let well = Facts { scripts: single("chk", Condition::Well), ..Facts::default() };
+    let well = Facts { scripts: single("chk", Condition::Healthy), ..Facts::default() };
     let mut config =
         config(Tracking { scripts: single("chk", Weight::default()), ..Tracking::default() });
     let mut with = |own: Weight, scripts: Weight| {
@@ -130,7 +138,7 @@ fn the_number_in_a_file_times_its_weight_counts() {
     }
     let config = config(Tracking { files: single("load", reversed(0)), ..Tracking::default() });
     assert_eq!(verdict(&config, &Facts::default()), (0, false), "nobody has looked yet");
-    let first = judge(&config, "ds1", &Facts::default(), &BTreeMap::new());
+    let first = evaluate(&config, "ds1", &Facts::default(), &BTreeMap::new());
     assert!(first["VI_1"].fault.is_some(), "one that starts waits");
 }
 
@@ -143,17 +151,17 @@ fn a_script_without_a_result_changes_neither_priority_nor_eligibility() {
     }
     let config = config(tracked(of(0)));
     // A new instance waits for the script's first result.
-    let first = judge(&config, "ds1", &none, &BTreeMap::new());
+    let first = evaluate(&config, "ds1", &none, &BTreeMap::new());
     let waits = Some("script chk has no result yet");
     assert_eq!(first["VI_1"].fault.as_deref(), waits);
     assert!(first["VI_1"].pending);
-    let second = judge(&config, "ds1", &none, &first);
+    let second = evaluate(&config, "ds1", &none, &first);
     assert_eq!(second["VI_1"].fault.as_deref(), waits);
-    let well = Facts { scripts: single("chk", Condition::Well), ..Facts::default() };
-    let third = judge(&config, "ds1", &well, &second);
+    let well = Facts { scripts: single("chk", Condition::Healthy), ..Facts::default() };
+    let third = evaluate(&config, "ds1", &well, &second);
     assert_eq!(third["VI_1"].fault, None);
     // An instance that had no fault when the script was added stays eligible.
-    assert_eq!(judge(&config, "ds1", &none, &third)["VI_1"].fault, None);
+    assert_eq!(evaluate(&config, "ds1", &none, &third)["VI_1"].fault, None);
 }
 
 #[test]
@@ -177,12 +185,12 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
         files: single("load", of(2)),
     });
     let facts = Facts {
-        scripts: single("chk", Condition::Well),
-        processes: single("lb", Condition::NotWell("has 0 processes, not 1".to_owned())),
+        scripts: single("chk", Condition::Healthy),
+        processes: single("lb", Condition::Failed("has 0 processes, not 1".to_owned())),
         files: single("load", 4),
         ..Facts::default()
     };
-    let found = judge(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
+    let found = evaluate(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
     assert_eq!(found.priority_delta, -30 + 20 + 8);
     let why = "tracked interface eth2 is down or missing; process lb has 0 processes, not 1";
     assert_eq!(found.fault.as_deref(), Some(why));
@@ -191,10 +199,10 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
     config.scripts.clear();
     config.processes.clear();
     config.files.clear();
-    let found = judge(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
+    let found = evaluate(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
     assert_eq!(found.priority_delta, -30);
     assert_eq!(found.fault.as_deref(), Some("tracked interface eth2 is down or missing"));
-    assert!(followed(&config).scripts.is_empty());
+    assert!(tracked_items(&config).scripts.is_empty());
 }
 
 #[test]
@@ -205,7 +213,7 @@ fn to_an_address_owner_only_faults_count() {
         ..Tracking::default()
     });
     let facts =
-        Facts { scripts: single("chk", not_well()), files: single("load", -3), ..Facts::default() };
+        Facts { scripts: single("chk", failure()), files: single("load", -3), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (-20, true));
     let own = Candidate { priority: Some(255), ..Candidate::default() };
     config.instances.get_mut("VI_1").unwrap().directors = single("ds1", own);
@@ -226,8 +234,8 @@ fn a_sync_groups_tracking_applies_to_each_member() {
     };
     let members = vec!["VI_1".to_owned(), "VI_2".to_owned()];
     config.sync_groups = single("G", SyncGroup { members, tracking, ..SyncGroup::default() });
-    let facts = Facts { scripts: single("chk", not_well()), ..Facts::default() };
-    let found = judge(&config, "ds1", &facts, &BTreeMap::new());
+    let facts = Facts { scripts: single("chk", failure()), ..Facts::default() };
+    let found = evaluate(&config, "ds1", &facts, &BTreeMap::new());
     // The group's weight replaces the instance's weight instead of adding to it.
     assert_eq!(found["VI_1"].priority_delta, -9);
     assert_eq!(found["VI_2"].priority_delta, -9);
@@ -235,11 +243,11 @@ fn a_sync_groups_tracking_applies_to_each_member() {
     assert_eq!(found["VI_3"], Verdict::default());
     config.instances.get_mut("VI_1").unwrap().tracking.scripts = single("chk", Weight::default());
     config.sync_groups.get_mut("G").unwrap().tracking.interfaces.clear();
-    let found = judge(&config, "ds1", &facts, &BTreeMap::new());
+    let found = evaluate(&config, "ds1", &facts, &BTreeMap::new());
     assert!(found["VI_1"].fault.is_some(), "an instance's own fault stays one");
     let remark = Some("script chk exited with 1".to_owned());
     assert_eq!(found["VI_2"], Verdict { priority_delta: -9, remark, ..Verdict::default() });
-    let followed = followed(&config);
+    let followed = tracked_items(&config);
     assert!(followed.scripts.contains_key("chk") && followed.files.is_empty());
 }
 
@@ -247,7 +255,7 @@ fn a_sync_groups_tracking_applies_to_each_member() {
 struct Counter {
     result: i64,
     first: bool,
-    well: Option<bool>,
+    is_healthy: Option<bool>,
 }
 
 impl Counter {
@@ -257,7 +265,7 @@ impl Counter {
                 self.result += 1;
             } else {
                 if self.result < rise {
-                    self.well = Some(true);
+                    self.is_healthy = Some(true);
                 }
                 self.result = rise + fall - 1;
             }
@@ -265,7 +273,7 @@ impl Counter {
             self.result -= 1;
         } else {
             if self.result == rise || self.first {
-                self.well = Some(false);
+                self.is_healthy = Some(false);
             }
             self.result = 0;
         }
@@ -282,17 +290,17 @@ proptest! {
         init_fail in any::<bool>(),
     ) {
         let (mut streak, mut counter) = if init_fail {
-            (Streak::failed(), Counter { result: 0, first: false, well: Some(false) })
+            (Streak::failed(), Counter { result: 0, first: false, is_healthy: Some(false) })
         } else {
             let result = i64::from(rise) - 1;
-            (Streak::default(), Counter { result, first: true, well: None })
+            (Streak::default(), Counter { result, first: true, is_healthy: None })
         };
         for good in results {
-            let before = streak.well();
+            let before = streak.is_healthy();
             let turned = streak.handle_result(good, rise, fall);
             counter.handle_result(good, i64::from(rise), i64::from(fall));
-            prop_assert_eq!(streak.well(), counter.well);
-            prop_assert_eq!(turned, streak.well() != before);
+            prop_assert_eq!(streak.is_healthy(), counter.is_healthy);
+            prop_assert_eq!(turned, streak.is_healthy() != before);
         }
     }
 }
@@ -304,7 +312,7 @@ fn only_consecutive_results_change_a_scripts_health() {
         for result in results.chars() {
             streak.handle_result(result == '+', 3, 2);
         }
-        streak.well()
+        streak.is_healthy()
     };
     assert_eq!(after(""), None);
     assert_eq!(after("+"), Some(true));
@@ -328,33 +336,33 @@ fn a_quorum_is_won_and_lost_when_the_delay_is_over() {
         ..process()
     };
     let mut quorum = Quorum::default();
-    assert_eq!(quorum.well(), None);
+    assert_eq!(quorum.is_healthy(), None);
     quorum.handle_count(1, &process, at(0));
-    assert_eq!(quorum.well(), Some(false), "the first count is no change");
+    assert_eq!(quorum.is_healthy(), Some(false), "the first count is no change");
     quorum.handle_count(2, &process, at(10));
-    assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(false), Some(at(110))));
+    assert_eq!((quorum.is_healthy(), quorum.poll_timeout()), (Some(false), Some(at(110))));
     // Another count within the same range does not restart the delay.
     quorum.handle_count(3, &process, at(60));
     quorum.handle_timeout(at(109));
-    assert_eq!(quorum.well(), Some(false));
+    assert_eq!(quorum.is_healthy(), Some(false));
     quorum.handle_timeout(at(110));
-    assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(true), None));
+    assert_eq!((quorum.is_healthy(), quorum.poll_timeout()), (Some(true), None));
     // A fork exceeds the maximum, but ends before the delay is over.
     quorum.handle_count(4, &process, at(200));
     assert_eq!(quorum.poll_timeout(), Some(at(300)));
     quorum.handle_count(3, &process, at(250));
-    assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(true), None));
+    assert_eq!((quorum.is_healthy(), quorum.poll_timeout()), (Some(true), None));
     quorum.handle_count(4, &process, at(400));
     quorum.handle_count(4, &process, at(500));
-    assert_eq!(quorum.well(), Some(false));
+    assert_eq!(quorum.is_healthy(), Some(false));
     quorum.handle_count(3, &process, at(600));
     assert_eq!(quorum.poll_timeout(), Some(at(1600)), "one ended");
     quorum.handle_timeout(at(1600));
-    assert_eq!(quorum.well(), Some(true));
+    assert_eq!(quorum.is_healthy(), Some(true));
     quorum.handle_count(0, &process, at(2000));
-    assert_eq!((quorum.well(), quorum.poll_timeout()), (Some(true), Some(at(3000))));
+    assert_eq!((quorum.is_healthy(), quorum.poll_timeout()), (Some(true), Some(at(3000))));
     quorum.handle_timeout(at(3000));
-    assert_eq!(quorum.well(), Some(false));
+    assert_eq!(quorum.is_healthy(), Some(false));
 }
 
 #[test]
@@ -362,7 +370,7 @@ fn a_quorum_without_delays_follows_at_once_and_a_maximum_of_0_forbids() {
     let mut quorum = Quorum::default();
     let mut after = |count, process: &TrackProcess| {
         quorum.handle_count(count, process, at(0));
-        quorum.well()
+        quorum.is_healthy()
     };
     assert_eq!(after(0, &process()), Some(false));
     assert_eq!(after(1, &process()), Some(true));
@@ -443,7 +451,7 @@ fn the_file_of_a_file_check_is_tracked_without_affecting_instances() {
     server.real_servers = vec![real];
     let mut config = config(Tracking::default());
     config.virtual_servers = vec![server].into();
-    assert_eq!(followed(&config).files.into_keys().collect::<Vec<_>>(), ["load"]);
+    assert_eq!(tracked_items(&config).files.into_keys().collect::<Vec<_>>(), ["load"]);
     let facts = Facts { files: single("load", -300), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (0, false));
 }
@@ -451,18 +459,22 @@ fn the_file_of_a_file_check_is_tracked_without_affecting_instances() {
 #[test]
 fn text_that_is_not_a_number_gets_a_warning() {
     for plain in ["", "\n", "0", "-7\n", " +010", "0x10", "12 of 14"] {
-        assert_eq!(oddity(plain), None, "{plain:?}");
+        assert_eq!(content_warning(plain), None, "{plain:?}");
     }
-    assert_eq!(oddity("abc\ndef").as_deref(), Some("\"abc\" is not a number, and counts as 0"));
-    assert!(oddity("- 7").is_some() && oddity("99999999999").is_some());
+    assert_eq!(
+        content_warning("abc\ndef").as_deref(),
+        Some("\"abc\" is not a number, and counts as 0")
+    );
+    assert!(content_warning("- 7").is_some() && content_warning("99999999999").is_some());
 }
 
 #[test]
 fn invalid_file_content_is_a_remark_on_the_instance() {
     let odd_files = single("load", "no number".to_owned());
-    let facts = Facts { files: single("load", 0), odd_files, ..Facts::default() };
-    let remark =
-        |tracking| judge(&config(tracking), "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone();
+    let facts = Facts { files: single("load", 0), file_warnings: odd_files, ..Facts::default() };
+    let remark = |tracking| {
+        evaluate(&config(tracking), "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone()
+    };
     assert_eq!(remark(Tracking::default()), None, "it does not follow the file");
     let files = single("load", Weight::default());
     let told = remark(Tracking { files, ..Tracking::default() });
@@ -476,7 +488,7 @@ fn a_script_that_cannot_start_is_only_remarked_on() {
     let remark = Some("script chk is ignored: it is missing".to_owned());
     for (weight, ..) in EFFECTS {
         let config = config(Tracking { scripts: single("chk", weight), ..Tracking::default() });
-        let verdicts = judge(&config, "ds1", &facts, &BTreeMap::new());
+        let verdicts = evaluate(&config, "ds1", &facts, &BTreeMap::new());
         assert_eq!(verdicts["VI_1"], Verdict { remark: remark.clone(), ..Verdict::default() });
     }
 }
@@ -488,8 +500,8 @@ fn remarks_beyond_the_limit_are_counted() {
     let files = names().map(|name| (name, Weight::default())).collect();
     let (config, facts) = (
         config(Tracking { files, ..Tracking::default() }),
-        Facts { odd_files, ..Facts::default() },
+        Facts { file_warnings: odd_files, ..Facts::default() },
     );
-    let remark = judge(&config, "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone();
+    let remark = evaluate(&config, "ds1", &facts, &BTreeMap::new())["VI_1"].remark.clone();
     assert!(remark.unwrap().ends_with("file c: odd; and 2 more in the log"));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, Renewal, Reply, Reports};
 use leasehold_node_core::placement::Explanation;
-use leasehold_raft::state::News;
+use leasehold_raft::state::JournalRecord;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 
 use super::{Event, Takeover};
@@ -14,7 +14,7 @@ use super::{Event, Takeover};
 pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
-    pub(super) news: broadcast::Sender<News>,
+    pub(super) news: broadcast::Sender<JournalRecord>,
     /// An explanation scans every group, so at most one may be queued ahead of a renewal.
     pub(super) explaining: Arc<Mutex<()>>,
 }
@@ -28,46 +28,46 @@ impl Handle {
 
     /// Subscribes to the journal events that this node produces while it leads.
     #[must_use]
-    pub fn news(&self) -> broadcast::Receiver<News> {
+    pub fn news(&self) -> broadcast::Receiver<JournalRecord> {
         self.news.subscribe()
     }
 
     /// Explains the placement of a group. `None` if this node does not lead.
     pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
         let _turn = self.explaining.lock().await;
-        self.ask(|answer| Event::Explain(group, answer)).await?
+        self.request(|answer| Event::Explain(group, answer)).await?
     }
 
     /// Declares that no leader before `term` was acknowledged after `latest`. A wrong value lets
     /// two directors hold one lease. Only the simulation calls this, to inject that fault.
     pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
-        self.tell(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
+        self.send(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
     }
 
     /// Renews leases, and returns those that are still valid. `None` if this node can't confirm
     /// that it leads.
     pub(crate) async fn renew(&self, from: NodeId, renewal: Renewal) -> Option<Leases> {
-        let reply = self.ask(|answer| Event::Renew(from, renewal, answer)).await?;
+        let reply = self.request(|answer| Event::Renew(from, renewal, answer)).await?;
         if let Reply::Confirmed(good) = reply { Some(good) } else { None }
     }
 
     pub(crate) async fn release(&self, from: NodeId, leases: Leases, cause: Cause) -> Reply {
-        let reply = self.ask(|answer| Event::Release(from, leases, cause, answer)).await;
+        let reply = self.request(|answer| Event::Release(from, leases, cause, answer)).await;
         reply.unwrap_or(Reply::AskAgain)
     }
 
     /// Reports that the daemon of `node` is dead and its guard has closed the fence.
     pub(crate) async fn died(&self, node: NodeId, leases: Leases) {
-        self.tell(Event::Died(node, leases)).await;
+        self.send(Event::Died(node, leases)).await;
     }
 
-    async fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Option<T> {
+    async fn request<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.tell(event(answer)).await;
+        self.send(event(answer)).await;
         answered.await.ok()
     }
 
-    async fn tell(&self, event: Event) {
+    async fn send(&self, event: Event) {
         // A closed queue means that the daemon is shutting down.
         let _ = self.events.send(event).await;
     }

@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status};
 
 use super::config::apply::retry;
 use super::config::watch;
-use super::errors::heard;
+use super::errors::check_proposal;
 use super::forwarding::peers::Peers;
 use super::status::events;
 use super::status::view::View;
@@ -41,7 +41,7 @@ pub(crate) struct ControlService {
     pub(crate) disk: Probe,
     /// The profiles that this node can't run with, and why.
     pub(crate) unfit: BTreeMap<Profile, String>,
-    pub(crate) watching: watch::Watching,
+    pub(crate) watching: watch::Watchers,
     /// The lock that writers of the configuration take; see [`super::config::commit`].
     pub(crate) writers: Arc<RwLock<()>>,
 }
@@ -82,14 +82,14 @@ impl Control for ControlService {
         &self,
         _: Request<OutlookRequest>,
     ) -> Result<Response<OutlookResponse>, Status> {
-        self.read_outlook()
+        self.read_failover_preview()
     }
 
     async fn outlook(
         &self,
         _: Request<OutlookRequest>,
     ) -> Result<Response<OutlookResponse>, Status> {
-        self.read_outlook()
+        self.read_failover_preview()
     }
 
     async fn export(
@@ -165,14 +165,14 @@ impl Control for ControlService {
         &self,
         request: Request<SurveyRequest>,
     ) -> Result<Response<SurveyResponse>, Status> {
-        self.answer_survey(request.into_inner()).await
+        self.read_measurement(request.into_inner()).await
     }
 
     async fn survey(
         &self,
         request: Request<SurveyRequest>,
     ) -> Result<Response<SurveyResponse>, Status> {
-        self.answer_survey(request.into_inner()).await
+        self.read_measurement(request.into_inner()).await
     }
 
     async fn set_timing(
@@ -214,7 +214,7 @@ impl ControlService {
         author: &str,
         command: Command,
     ) -> Result<Proposed, Status> {
-        heard(self.raft.propose(self.state().signed(author, command)).await)
+        check_proposal(self.raft.propose(self.state().with_author(author, command)).await)
     }
 }
 

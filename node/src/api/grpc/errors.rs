@@ -8,7 +8,7 @@ use tonic::Status;
 use crate::support::utc::utc;
 
 /// Converts a refused or failed proposal to a gRPC error. The code shows whether a retry is safe.
-pub(crate) fn heard(
+pub(crate) fn check_proposal(
     result: Result<leasehold_raft::node::Proposed, ProposeError>,
 ) -> Result<leasehold_raft::node::Proposed, Status> {
     match result {
@@ -45,7 +45,7 @@ pub(super) fn invalid(faults: &[String]) -> Status {
     Status::invalid_argument(shown.join("\n") + &more)
 }
 
-pub(super) fn named(state: &State, name: &str) -> Result<NodeId, Status> {
+pub(super) fn find_node(state: &State, name: &str) -> Result<NodeId, Status> {
     state.node_named(name).map(|(node, _)| node).ok_or_else(|| {
         let known: Vec<_> = state.members.values().map(|member| member.name.as_str()).collect();
         Status::not_found(format!("no node is called {name}; the members are {}", known.join(", ")))

@@ -9,24 +9,24 @@ use tonic::Status;
 
 use super::control::ControlService;
 
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call such as `move` or `drain` waits for its change to take effect.
-pub(super) const DONE_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ControlService {
     /// Waits until every member has reported to this leader, for at most one ttl after the
     /// election. A new leader starts without reports.
-    pub(super) async fn hear_all(&self) {
+    pub(super) async fn wait_for_reports(&self) {
         let elected = self.raft.leadership().borrow().since;
-        while boot_now().since(elected) < self.raft.timing().ttl && !self.view.hears_all() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+        while boot_now().since(elected) < self.raft.timing().ttl && !self.view.has_all_reports() {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Retries `check` for up to two ttls. Just after a start or an election, a check can fail only
     /// because the members have not replied yet. `check` gets the time since the first attempt.
-    pub(super) async fn patiently(
+    pub(super) async fn retry_check(
         &self,
         check: impl Fn(Duration) -> Result<(), Status>,
     ) -> Result<(), Status> {
@@ -37,17 +37,17 @@ impl ControlService {
             if answer.is_ok() || elapsed >= self.raft.timing().ttl * 2 {
                 return answer;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn wait(
+    pub(super) async fn wait_for_state(
         &self,
         done: impl FnMut(&Arc<State>) -> bool,
         otherwise: impl Fn() -> String,
     ) -> Result<(), Status> {
         let mut state = self.raft.state();
-        match tokio::time::timeout(DONE_WITHIN, state.wait_for(done)).await {
+        match tokio::time::timeout(COMPLETION_TIMEOUT, state.wait_for(done)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::deadline_exceeded(format!(

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// A response is cached for this many times the time that it took to build. Each document then uses
 /// at most a tenth of a core under any load, and a small document is always fresh.
-const KEPT_TIMES: u32 = 9;
+const CACHE_FACTOR: u32 = 9;
 
 #[derive(Clone, Default)]
 pub(super) struct Cache(Arc<Mutex<Option<Bytes>>>);
@@ -28,7 +28,7 @@ impl Cache {
         let made = tokio::spawn(async move {
             let begun = Instant::now();
             *kept = make.await.map(Bytes::from);
-            let until = Instant::now() + begun.elapsed() * KEPT_TIMES;
+            let until = Instant::now() + begun.elapsed() * CACHE_FACTOR;
             tokio::spawn(async move {
                 tokio::time::sleep_until(until).await;
                 *cache.0.lock().await = None;

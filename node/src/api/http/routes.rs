@@ -9,8 +9,8 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode};
 use leasehold_model::Revision;
-use leasehold_node_core::events::{known, tell};
-use leasehold_node_core::placement::Outlook;
+use leasehold_node_core::events::{describe_event, known_events};
+use leasehold_node_core::placement::FailoverPreview;
 
 use super::cache::Cache;
 use crate::api::grpc::control::ControlService;
@@ -59,17 +59,17 @@ impl Site {
             "/healthz" => return line(StatusCode::OK, "ok"),
             "/readyz" => return self.readiness(),
             "/metrics" => {
-                let scrape = aside(move || Some(site.sources.scrape()));
+                let scrape = run_blocking(move || Some(site.sources.scrape()));
                 (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
             }
             "/status.json" => {
                 let status = async move {
-                    let outlook = site.control.fetch_outlook().await;
-                    aside(move || site.status(outlook.as_ref())).await
+                    let outlook = site.control.fetch_failover_preview().await;
+                    run_blocking(move || site.status(outlook.as_ref())).await
                 };
                 (JSON, self.status.get(status).await)
             }
-            "/events.json" => (JSON, self.events.get(aside(move || site.events())).await),
+            "/events.json" => (JSON, self.events.get(run_blocking(move || site.events())).await),
             _ => {
                 return line(
                     StatusCode::NOT_FOUND,
@@ -93,7 +93,7 @@ impl Site {
             .is_some_and(|member| member.incarnation >= view.incarnation);
         let why = if *view.raft.removed().borrow() {
             "removed from the cluster".to_owned()
-        } else if *self.control.watching.ending.borrow() {
+        } else if *self.control.watching.stopping.borrow() {
             "stopping".to_owned()
         } else if let Some(lost) = view.no_quorum() {
             format!("no quorum: {}", lost.voters)
@@ -105,19 +105,20 @@ impl Site {
         line(StatusCode::SERVICE_UNAVAILABLE, &why)
     }
 
-    fn status(&self, outlook: Option<&Outlook>) -> Option<String> {
+    fn status(&self, outlook: Option<&FailoverPreview>) -> Option<String> {
         self.control.view.status(outlook).ok()
     }
 
     fn events(&self) -> Option<String> {
         let outbox = self.control.view.outbox.borrow().clone();
-        let events = known(&self.control.state(), &outbox, Revision(0));
-        serde_json::to_string(&events.iter().map(|event| tell(event)).collect::<Vec<_>>()).ok()
+        let events = known_events(&self.control.state(), &outbox, Revision(0));
+        serde_json::to_string(&events.iter().map(|event| describe_event(event)).collect::<Vec<_>>())
+            .ok()
     }
 }
 
 /// Runs `work` on a blocking thread, so that the listener can keep replying to health probes.
-async fn aside(work: impl FnOnce() -> Option<String> + Send + 'static) -> Option<String> {
+async fn run_blocking(work: impl FnOnce() -> Option<String> + Send + 'static) -> Option<String> {
     tokio::task::spawn_blocking(work).await.ok()?
 }
 

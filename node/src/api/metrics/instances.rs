@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Cause, GroupId};
 use leasehold_node_core::placement::effective;
-use leasehold_raft::state::{Lease, SILENCES_MS, Totals};
+use leasehold_raft::state::{Lease, OUTAGE_BUCKETS_MS, Totals};
 
 use super::exposition::Exposition;
 use crate::api::grpc::status::presence::Presence;
@@ -90,7 +90,7 @@ fn moves(out: &mut Exposition, totals: &Totals) {
     out.histogram(
         "leasehold_move_silence_seconds",
         "The outage when an instance changed its holder, for the whole cluster.",
-        &SILENCES_MS.map(Duration::from_millis),
+        &OUTAGE_BUCKETS_MS.map(Duration::from_millis),
         &totals.silences,
         Duration::from_millis(totals.silent_ms),
     );

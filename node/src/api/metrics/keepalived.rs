@@ -92,7 +92,7 @@ fn states(
     let all = routers
         .iter()
         .flat_map(|router| vips(router.instance).iter().map(move |vip| (router, vip)));
-    let all: Vec<_> = all.map(|(router, vip)| (router, vip, written(vip))).collect();
+    let all: Vec<_> = all.map(|(router, vip)| (router, vip, format_vip(vip))).collect();
     let samples = all.iter().map(|(router, vip, address)| {
         let [iname, _, vrid] = router.labels();
         let intf = ("intf", router.instance.interface_of(vip, director));
@@ -102,7 +102,7 @@ fn states(
 }
 
 /// Formats a VIP as keepalived does: without the prefix length if that is /32 or /128.
-fn written(vip: &Vip) -> String {
+fn format_vip(vip: &Vip) -> String {
     let host = if vip.address.is_ipv4() { 32 } else { 128 };
     if vip.prefix == host {
         vip.address.to_string()

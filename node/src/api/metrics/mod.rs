@@ -64,7 +64,7 @@ impl Sources {
             "Whether the disk is too full for a configuration change.",
             is_full,
         );
-        let ends = identity.ends();
+        let ends = identity.expiry();
         out.gauges(
             "leasehold_certificate_expiry_timestamp_seconds",
             "When this node's certificate and the CA certificate expire.",
@@ -76,7 +76,7 @@ impl Sources {
         out.histogram(
             "leasehold_lease_thread_lateness_seconds",
             "How late the thread that renews leases woke up.",
-            &crate::director::lease::CLASSES_US.map(Duration::from_micros),
+            &crate::director::lease::BUCKETS_US.map(Duration::from_micros),
             &lateness.counts,
             lateness.sum,
         );

@@ -50,7 +50,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
             .iter()
             .map(|(name, server)| ([("virtual_server", &**name)], health.has_quorum(server))),
     );
-    let (homes, mut reals) = (state.config.homes(), Vec::new());
+    let (homes, mut reals) = (state.config.vip_index(), Vec::new());
     for (virtual_server, server) in &servers {
         let entrances = homes.of_server(server).into_iter();
         let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server.protocol)).collect();
@@ -64,7 +64,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     out.gauges(
         "leasehold_real_server_up",
         "Whether the real server passes this node's checks and is not disabled.",
-        reals.iter().map(|real| (real.labels(), real.effective.standing.is_up())),
+        reals.iter().map(|real| (real.labels(), real.effective.state.is_up())),
     );
     out.gauges(
         "leasehold_real_server_weight",

@@ -9,7 +9,7 @@ use leasehold_raft::identity::Identity;
 
 use crate::cli::args::Doctor;
 use crate::cli::client::Target;
-use crate::cli::doctor::{self, Finding, Told};
+use crate::cli::doctor::{self, DaemonReport, Finding};
 use crate::cli::sheet::Sheet;
 use crate::support::out;
 use crate::support::paths::{PINS, pin_dir};
@@ -31,8 +31,12 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         Ok((status, toml)) => {
             // Older daemons do not support the timing measurement, so ignore a failure.
             let survey =
-                crate::cli::timing::survey(target).ok().map(|json| serde_json::from_str(&json));
-            Ok(Told { status: serde_json::from_str(&status)?, toml, survey: survey.transpose()? })
+                crate::cli::timing::measure(target).ok().map(|json| serde_json::from_str(&json));
+            Ok(DaemonReport {
+                status: serde_json::from_str(&status)?,
+                toml,
+                survey: survey.transpose()?,
+            })
         }
         Err(error) => Err(error.to_string()),
     };

@@ -11,7 +11,7 @@ use nix::sys::statfs::{FsType, NFS_SUPER_MAGIC, TMPFS_MAGIC, statfs};
 use super::Finding;
 
 const CHECK: &str = "disk";
-const ROOM_NEEDED: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 const SYNCS: usize = 20;
 
 pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
@@ -21,7 +21,7 @@ pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
         Ok(fs) => {
             let block = u64::try_from(fs.block_size()).unwrap_or(0);
             let free = fs.blocks_available().saturating_mul(block);
-            found.push(if free < ROOM_NEEDED {
+            found.push(if free < MIN_FREE_BYTES {
                 let left = free >> 20;
                 Finding::failure(
                     CHECK,

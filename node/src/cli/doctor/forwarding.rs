@@ -16,10 +16,10 @@ use tokio::time::timeout;
 use super::Finding;
 
 /// The probe's timeout. A machine at the same site answers much sooner.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of real servers to probe.
-const ASKED: usize = 64;
+const MAX_PROBES: usize = 64;
 
 /// The VIP that clients connect to, and one of its NAT real servers.
 type Pair = (IpAddr, SocketAddr);
@@ -32,7 +32,7 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value
     let mut found = firewalls();
     let held = held(settings, status);
     let here = pairs.into_iter().filter(|(vip, _)| held.contains(vip));
-    found.extend(ways_back(here.take(ASKED).collect()).await);
+    found.extend(probe_return_paths(here.take(MAX_PROBES).collect()).await);
     found
 }
 
@@ -42,7 +42,7 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
     for server in
         config.virtual_servers.iter().filter(|candidate| candidate.protocol == Protocol::Tcp)
     {
-        let entrances = config.entrances(server).into_iter();
+        let entrances = config.service_matches(server).into_iter();
         let vips: Vec<IpAddr> = entrances
             .filter_map(|service| match service {
                 ServiceMatch::Address { address, .. } => Some(address),
@@ -102,14 +102,14 @@ fn firewalls() -> Vec<Finding> {
 
 /// Connects to each real server from this machine's own address, and then from the VIP. If only the
 /// first attempt succeeds, the server does not route its replies through this director.
-async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
+async fn probe_return_paths(pairs: Vec<Pair>) -> Vec<Finding> {
     let mut probes = JoinSet::new();
     let count = pairs.len();
     for (vip, real) in pairs {
         probes.spawn(async move {
-            let plain = timeout(ANSWERS_WITHIN, TcpStream::connect(real)).await;
+            let plain = timeout(PROBE_TIMEOUT, TcpStream::connect(real)).await;
             let answers = matches!(plain, Ok(Ok(_)));
-            (vip, real, answers && !answers_to(vip, real).await)
+            (vip, real, answers && !replies_to_vip(vip, real).await)
         });
     }
     let mut misrouted: BTreeMap<IpAddr, BTreeSet<SocketAddr>> = BTreeMap::new();
@@ -135,13 +135,13 @@ async fn ways_back(pairs: Vec<Pair>) -> Vec<Finding> {
     misrouted.into_iter().map(to_finding).collect()
 }
 
-async fn answers_to(vip: IpAddr, real: SocketAddr) -> bool {
+async fn replies_to_vip(vip: IpAddr, real: SocketAddr) -> bool {
     let connect = async {
         let socket = if vip.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.bind((vip, 0).into())?;
         socket.connect(real).await
     };
-    match timeout(ANSWERS_WITHIN, connect).await {
+    match timeout(PROBE_TIMEOUT, connect).await {
         Ok(Ok(_)) => true,
         // The VIP has moved to another director meanwhile.
         Ok(Err(error)) => error.kind() == std::io::ErrorKind::AddrNotAvailable,

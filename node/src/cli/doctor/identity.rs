@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold_raft::identity::{Ends, Identity, Settings};
+use leasehold_raft::identity::{Expiry, Identity, Settings};
 use serde_json::Value;
 
 use super::{Finding, Verdict};
@@ -33,17 +33,17 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
 }
 
 /// A certificate that expires within this time is overdue for renewal.
-const LATE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const RENEWAL_OVERDUE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Reports when this node's and the CA's certificates expire. Members still trust an expired CA,
 /// but other programs may not.
 pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
-    let Ends { node, ca } = identity.ends();
+    let Expiry { node, ca } = identity.expiry();
     let mut dates = format!("expires on {}, the CA's on {}", day(node), day(ca));
     if identity.trusted().len() > 1 {
         dates.push_str("; a second CA is trusted until you run `leasehold ca forget`");
     }
-    if node > now + LATE {
+    if node > now + RENEWAL_OVERDUE {
         return Finding::ok("certificate", dates);
     }
     let what = if identity.authority().is_ok() {

@@ -14,7 +14,8 @@ use nix::time::{ClockId, clock_getres, clock_gettime};
 use super::Finding;
 
 /// Other programs that move addresses between machines.
-const RIVALS: [&str; 6] = ["keepalived", "ucarp", "vrrpd", "corosync", "pacemakerd", "kube-vip"];
+const COMPETING_PROGRAMS: [&str; 6] =
+    ["keepalived", "ucarp", "vrrpd", "corosync", "pacemakerd", "kube-vip"];
 
 /// The coarsest acceptable clock resolution. A kernel with HZ=100 has a tick of 10 ms.
 const COARSE: Duration = Duration::from_millis(1);
@@ -22,7 +23,7 @@ const COARSE: Duration = Duration::from_millis(1);
 pub(super) fn examine() -> Vec<Finding> {
     let mut found = vec![kernel(), fence(), clocksource(), synchronised(), security()];
     found.extend(virtual_machine());
-    found.extend(rivals());
+    found.extend(competing_programs());
     found
 }
 
@@ -130,7 +131,7 @@ fn virtual_machine() -> Option<Finding> {
     })
 }
 
-fn rivals() -> Vec<Finding> {
+fn competing_programs() -> Vec<Finding> {
     let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
     let here = fs::read_link("/proc/self/ns/net").ok();
     let mut found = Vec::new();
@@ -138,7 +139,7 @@ fn rivals() -> Vec<Finding> {
         let path = process.path();
         let Ok(name) = fs::read_to_string(path.join("comm")) else { continue };
         let name = name.trim();
-        if RIVALS.contains(&name) && fs::read_link(path.join("ns/net")).ok() == here {
+        if COMPETING_PROGRAMS.contains(&name) && fs::read_link(path.join("ns/net")).ok() == here {
             let pid = process.file_name();
             found.push(Finding::warning(
                 "rivals",

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
-use leasehold_node_core::survey::Survey;
+use leasehold_node_core::timing_measurement::TimingMeasurement;
 use leasehold_raft::identity::{Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;
@@ -79,15 +79,15 @@ impl Finding {
 }
 
 /// The data fetched from a running daemon.
-pub(crate) struct Told {
+pub(crate) struct DaemonReport {
     pub(crate) status: Value,
     /// The current configuration, as TOML.
     pub(crate) toml: String,
-    pub(crate) survey: Option<Survey>,
+    pub(crate) survey: Option<TimingMeasurement>,
 }
 
 /// Runs all checks. `report` is an error if the daemon could not be reached.
-pub(crate) async fn examine(data_dir: &Path, report: Result<Told, String>) -> Vec<Finding> {
+pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String>) -> Vec<Finding> {
     let mut found = machine::examine();
     let node = match Identity::read(data_dir) {
         Ok(node) => node,
@@ -105,14 +105,14 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<Told, String>) -> Ve
         Ok(report) => report,
         Err(error) => {
             found.push(Finding::warning("daemon", error));
-            found.extend(neighbours::reach(settings, identity, None).await);
+            found.extend(neighbours::probe_peers(settings, identity, None).await);
             return found;
         }
     };
     let (config, _) = document::parse_toml("export", &report.toml);
     let config = config.unwrap_or_default();
     found.push(daemon(&report.status));
-    found.extend(neighbours::reach(settings, identity, Some(&report.status)).await);
+    found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
     found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
     if settings.role == Role::Witness {
         return found;
@@ -125,8 +125,8 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<Told, String>) -> Ve
     let all = config.instances.values().flat_map(Instance::vips);
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
-    found.extend(neighbours::answerers(settings, &config, &report.status));
-    found.extend(ways(&report.status));
+    found.extend(neighbours::probe_vips(settings, &config, &report.status));
+    found.extend(connectivity(&report.status));
     let warnings = report.status["cluster"]["warnings"].as_array().into_iter().flatten();
     found.extend(warnings.filter_map(Value::as_str).map(|line| Finding::failure("vips", line)));
     found.extend(forwarding::examine(settings, &config, &report.status).await);
@@ -174,7 +174,7 @@ fn daemon(status: &Value) -> Finding {
 
 /// Warns of each link, address or route to clients that the daemon reports as missing. A director
 /// that lacks none of them gets the VIPs instead.
-fn ways(status: &Value) -> Vec<Finding> {
+fn connectivity(status: &Value) -> Vec<Finding> {
     let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
     if lacks.is_empty() {
         return vec![Finding::ok(

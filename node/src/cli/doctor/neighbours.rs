@@ -16,7 +16,7 @@ const HANDSHAKE: Duration = Duration::from_secs(2);
 const LISTEN: Duration = Duration::from_millis(500);
 
 /// Tries a TLS handshake with every other member.
-pub(super) async fn reach(
+pub(super) async fn probe_peers(
     settings: &Settings,
     identity: &Identity,
     status: Option<&Value>,
@@ -66,7 +66,7 @@ fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, St
 
 /// Sends ARP or neighbour solicitations for each VIP. At most one other machine may reply, and none
 /// if this node holds the VIP.
-pub(super) fn answerers(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
+pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();
     let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Compares the cluster's timing with what its members measure.
 
-use leasehold_node_core::survey::Survey;
+use leasehold_node_core::timing_measurement::TimingMeasurement;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::lease::Timing;
 
@@ -8,10 +8,10 @@ use super::Finding;
 
 const CHECK: &str = "timing";
 
-pub(super) fn examine(survey: &Survey, settings: &Settings) -> Option<Finding> {
+pub(super) fn examine(survey: &TimingMeasurement, settings: &Settings) -> Option<Finding> {
     let timing: Timing = serde_json::from_value(settings.timing.clone()).ok()?;
-    let ([round_trip, sync, late], recommended) = (survey.worst(), survey.bears());
-    let gap = survey.gap().map(|gap| format!(" ({gap})")).unwrap_or_default();
+    let ([round_trip, sync, late], recommended) = (survey.worst(), survey.recommended());
+    let gap = survey.unmeasured().map(|gap| format!(" ({gap})")).unwrap_or_default();
     let measured = format!(
         "worst round trip {round_trip:.1?}, disk sync {sync:.1?}, scheduling delay \
          {late:.1?}{gap}; the recommended profile is {recommended}, the current profile is {timing}"

@@ -6,8 +6,8 @@
 //! that, every director sends a hello frame every 0.4 s on each of these networks, and reports
 //! whose hellos it receives. The same frames reveal other clusters.
 
+mod client_routes;
 mod other_clusters;
-mod way_out;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::frame::{Hello, mark_of};
-use leasehold_dataplane::hello::{Answer, HelloSocket, ReceivedHello};
+use leasehold_dataplane::hello::{HelloSocket, ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
@@ -25,7 +25,7 @@ use leasehold_model::{
 };
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::hello::{HelloMonitor, ROUNDS};
-use leasehold_node_core::other_clusters::{Census, Clearance};
+use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::State;
@@ -34,13 +34,13 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::director::services::forwarding;
 use crate::support::paced::Paced;
-use way_out::Needs;
+use client_routes::Needs;
 
 /// The interval between two hellos.
 const ROUND: Duration = Duration::from_millis(400);
 
 /// Addresses and routes are checked once in this many rounds.
-const ROUNDS_A_LOOK: u32 = 2;
+const ROUNDS_PER_CHECK: u32 = 2;
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
@@ -76,23 +76,23 @@ pub(crate) async fn run(inputs: Inputs) {
     };
     let mut thread = ConnectivityThread {
         inputs,
-        greeter: socket,
+        socket,
         addresses,
-        greeting: hello,
+        hello,
         rounds: 0,
         caught_up: None,
         config: Arc::default(),
         revision: Revision::default(),
         needs: Needs::new(),
-        lacks: Vec::new(),
+        route_faults: Vec::new(),
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
-        ears: BTreeMap::new(),
+        monitors: BTreeMap::new(),
         gateways: Gateways::default(),
-        census: Census::default(),
+        census: ConflictDetector::default(),
         sources: BTreeMap::new(),
-        ways: Connectivity { looking: true, ..Connectivity::default() },
-        said: BTreeSet::new(),
+        connectivity: Connectivity { looking: true, ..Connectivity::default() },
+        logged: BTreeSet::new(),
     };
     let mut rounds = interval(ROUND);
     // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
@@ -108,7 +108,7 @@ pub(crate) async fn run(inputs: Inputs) {
                 let same = Arc::ptr_eq(&config, &thread.config)
                     || config.instances == thread.config.instances;
                 if same && thread.caught_up.is_some() { continue }
-                thread.follow().await
+                thread.handle_config().await
             }
         };
         thread.report(outcome.err());
@@ -118,9 +118,9 @@ pub(crate) async fn run(inputs: Inputs) {
 
 struct ConnectivityThread {
     inputs: Inputs,
-    greeter: HelloSocket,
+    socket: HelloSocket,
     addresses: Addresses,
-    greeting: Hello,
+    hello: Hello,
     rounds: u32,
     /// The round in which an up-to-date configuration was first checked.
     caught_up: Option<u32>,
@@ -128,48 +128,48 @@ struct ConnectivityThread {
     revision: Revision,
     needs: Needs,
     /// The addresses and routes that the last check found missing.
-    lacks: Vec<ConnectivityFault>,
+    route_faults: Vec<ConnectivityFault>,
     /// The interfaces that the instances need on this director.
     interfaces: BTreeSet<String>,
     /// The interfaces of instances with `dont_track_primary`. Hellos are sent on them only so that
     /// other clusters detect this cluster.
     untracked: BTreeSet<String>,
     /// Tracks the hellos of other directors, on each needed interface that has neighbours.
-    ears: BTreeMap<String, HelloMonitor>,
+    monitors: BTreeMap<String, HelloMonitor>,
     gateways: Gateways,
-    census: Census,
+    census: ConflictDetector,
     /// By interface: the source address for probing IPv6 gateways, and the state of the link when
     /// that address was read.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
     /// The report for the leader, which each round updates.
-    ways: Connectivity,
+    connectivity: Connectivity,
     /// Problems that were logged and still persist.
-    said: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
 impl ConnectivityThread {
     async fn round(&mut self) -> Result<(), DataplaneError> {
         // Keep sending hellos after an error, or other directors would report this director as
         // unreachable.
-        let followed = self.follow().await;
+        let followed = self.handle_config().await;
         let links = links::list(self.addresses.handle()).await?;
         // Update the revision only once per round, or each change of the configuration would
         // trigger a report.
-        self.ways.revision = self.revision;
-        self.place_ears(&links);
-        let (hellos, replies) = (self.greeter.hear(), self.greeter.answered());
-        self.hear(&links, &hellos);
+        self.connectivity.revision = self.revision;
+        self.reconcile_monitors(&links);
+        let (hellos, replies) = (self.socket.receive_hellos(), self.socket.receive_replies());
+        self.handle_hellos(&links, &hellos);
         let followed = self.probe_for_other_clusters(&links, &hellos, &replies).and(followed);
         let state = self.inputs.state.borrow().clone();
         let is_director =
             |node| state.members.get(&node).is_some_and(|member| member.role == Role::Director);
-        self.ways.hearing.clear();
-        for (name, monitor) in &mut self.ears {
+        self.connectivity.hearing.clear();
+        for (name, monitor) in &mut self.monitors {
             // An interface that is down is reported as a fault already.
             if links.get(name).is_some_and(|link| link.up)
                 && let Some(hearing) = monitor.handle_round(is_director)
             {
-                self.ways.hearing.insert(name.clone(), hearing);
+                self.connectivity.hearing.insert(name.clone(), hearing);
             }
         }
         self.rounds = self.rounds.wrapping_add(1);
@@ -177,17 +177,23 @@ impl ConnectivityThread {
         // cleared once directors and gateways have responded on every link, or after enough rounds
         // to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
-        self.ways.looking &= waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_A_LOOK);
-        let answered = self.ask(&links, &replies)?;
-        self.ways.looking &=
-            !(waited.is_some() && answered && self.ears.values().all(HelloMonitor::has_heard));
-        self.greet(&links)?;
-        if self.rounds.is_multiple_of(ROUNDS_A_LOOK) { self.look(&links).await } else { followed }
+        self.connectivity.looking &=
+            waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_PER_CHECK);
+        let answered = self.probe_gateways(&links, &replies)?;
+        self.connectivity.looking &= !(waited.is_some()
+            && answered
+            && self.monitors.values().all(HelloMonitor::has_received));
+        self.send_hellos(&links)?;
+        if self.rounds.is_multiple_of(ROUNDS_PER_CHECK) {
+            self.check_faults(&links).await
+        } else {
+            followed
+        }
     }
 
     /// Applies a new configuration, and immediately checks the links, addresses and routes it
     /// needs.
-    async fn follow(&mut self) -> Result<(), DataplaneError> {
+    async fn handle_config(&mut self) -> Result<(), DataplaneError> {
         let state = self.inputs.state.borrow_and_update().clone();
         let own = state.members.get(&self.inputs.node);
         // The configuration may be outdated until the log contains this daemon's incarnation.
@@ -197,8 +203,8 @@ impl ConnectivityThread {
         }
         (self.config, self.revision) = (state.config.clone(), state.revision);
         let name = self.inputs.name.as_str();
-        self.needs = way_out::needs(&self.config, name);
-        self.gateways.follow(&self.config, name);
+        self.needs = client_routes::needs(&self.config, name);
+        self.gateways.handle_config(&self.config, name);
         self.census.handle_config(&self.config, self.revision, name);
         self.sources.clear();
         let all = self.config.instances.values().flat_map(|instance| interfaces(instance, name));
@@ -207,64 +213,64 @@ impl ConnectivityThread {
             self.config.instances.values().filter(|instance| instance.dont_track_primary);
         self.untracked = untracked.map(|instance| instance.interface_at(name).to_owned()).collect();
         let links = links::list(self.addresses.handle()).await?;
-        self.place_ears(&links);
+        self.reconcile_monitors(&links);
         // Send a hello at once. After a restart, the other directors consider this director
         // unreachable until they receive a hello.
-        self.greet(&links)?;
-        self.look(&links).await?;
+        self.send_hellos(&links)?;
+        self.check_faults(&links).await?;
         self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
-        self.ways.looking &= !(caught_up && self.ears.is_empty());
+        self.connectivity.looking &= !(caught_up && self.monitors.is_empty());
         Ok(())
     }
 
     /// Keeps a hello monitor for each needed interface that has neighbours.
-    fn place_ears(&mut self, links: &BTreeMap<String, Link>) {
-        let mut before = std::mem::take(&mut self.ears);
+    fn reconcile_monitors(&mut self, links: &BTreeMap<String, Link>) {
+        let mut before = std::mem::take(&mut self.monitors);
         for name in &self.interfaces {
             if links.get(name).is_none_or(|link| link.has_neighbours) {
-                self.ears.insert(name.clone(), before.remove(name).unwrap_or_default());
+                self.monitors.insert(name.clone(), before.remove(name).unwrap_or_default());
             }
         }
     }
 
-    async fn look(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+    async fn check_faults(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         // Clear the faults first, so that this director reports none if the check itself fails.
-        let before = std::mem::take(&mut self.lacks);
-        let reported = std::mem::take(&mut self.ways.lacks);
-        self.lacks = way_out::look(&self.needs, &self.addresses, links, &before).await?;
-        self.ways.lacks.extend(self.lacks.iter().cloned());
-        self.ways.lacks.extend(way_out::unseen(&self.needs, links));
-        self.ways.lacks.extend(self.gateways.lacks(&self.config, &self.inputs.name));
-        self.ways.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
-        for fault in &mut self.ways.lacks {
+        let before = std::mem::take(&mut self.route_faults);
+        let reported = std::mem::take(&mut self.connectivity.lacks);
+        self.route_faults =
+            client_routes::check(&self.needs, &self.addresses, links, &before).await?;
+        self.connectivity.lacks.extend(self.route_faults.iter().cloned());
+        self.connectivity.lacks.extend(client_routes::link_down_faults(&self.needs, links));
+        self.connectivity.lacks.extend(self.gateways.faults(&self.config, &self.inputs.name));
+        self.connectivity.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
+        for fault in &mut self.connectivity.lacks {
             fault.since = reported
                 .iter()
-                .find(|known| known.is_like(fault))
+                .find(|known| known.is_same_problem(fault))
                 .map_or(self.revision, |known| known.since);
         }
         Ok(())
     }
 
-    fn hear(&mut self, links: &BTreeMap<String, Link>, hellos: &[ReceivedHello]) {
-        for ReceivedHello { interface, greeting: hello, .. } in hellos {
+    fn handle_hellos(&mut self, links: &BTreeMap<String, Link>, hellos: &[ReceivedHello]) {
+        for ReceivedHello { interface, hello, .. } in hellos {
             let is_receiver =
                 |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // Ignore our own hellos: a bridge or a bond may loop them back.
-            let is_peer =
-                hello.cluster == self.greeting.cluster && hello.director != self.inputs.node;
+            let is_peer = hello.cluster == self.hello.cluster && hello.director != self.inputs.node;
             if let Some((_, monitor)) =
-                self.ears.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
+                self.monitors.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
             {
-                monitor.handle_greeting(hello.director, hello.start);
+                monitor.handle_hello(hello.director, hello.start);
             }
         }
     }
 
     /// Records the gateways' replies and probes them again. Returns true if all gateways replied.
-    fn ask(
+    fn probe_gateways(
         &mut self,
         links: &BTreeMap<String, Link>,
-        replies: &[Answer],
+        replies: &[ProbeReply],
     ) -> Result<bool, DataplaneError> {
         let answered: BTreeSet<_> =
             replies.iter().map(|reply| (reply.interface, reply.address)).collect();
@@ -297,14 +303,14 @@ impl ConnectivityThread {
             IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED,
             IpAddr::V6(_) => source(&mut self.sources, &self.config, interface, link),
         };
-        self.greeter.ask(interface, link, source, address)
+        self.socket.probe(interface, link, source, address)
     }
 
-    fn greet(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+    fn send_hellos(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         let mut outcome = Ok(());
         for name in self.interfaces.union(&self.untracked) {
             if let Some(link) = links.get(name).filter(|link| link.up && link.has_neighbours) {
-                outcome = self.greeter.greet(name, link, &self.greeting).and(outcome);
+                outcome = self.socket.send_hello(name, link, &self.hello).and(outcome);
             }
         }
         outcome
@@ -313,21 +319,21 @@ impl ConnectivityThread {
     /// Updates the report for the leader, and logs new problems.
     fn report(&mut self, error: Option<DataplaneError>) {
         self.inputs.eligibility.send_if_modified(|eligibility| {
-            let differs = eligibility.ways.as_ref() != Some(&self.ways);
+            let differs = eligibility.ways.as_ref() != Some(&self.connectivity);
             if differs {
-                eligibility.ways = Some(self.ways.clone());
+                eligibility.ways = Some(self.connectivity.clone());
             }
             differs
         });
         let state = self.inputs.state.borrow();
         let name =
             |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
-        let mut all = complaints(&self.ways, name);
+        let mut all = complaints(&self.connectivity, name);
         all.extend(error.map(|error| format!("the connectivity check failed: {error}")));
-        for problem in all.difference(&self.said) {
+        for problem in all.difference(&self.logged) {
             tracing::info!("{problem}");
         }
-        self.said = all;
+        self.logged = all;
     }
 }
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use leasehold_dataplane::DataplaneError;
-use leasehold_dataplane::hello::{Answer, ReceivedHello};
+use leasehold_dataplane::hello::{ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Cause, GroupId, OtherClusters};
-use leasehold_node_core::other_clusters::Heard;
+use leasehold_node_core::other_clusters::LinkTraffic;
 use leasehold_node_lease::holding::Order;
 
 use super::ConnectivityThread;
@@ -18,17 +18,17 @@ impl ConnectivityThread {
         &mut self,
         links: &BTreeMap<String, Link>,
         hellos: &[ReceivedHello],
-        replies: &[Answer],
+        replies: &[ProbeReply],
     ) -> Result<(), DataplaneError> {
-        let mut heard: BTreeMap<u32, Heard> = BTreeMap::new();
-        for ReceivedHello { interface, from, greeting: hello } in hellos {
-            let is_own = hello.cluster == self.greeting.cluster;
-            heard.entry(*interface).or_default().greeters.insert(*from, is_own);
+        let mut heard: BTreeMap<u32, LinkTraffic> = BTreeMap::new();
+        for ReceivedHello { interface, from, hello } in hellos {
+            let is_own = hello.cluster == self.hello.cluster;
+            heard.entry(*interface).or_default().hello_senders.insert(*from, is_own);
         }
-        for Answer { interface, from, address } in replies {
-            heard.entry(*interface).or_default().answers.entry(*address).or_default().insert(*from);
+        for ProbeReply { interface, from, address } in replies {
+            heard.entry(*interface).or_default().replies.entry(*address).or_default().insert(*from);
         }
-        let usable = links.iter().filter(|(_, link)| link.up && link.carries_greetings());
+        let usable = links.iter().filter(|(_, link)| link.up && link.carries_hellos());
         let heard = usable
             .map(|(name, link)| (name.clone(), heard.remove(&link.index).unwrap_or_default()))
             .collect();

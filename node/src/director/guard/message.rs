@@ -30,7 +30,7 @@ pub(crate) enum Line {
 
 /// What the guard must clean up if the daemon dies.
 #[derive(Debug, Default)]
-pub(crate) struct Charge {
+pub(crate) struct Cleanup {
     /// Every address that the daemon may bind.
     pub(crate) vips: BTreeSet<IpAddr>,
     pub(crate) leases: Leases,

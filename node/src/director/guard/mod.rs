@@ -32,7 +32,7 @@ pub(crate) use lock::wait_for_predecessor;
 
 use crate::director::adverts::Farewell;
 use crate::support::paths::services_journal;
-use message::{Charge, Line};
+use message::{Cleanup, Line};
 use watchdog::Watchdog;
 
 pub(crate) struct Settings {
@@ -72,11 +72,11 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
         let armed = settings.watchdog.as_deref().map(Watchdog::arm).transpose();
         watchdog = armed.context("guard: arming the watchdog")?;
         match watch(settings.hung_after, &mut watchdog)? {
-            End::Dismissed => {
+            End::Stopped => {
                 disarm(watchdog);
                 return Ok(());
             }
-            End::Silent(cleanup) => {
+            End::DeadOrHung(cleanup) => {
                 // The daemon may be dead already.
                 let _ = pidfd_send_signal(&handle, Signal::KILL);
                 wait_until_gone(handle.as_fd())?;
@@ -86,7 +86,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     } else {
         // The daemon died before the guard started, so it held no leases. Send no signal: its pid
         // may have been reused.
-        Charge::default()
+        Cleanup::default()
     };
     finish(gate.as_mut(), identity, &cleanup, &services, watchdog)
 }
@@ -100,12 +100,12 @@ fn disarm(watchdog: Option<Watchdog>) {
 /// Timeouts are counted because elapsed time is misleading after a pause of the whole machine, such
 /// as a VM migration. Such a pause costs only one timeout, so the daemon has time to send another
 /// heartbeat.
-const LOOKS: u32 = 8;
+const MAX_POLL_TIMEOUTS: u32 = 8;
 
 enum End {
     /// The daemon stopped normally.
-    Dismissed,
-    Silent(Charge),
+    Stopped,
+    DeadOrHung(Cleanup),
 }
 
 /// Reads the daemon's messages and feeds the watchdog. Returns on a goodbye, at the end of the
@@ -114,7 +114,7 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
-    let mut cleanup = Charge::default();
+    let mut cleanup = Cleanup::default();
     let mut timeout = poll_timeout(hung_after)?;
     let mut timeouts = 0;
     loop {
@@ -123,8 +123,8 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
         match poll(&mut fds, timeout) {
             Ok(0) => {
                 timeouts += 1;
-                if timeouts == LOOKS {
-                    return Ok(End::Silent(cleanup));
+                if timeouts == MAX_POLL_TIMEOUTS {
+                    return Ok(End::DeadOrHung(cleanup));
                 }
                 continue;
             }
@@ -134,7 +134,7 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
         }
         let read = stdin.read(&mut chunk).context("guard: reading the daemon's heartbeats")?;
         if read == 0 {
-            return Ok(End::Silent(cleanup));
+            return Ok(End::DeadOrHung(cleanup));
         }
         buffer.extend_from_slice(&chunk[..read]);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
@@ -147,14 +147,14 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
                 Line::Vips(vips) => cleanup.vips = vips,
                 Line::Leases(leases) => cleanup.leases = leases,
                 Line::Farewells(farewells) => cleanup.farewells = farewells,
-                Line::Goodbye => return Ok(End::Dismissed),
+                Line::Goodbye => return Ok(End::Stopped),
             }
         }
     }
 }
 
 fn poll_timeout(hung_after: Duration) -> anyhow::Result<PollTimeout> {
-    let millis = hung_after.as_micros().div_ceil(u128::from(LOOKS) * 1000);
+    let millis = hung_after.as_micros().div_ceil(u128::from(MAX_POLL_TIMEOUTS) * 1000);
     PollTimeout::try_from(millis).context("guard: --hung-after is too long")
 }
 
@@ -175,7 +175,7 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
 fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
-    cleanup: &Charge,
+    cleanup: &Cleanup,
     services: &Path,
     watchdog: Option<Watchdog>,
 ) -> anyhow::Result<()> {
@@ -185,22 +185,22 @@ fn finish(
             // A witness has no addresses and no leases.
             None if cleanup.vips.is_empty() && cleanup.leases.held.is_empty() => {
                 disarm(watchdog);
-                report::tell_peers(identity, cleanup).await
+                report::notify_peers(identity, cleanup).await
             }
             None => {
                 unbind(None, cleanup).await?;
                 disarm(watchdog);
                 clear(services)?;
-                say_farewell(&cleanup.farewells);
-                report::tell_peers(identity, cleanup).await
+                send_farewells(&cleanup.farewells);
+                report::notify_peers(identity, cleanup).await
             }
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
                 disarm(watchdog);
-                say_farewell(&cleanup.farewells);
+                send_farewells(&cleanup.farewells);
                 // The fence is closed, so it is safe to release the leases before unbinding, which
                 // may be slow.
-                let results = report::tell_peers(identity, cleanup).await;
+                let results = report::notify_peers(identity, cleanup).await;
                 unbind(Some(gate), cleanup).await?;
                 clear(services)?;
                 results
@@ -230,7 +230,7 @@ fn finish(
 }
 
 /// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
-fn say_farewell(farewells: &[Farewell]) {
+fn send_farewells(farewells: &[Farewell]) {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     // If the socket can't be opened, the VRRP routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
@@ -241,12 +241,12 @@ fn say_farewell(farewells: &[Farewell]) {
             farewell.source,
             &farewell.to,
             &advert,
-            farewell.manner(),
+            farewell.send_options(),
         );
     }
 }
 
-async fn unbind(gate: Option<&mut Gate>, cleanup: &Charge) -> anyhow::Result<()> {
+async fn unbind(gate: Option<&mut Gate>, cleanup: &Cleanup) -> anyhow::Result<()> {
     leasehold_dataplane::strip(gate, &cleanup.vips).await.context("guard: unbinding addresses")?;
     Ok(())
 }

@@ -24,16 +24,16 @@ const PIPE_BYTES: i32 = 1 << 20;
 pub(crate) struct GuardPipe {
     node: NodeId,
     pipe: OwnedFd,
-    told: Told,
+    sent: SentState,
     /// When the last heartbeat was written.
-    beaten: BootNanos,
+    last_beat: BootNanos,
     /// Bytes that did not fit into the pipe yet.
     pending: Vec<u8>,
 }
 
 /// The state that was last sent to the guard.
 #[derive(Default)]
-struct Told {
+struct SentState {
     hung_after: Duration,
     vips: Arc<BTreeSet<Zoned>>,
     leases: Leases,
@@ -66,14 +66,14 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     command.envs(crate::support::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
     let child = command.spawn().context("starting the guard")?;
-    let sent = Told { hung_after: settings.hung_after, ..Told::default() };
+    let sent = SentState { hung_after: settings.hung_after, ..SentState::default() };
     let last_beat = BootNanos::default();
-    Ok((GuardPipe { node, pipe: write, told: sent, beaten: last_beat, pending: Vec::new() }, child))
+    Ok((GuardPipe { node, pipe: write, sent, last_beat, pending: Vec::new() }, child))
 }
 
 impl GuardPipe {
     /// Sends the guard the parts of its cleanup data that have changed.
-    pub(crate) fn charge(
+    pub(crate) fn update_cleanup(
         &mut self,
         state: &State,
         vips: &Arc<BTreeSet<Zoned>>,
@@ -81,12 +81,12 @@ impl GuardPipe {
         farewells: Arc<Vec<Farewell>>,
     ) {
         // Send the VIPs first: the guard must not release a lease without unbinding its addresses.
-        if !Arc::ptr_eq(&self.told.vips, vips) {
-            self.told.vips = vips.clone();
+        if !Arc::ptr_eq(&self.sent.vips, vips) {
+            self.sent.vips = vips.clone();
             self.write(&Line::Vips(vips.iter().map(|vip| vip.address).collect()));
         }
-        if (self.told.applied, self.told.leases.leading) != (state.applied, leading) {
-            self.told.applied = state.applied;
+        if (self.sent.applied, self.sent.leases.leading) != (state.applied, leading) {
+            self.sent.applied = state.applied;
             let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
             let held = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
             let others = state.members.iter().filter(|(id, _)| **id != self.node);
@@ -96,35 +96,35 @@ impl GuardPipe {
             };
             let peers = others.map(|(id, member)| (*id, peer(member))).collect();
             let leases = Leases { held, leading, peers };
-            if leases != self.told.leases {
-                self.told.leases = leases.clone();
+            if leases != self.sent.leases {
+                self.sent.leases = leases.clone();
                 self.write(&Line::Leases(leases));
             }
         }
-        if !Arc::ptr_eq(&self.told.farewells, &farewells) {
-            self.told.farewells = farewells.clone();
+        if !Arc::ptr_eq(&self.sent.farewells, &farewells) {
+            self.sent.farewells = farewells.clone();
             self.write(&Line::Farewells(farewells));
         }
     }
 
     /// Sends the guard a new heartbeat timeout, if `timing` changes it.
-    pub(crate) fn follow(&mut self, timing: &Timing) {
+    pub(crate) fn handle_timing(&mut self, timing: &Timing) {
         let hung_after = super::hung_after(timing);
-        if std::mem::replace(&mut self.told.hung_after, hung_after) != hung_after {
+        if std::mem::replace(&mut self.sent.hung_after, hung_after) != hung_after {
             self.write(&Line::HungAfter(hung_after));
         }
     }
 
     /// When the last heartbeat was written.
-    pub(crate) fn beaten(&self) -> BootNanos {
-        self.beaten
+    pub(crate) fn last_beat(&self) -> BootNanos {
+        self.last_beat
     }
 
     /// Sends a heartbeat, unless the last was sent less than `apart` ago.
     pub(crate) fn beat(&mut self, now: BootNanos, apart: Duration) {
-        if now >= self.beaten.after(apart) {
+        if now >= self.last_beat.after(apart) {
             self.write(&Line::Beat);
-            self.beaten = now;
+            self.last_beat = now;
         }
     }
 

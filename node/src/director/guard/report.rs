@@ -13,7 +13,7 @@ use leasehold_raft::Peer;
 use leasehold_raft::identity::Identity;
 use tokio::task::JoinSet;
 
-use super::message::Charge;
+use super::message::Cleanup;
 use crate::member::dial::{Dialer, read_sources};
 
 /// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
@@ -23,11 +23,11 @@ const LIMIT: Duration = Duration::from_secs(5);
 const HANDSHAKE: Duration = Duration::from_millis(200);
 
 /// The result of the call to each peer, by name.
-pub(super) type Told = Vec<(String, anyhow::Result<()>)>;
+pub(super) type PeerResults = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
 /// stand for election at once, which saves the election timeout.
-pub(super) async fn tell_peers(identity: Identity, cleanup: &Charge) -> Told {
+pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerResults {
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
     // traffic.
     let sources = read_sources(|bound| cleanup.vips.contains(&bound.address));
@@ -43,10 +43,10 @@ pub(super) async fn tell_peers(identity: Identity, cleanup: &Charge) -> Told {
             was_leader: cleanup.leases.leading,
             stand_for_election: false,
         };
-        let call = tell(dialer.clone(), node, address, request, asked.clone());
+        let call = notify_peer(dialer.clone(), node, address, request, asked.clone());
         calls.spawn(async move { (name, call.await) });
     }
-    let mut results = Told::new();
+    let mut results = PeerResults::new();
     let all = async {
         while let Some(done) = calls.join_next().await {
             results.extend(done.ok());
@@ -62,7 +62,7 @@ pub(super) async fn tell_peers(identity: Identity, cleanup: &Charge) -> Told {
     results
 }
 
-async fn tell(
+async fn notify_peer(
     dialer: Arc<Dialer>,
     peer: NodeId,
     address: String,

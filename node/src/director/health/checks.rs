@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{
-    Checker, Effect, Finding, Findings, Name, Said, Verdict, is_alpha,
+    CheckState, Checker, Effect, Finding, Findings, Name, Verdict, is_alpha,
 };
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
@@ -21,24 +21,24 @@ use crate::director::tracking::Numbers;
 use crate::support::wake;
 
 /// Checks that start together are staggered by this much.
-const BEGIN_APART: Duration = Duration::from_micros(200);
+const START_STAGGER: Duration = Duration::from_micros(200);
 
 /// Identifies a check: the virtual server, the real server, and the index among its checks.
-type Place = (Name, SocketAddr, usize);
+type CheckId = (Name, SocketAddr, usize);
 
 /// A report from a check's task. `number` identifies the task, so that reports from a replaced task
 /// can be ignored.
-pub(super) struct Heard {
-    place: Place,
+pub(super) struct CheckReport {
+    id: CheckId,
     number: u64,
-    said: Said,
+    status: CheckState,
     /// Why the probe failed, or could not be made.
     pub(super) why: Option<String>,
 }
 
 /// All settings of a check. If any of them changes, the check's task is replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct CheckSettings {
     pub(super) check: Check,
     pub(super) virtualhost: Option<String>,
     alpha: bool,
@@ -50,9 +50,9 @@ pub(super) struct Wanted {
 }
 
 struct Running {
-    wanted: Wanted,
+    settings: CheckSettings,
     number: u64,
-    said: Said,
+    status: CheckState,
     task: AbortHandle,
 }
 
@@ -60,7 +60,7 @@ struct Running {
 type Suspended = BTreeSet<Name>;
 
 pub(super) struct Checks {
-    running: BTreeMap<Place, Running>,
+    running: BTreeMap<CheckId, Running>,
     /// The number of check tasks started so far.
     started: u64,
     suspended: watch::Sender<Suspended>,
@@ -70,7 +70,7 @@ pub(super) struct Checks {
 /// What all check tasks share.
 #[derive(Clone)]
 struct Shared {
-    tell: mpsc::Sender<Heard>,
+    reports: mpsc::Sender<CheckReport>,
     numbers: watch::Receiver<Numbers>,
     sources: Sources,
     sockets: Arc<Semaphore>,
@@ -78,7 +78,7 @@ struct Shared {
 
 impl Checks {
     pub(super) fn new(
-        reports: mpsc::Sender<Heard>,
+        reports: mpsc::Sender<CheckReport>,
         numbers: watch::Receiver<Numbers>,
         sources: Sources,
         sockets: usize,
@@ -88,7 +88,7 @@ impl Checks {
             started: 0,
             suspended: watch::Sender::default(),
             shared: Shared {
-                tell: reports,
+                reports,
                 numbers,
                 sources,
                 sockets: Arc::new(Semaphore::new(sockets)),
@@ -98,17 +98,18 @@ impl Checks {
 
     /// Reconciles the checks of the virtual servers in `names`. `config` is an excerpt of the
     /// configuration that contains only these virtual servers.
-    pub(super) fn follow(&mut self, names: &BTreeSet<Name>, config: &Config) {
+    pub(super) fn reconcile(&mut self, names: &BTreeSet<Name>, config: &Config) {
         let wanted = wanted(config);
-        let mut before: BTreeMap<(Name, SocketAddr), Vec<(Wanted, Said)>> = BTreeMap::new();
+        let mut before: BTreeMap<(Name, SocketAddr), Vec<(CheckSettings, CheckState)>> =
+            BTreeMap::new();
         for name in names {
             let (first, last) = RealName::all_of(name).into_inner();
             let places =
                 (name.clone(), first.address, 0)..=(name.clone(), last.address, usize::MAX);
             let outdated = self.running.extract_if(places, |place, running| {
                 let said = before.entry((name.clone(), place.1)).or_default();
-                said.push((running.wanted.clone(), running.said));
-                wanted.get(place) != Some(&running.wanted)
+                said.push((running.settings.clone(), running.status));
+                wanted.get(place) != Some(&running.settings)
             });
             outdated.for_each(|(_, running)| running.task.abort());
         }
@@ -120,32 +121,38 @@ impl Checks {
             let known = before.get(&(place.0.clone(), place.1));
             let verdict = known.and_then(|known| inherited(&wanted, known));
             self.begin(place, wanted, verdict, begin_at);
-            begin_at = begin_at.after(BEGIN_APART);
+            begin_at = begin_at.after(START_STAGGER);
         }
     }
 
-    fn begin(&mut self, place: Place, wanted: Wanted, verdict: Option<Verdict>, at: BootNanos) {
+    fn begin(
+        &mut self,
+        place: CheckId,
+        wanted: CheckSettings,
+        verdict: Option<Verdict>,
+        at: BootNanos,
+    ) {
         let spread = rand::random();
-        let (check, alpha) = (method::plain(&wanted.check), wanted.alpha);
+        let (check, alpha) = (method::normalize(&wanted.check), wanted.alpha);
         let checker = match verdict {
             Some(verdict) => Checker::continuing(&check, alpha, verdict, spread, at),
             None => Checker::new(&check, alpha, spread, at),
         };
-        let said = Said::from(&checker);
+        let said = CheckState::from(&checker);
         self.started += 1;
         let number = self.started;
-        let check_task = One {
+        let check_task = CheckTask {
             method: Method::new(&wanted, place.1, &self.shared.sources),
             log_all: check.log_all_failures,
-            place: place.clone(),
+            id: place.clone(),
             number,
             checker,
-            hindered: false,
+            cannot_probe: false,
             suspended: wanted.ha_suspend.then(|| self.suspended.subscribe()),
             shared: self.shared.clone(),
         };
         let task = tokio::spawn(check_task.run()).abort_handle();
-        self.running.insert(place, Running { wanted, number, said, task });
+        self.running.insert(place, Running { settings: wanted, number, status: said, task });
     }
 
     /// For each virtual server in `names`, pauses its checks if it is in `paused`, or else resumes
@@ -165,20 +172,18 @@ impl Checks {
     }
 
     /// Records a report, and returns the real server concerned. `None` if the check was replaced.
-    pub(super) fn hear(&mut self, report: Heard) -> Option<RealName> {
-        let running = self
-            .running
-            .get_mut(&report.place)
-            .filter(|running| running.number == report.number)?;
-        running.said = report.said;
-        let ((service, protocol), address, _) = report.place;
+    pub(super) fn handle_report(&mut self, report: CheckReport) -> Option<RealName> {
+        let running =
+            self.running.get_mut(&report.id).filter(|running| running.number == report.number)?;
+        running.status = report.status;
+        let ((service, protocol), address, _) = report.id;
         Some(RealName { service, protocol, address })
     }
 
     pub(super) fn finding(&self, server: &VirtualServer, real: &RealServer) -> Finding {
         let place = |index| (server.key(), real.address, index);
         let mine = self.running.range(place(0)..=place(usize::MAX));
-        Finding::of(mine.map(|(_, running)| running.said))
+        Finding::of(mine.map(|(_, running)| running.status))
     }
 
     pub(super) fn findings(&self, config: &Config) -> Findings {
@@ -194,13 +199,13 @@ impl Checks {
 /// The initial verdict of a new check, taken from the real server's previous checks. If there was
 /// an identical check (say, the list was reordered), its verdict is used. Otherwise the verdicts of
 /// all previous checks are combined.
-fn inherited(wanted: &Wanted, known: &[(Wanted, Said)]) -> Option<Verdict> {
+fn inherited(wanted: &CheckSettings, known: &[(CheckSettings, CheckState)]) -> Option<Verdict> {
     let same = known.iter().find(|(previous, _)| previous == wanted);
     let said = same.map_or(known, std::slice::from_ref);
     Finding::of(said.iter().map(|(_, said)| *said)).verdict
 }
 
-fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
+fn wanted(config: &Config) -> BTreeMap<CheckId, CheckSettings> {
     let mut wanted = BTreeMap::new();
     for server in &config.virtual_servers {
         for real in &server.real_servers {
@@ -224,7 +229,7 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
                     | CheckKind::Udp(_)
                     | CheckKind::Ping => {}
                 }
-                let settings = Wanted {
+                let settings = CheckSettings {
                     check: check.clone(),
                     virtualhost: virtualhost.cloned(),
                     alpha: is_alpha(server, real, check),
@@ -240,20 +245,20 @@ fn wanted(config: &Config) -> BTreeMap<Place, Wanted> {
 }
 
 /// The task of one health check. Runs until it is aborted.
-struct One {
+struct CheckTask {
     method: Method,
     log_all: bool,
-    place: Place,
+    id: CheckId,
     number: u64,
     checker: Checker,
     /// The last probe could not run because of a local problem.
-    hindered: bool,
+    cannot_probe: bool,
     /// The set of paused virtual servers. Present only with `ha_suspend`.
     suspended: Option<watch::Receiver<Suspended>>,
     shared: Shared,
 }
 
-impl One {
+impl CheckTask {
     /// Probes in a loop, and reports the first result and every change.
     async fn run(mut self) {
         loop {
@@ -269,21 +274,22 @@ impl One {
                 }
                 () = changed(&mut self.suspended) => continue,
             }
-            let Some(outcome) = self.ask().await else { return };
-            let first = !self.checker.has_asked();
-            let changed = self.checker.handle_answer(outcome.answer(), boot_now());
+            let Some(outcome) = self.probe().await else { return };
+            let first = !self.checker.has_probed();
+            let changed = self.checker.handle_result(outcome.answer(), boot_now());
             self.log(&outcome, changed);
-            let hindered = self.is_hindered_anew(&outcome);
+            let hindered = self.note_local_failure(&outcome);
             if !changed && !hindered && !first {
                 continue;
             }
-            let said = Said::from(&self.checker);
+            let said = CheckState::from(&self.checker);
             let why = match outcome {
                 Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
                 Outcome::Passed(_) => None,
             };
-            let report = Heard { place: self.place.clone(), number: self.number, said, why };
-            if self.shared.tell.send(report).await.is_err() {
+            let report =
+                CheckReport { id: self.id.clone(), number: self.number, status: said, why };
+            if self.shared.reports.send(report).await.is_err() {
                 return;
             }
         }
@@ -291,17 +297,17 @@ impl One {
 
     /// Returns true if this is the first probe that could not run, and logs the problem. The check
     /// keeps its verdict meanwhile.
-    fn is_hindered_anew(&mut self, outcome: &Outcome) -> bool {
-        let ((service, _), real, _) = &self.place;
-        match (outcome, self.hindered) {
+    fn note_local_failure(&mut self, outcome: &Outcome) -> bool {
+        let ((service, _), real, _) = &self.id;
+        match (outcome, self.cannot_probe) {
             (Outcome::Unknown(why), false) => {
                 tracing::warn!("can't run a health check of {real} for {service}: {why}");
-                self.hindered = true;
+                self.cannot_probe = true;
                 true
             }
             (Outcome::Passed(_) | Outcome::Failed(_), true) => {
                 tracing::info!("the health check of {real} for {service} is running again");
-                self.hindered = false;
+                self.cannot_probe = false;
                 false
             }
             (Outcome::Unknown(_), true) | (Outcome::Passed(_) | Outcome::Failed(_), false) => false,
@@ -309,24 +315,24 @@ impl One {
     }
 
     fn is_suspended(&mut self) -> bool {
-        let name = &self.place.0;
+        let name = &self.id.0;
         self.suspended.as_mut().is_some_and(|all| all.borrow_and_update().contains(name))
     }
 
     /// Probes once. `None` if the thread is ending.
-    async fn ask(&mut self) -> Option<Outcome> {
+    async fn probe(&mut self) -> Option<Outcome> {
         let socket = match self.method.has_socket() {
             true => Some(self.shared.sockets.acquire().await.ok()?),
             false => None,
         };
         let numbers = self.shared.numbers.borrow_and_update().clone();
-        let outcome = self.method.ask(&numbers).await;
+        let outcome = self.method.probe(&numbers).await;
         drop(socket);
         Some(outcome)
     }
 
     fn log(&self, outcome: &Outcome, changed: bool) {
-        let ((service, _), real, _) = &self.place;
+        let ((service, _), real, _) = &self.id;
         match outcome {
             Outcome::Passed(Effect::None) if changed => tracing::info!("{real} of {service} is up"),
             Outcome::Passed(Effect::Set(weight)) if changed => {

@@ -19,7 +19,7 @@ use super::method::Outcome;
 const FAULT: i64 = i32::MIN as i64;
 
 /// The check's outcome when `file` contains `number`.
-pub(super) fn judge(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome {
+pub(super) fn evaluate(check: &FileCheck, file: &TrackFile, number: i64) -> Outcome {
     let name = &check.track_file;
     let (weight, reverse) = weight(check, file);
     if weight == 0 {
@@ -67,7 +67,7 @@ mod tests {
         let check = FileCheck { track_file: "load".to_owned(), weight: weight(check) };
         let path = "/f".to_owned();
         let file = TrackFile { file: path, weight: weight(file), init: None, overwrite: false };
-        judge(&check, &file, number)
+        evaluate(&check, &file, number)
     }
 
     fn failed(why: &str) -> Outcome {

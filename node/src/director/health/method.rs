@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::checker::{Answer, Effect};
-use leasehold_dataplane::health::{Elsewhere, Prober};
+use leasehold_dataplane::checker::{Effect, ProbeResult};
+use leasehold_dataplane::health::{LocalCheck, Prober};
 use leasehold_model::{Check, FileCheck, TrackFile};
 
-use super::checks::Wanted;
+use super::checks::CheckSettings;
 use super::{file, misc};
 use crate::director::tracking::Numbers;
 
@@ -22,11 +22,11 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    pub(super) fn answer(&self) -> Answer {
+    pub(super) fn answer(&self) -> ProbeResult {
         match self {
-            Self::Passed(effect) => Answer::Passed(*effect),
-            Self::Failed(_) => Answer::Failed,
-            Self::Unknown(_) => Answer::Unknown,
+            Self::Passed(effect) => ProbeResult::Passed(*effect),
+            Self::Failed(_) => ProbeResult::Failed,
+            Self::Unknown(_) => ProbeResult::Unknown,
         }
     }
 }
@@ -39,11 +39,11 @@ pub(super) enum Method {
 }
 
 impl Method {
-    pub(super) fn new(wanted: &Wanted, real: SocketAddr, sources: &Sources) -> Self {
-        let Wanted { check, virtualhost, alerts, file, .. } = wanted;
+    pub(super) fn new(wanted: &CheckSettings, real: SocketAddr, sources: &Sources) -> Self {
+        let CheckSettings { check, virtualhost, alerts, file, .. } = wanted;
         match Prober::new(check, real, virtualhost.as_deref()) {
             Ok(prober) => Self::Network(Box::new(prober.with_sources(sources))),
-            Err(Elsewhere::Program(misc_check)) => {
+            Err(LocalCheck::Program(misc_check)) => {
                 let alerts = alerts.clone().unwrap_or_default();
                 Self::Program(Box::new(misc::Program::new(
                     misc_check,
@@ -51,7 +51,7 @@ impl Method {
                     &alerts,
                 )))
             }
-            Err(Elsewhere::File(file_check)) => {
+            Err(LocalCheck::File(file_check)) => {
                 Self::File(file_check.clone(), file.clone().map(Box::new))
             }
         }
@@ -72,18 +72,18 @@ impl Method {
         }
     }
 
-    pub(super) async fn ask(&mut self, numbers: &Numbers) -> Outcome {
+    pub(super) async fn probe(&mut self, numbers: &Numbers) -> Outcome {
         match self {
-            Self::Network(prober) => match prober.ask().await {
+            Self::Network(prober) => match prober.probe().await {
                 Ok(()) => Outcome::Passed(Effect::None),
                 Err(error) if error.is_verdict() => Outcome::Failed(error.to_string()),
                 Err(error) => Outcome::Unknown(error.to_string()),
             },
-            Self::Program(program) => program.ask().await,
+            Self::Program(program) => program.probe().await,
             Self::File(check, file) => {
                 let number = numbers.get(&check.track_file).copied();
                 match file.as_deref().zip(number) {
-                    Some((file, number)) => file::judge(check, file, number),
+                    Some((file, number)) => file::evaluate(check, file, number),
                     None => {
                         Outcome::Unknown(format!("file {} has not been read yet", check.track_file))
                     }
@@ -95,7 +95,7 @@ impl Method {
 
 /// Disables retries, rise and warmup for file checks, since reading the file again would give the
 /// same result.
-pub(super) fn plain(check: &Check) -> Check {
+pub(super) fn normalize(check: &Check) -> Check {
     match check.kind.file() {
         Some(_) => Check { retry: 0, rise: 1, warmup_ms: Some(0), ..check.clone() },
         None => check.clone(),

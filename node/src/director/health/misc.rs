@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::method::Outcome;
-use crate::director::script::{Ended, Job, Leftover, Turn, WordsError, run_check};
+use crate::director::script::{Ended, Job, Leftover, RunResult, WordsError, run_check};
 
 /// Limits concurrent starts of check programs. Other scripts have their own semaphores, so starts
 /// that hang here don't delay them.
@@ -25,8 +25,8 @@ static STARTING: Semaphore = Semaphore::const_new(64);
 /// Limits the programs that run at once. A check waits for a permit for up to its timeout, and then
 /// has its full timeout to run. The permit of an unkillable program is released, or other checks
 /// would wait for it for ever.
-static RUNNING: Semaphore = Semaphore::const_new(RUN);
-const RUN: usize = 256;
+static RUNNING: Semaphore = Semaphore::const_new(MAX_RUNNING);
+const MAX_RUNNING: usize = 256;
 
 /// The program of one check, which runs once per probe.
 pub(super) struct Program {
@@ -35,7 +35,7 @@ pub(super) struct Program {
     running: &'static Semaphore,
     /// The previous run and its outcome, if that run could not be killed. No new run starts until
     /// it has exited.
-    left: Option<(Leftover, Outcome)>,
+    leftover: Option<(Leftover, Outcome)>,
 }
 
 impl Program {
@@ -44,38 +44,38 @@ impl Program {
         let limit = check.timeout_ms.unwrap_or(delay_loop_ms).max(1);
         let limit = Duration::from_millis(u64::from(limit));
         let job = Job::new(&check.script, alerts, Vec::new(), limit);
-        Self { job, dynamic: check.dynamic, running: &RUNNING, left: None }
+        Self { job, dynamic: check.dynamic, running: &RUNNING, leftover: None }
     }
 
     /// Runs the program once, until it exits or times out. Dropping the future kills it.
-    pub(super) async fn ask(&mut self) -> Outcome {
+    pub(super) async fn probe(&mut self) -> Outcome {
         let job = match &self.job {
             Ok(job) => job.clone(),
             Err(error) => return Outcome::Unknown(error.to_string()),
         };
-        if let Some((left, outcome)) = &mut self.left {
+        if let Some((left, outcome)) = &mut self.leftover {
             if timeout(job.timeout, left).await.is_err() {
                 return outcome.clone();
             }
-            self.left = None;
+            self.leftover = None;
         }
         let Ok(permit) = timeout(job.timeout, self.running.acquire()).await else {
             return Outcome::Unknown(format!(
-                "the limit of {RUN} running check programs is already reached"
+                "the limit of {MAX_RUNNING} running check programs is already reached"
             ));
         };
-        let Turn { ended, details, left } = run_check(job, &STARTING).await;
+        let RunResult { ended, details, leftover: left } = run_check(job, &STARTING).await;
         drop(permit);
-        let outcome = match judge(ended, self.dynamic) {
+        let outcome = match evaluate(ended, self.dynamic) {
             Outcome::Failed(why) => Outcome::Failed(why + &details),
             outcome @ (Outcome::Passed(_) | Outcome::Unknown(_)) => outcome,
         };
-        self.left = left.map(|left| (left, outcome.clone()));
+        self.leftover = left.map(|left| (left, outcome.clone()));
         outcome
     }
 }
 
-fn judge(ended: Ended, dynamic: bool) -> Outcome {
+fn evaluate(ended: Ended, dynamic: bool) -> Outcome {
     match &ended {
         Ended::Exited(0) => Outcome::Passed(Effect::None),
         Ended::Exited(status) => {

@@ -3,12 +3,12 @@
 //! A new holder therefore has results at once. Nothing here can delay a lease renewal: probes are
 //! tasks of this thread, programs are separate processes, and the tracking thread reads the files.
 
+mod change_reporter;
 mod checks;
 mod file;
 mod method;
 mod misc;
 pub(crate) mod summary;
-mod telling;
 #[cfg(test)]
 mod tests;
 
@@ -30,16 +30,16 @@ use crate::director::notify::ServerChangeSender;
 use crate::director::tracking::Numbers;
 use crate::support::paced::Paced;
 use crate::support::wake;
-use checks::{Checks, Heard};
+use change_reporter::{ChangeReporter, HealthSnapshot};
+use checks::{CheckReport, Checks};
 use summary::Reasons;
-use telling::{Look, Telling};
 
 /// The maximum number of concurrent probes. Each needs a socket, and the daemon needs sockets for
 /// other work too.
-pub(crate) const AT_ONCE: usize = 4096;
+pub(crate) const MAX_CONCURRENT_PROBES: usize = 4096;
 
 /// The capacity of the result queue. When it is full, checks delay their next probe.
-const ANSWERS: usize = 1024;
+const REPORT_QUEUE_CAPACITY: usize = 1024;
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
@@ -60,7 +60,7 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let (sender, mut reports) = mpsc::channel(ANSWERS);
+    let (sender, mut reports) = mpsc::channel(REPORT_QUEUE_CAPACITY);
     let Inputs {
         mut state,
         mut open,
@@ -78,7 +78,7 @@ pub(crate) async fn run(inputs: Inputs) {
         config: Arc::default(),
         overrides: Arc::default(),
         groups: Arc::default(),
-        telling: Telling::new(server_changes),
+        reporter: ChangeReporter::new(server_changes),
         health,
         reasons,
     };
@@ -101,8 +101,8 @@ pub(crate) async fn run(inputs: Inputs) {
                 let state = state.borrow_and_update().clone();
                 thread.handle_state(&state);
             }
-            () = wake::at_boot(held_until) => thread.let_go(),
-            Some(report) = reports.recv() => thread.hear(report),
+            () = wake::at_boot(held_until) => thread.handle_hold_down_end(),
+            Some(report) = reports.recv() => thread.handle_report(report),
         }
     }
 }
@@ -113,7 +113,7 @@ struct Thread {
     config: Arc<Config>,
     overrides: Arc<Overrides>,
     groups: Arc<BTreeMap<String, GroupId>>,
-    telling: Telling,
+    reporter: ChangeReporter,
     health: watch::Sender<Health>,
     reasons: watch::Sender<Reasons>,
 }
@@ -130,7 +130,7 @@ impl Thread {
             let names: BTreeSet<_> = overridden_since(&self.overrides, &overrides).collect();
             let excerpt = self.config.excerpt(&names);
             self.health.send_modify(|health| health.handle_overrides(&excerpt, &self.overrides));
-            self.tell_of(&excerpt);
+            self.report_changes(&excerpt);
         }
     }
 
@@ -146,8 +146,8 @@ impl Thread {
         let removed = names.iter().filter(|name| excerpt.virtual_servers.get(name).is_none());
         let removed = removed.cloned().collect();
 
-        self.checks.follow(&names, &excerpt);
-        let paused = suspended(&excerpt, &self.groups, &self.telling.open());
+        self.checks.reconcile(&names, &excerpt);
+        let paused = suspended(&excerpt, &self.groups, &self.reporter.open());
         self.checks.suspend(&names, &paused);
         let findings = self.checks.findings(&excerpt);
         self.reasons.send_modify(|all| {
@@ -162,38 +162,43 @@ impl Thread {
             health.handle_removed(&removed);
             health.handle_config(&excerpt, &findings, &self.overrides, boot_now());
         });
-        self.telling.handle_removed(&removed);
-        self.telling.handle_config(&excerpt, &self.groups);
-        self.tell_of(&excerpt);
+        self.reporter.handle_removed(&removed);
+        self.reporter.handle_config(&excerpt, &self.groups);
+        self.report_changes(&excerpt);
     }
 
     fn handle_open(&mut self, open: &OpenLeases) {
-        if self.tell(|reporter, snapshot| reporter.handle_open(snapshot, open)) {
+        if self.with_reporter(|reporter, snapshot| reporter.handle_open(snapshot, open)) {
             let pausing = self.config.virtual_servers.iter().filter(|server| server.ha_suspend);
-            let paused = suspended(&self.config, &self.groups, &self.telling.open());
+            let paused = suspended(&self.config, &self.groups, &self.reporter.open());
             self.checks.suspend(&pausing.map(VirtualServer::key).collect(), &paused);
         }
     }
 
-    fn tell_of(&mut self, excerpt: &Config) {
-        self.tell(|reporter, snapshot| reporter.look(Look { config: excerpt, ..snapshot }));
+    fn report_changes(&mut self, excerpt: &Config) {
+        self.with_reporter(|reporter, snapshot| {
+            reporter.report_all(HealthSnapshot { config: excerpt, ..snapshot })
+        });
     }
 
-    fn tell<T>(&mut self, report: impl FnOnce(&mut Telling, Look<'_>) -> T) -> T {
+    fn with_reporter<T>(
+        &mut self,
+        report: impl FnOnce(&mut ChangeReporter, HealthSnapshot<'_>) -> T,
+    ) -> T {
         let (health, reasons) = (self.health.borrow(), self.reasons.borrow());
-        let snapshot = Look {
+        let snapshot = HealthSnapshot {
             config: &self.config,
             groups: &self.groups,
             health: &health,
             overrides: &self.overrides,
             reasons: &reasons,
         };
-        report(&mut self.telling, snapshot)
+        report(&mut self.reporter, snapshot)
     }
 
-    fn hear(&mut self, report: Heard) {
+    fn handle_report(&mut self, report: CheckReport) {
         let why = report.why.clone();
-        let Some(name) = self.checks.hear(report) else { return };
+        let Some(name) = self.checks.handle_report(report) else { return };
         let config = self.config.clone();
         let Some((server, real)) = config.real_server(&name) else { return };
         // Publish the reason before the verdict, because a reader of the verdict looks up the
@@ -206,18 +211,20 @@ impl Thread {
             health.handle_finding(server, real, finding, &self.overrides, boot_now())
         });
         if changed {
-            self.tell(|reporter, snapshot| reporter.look_at_one(snapshot, server, real));
+            self.with_reporter(|reporter, snapshot| {
+                reporter.report_real_server(snapshot, server, real)
+            });
         }
     }
 
     /// Re-evaluates the real servers whose hold-down time has expired.
-    fn let_go(&mut self) {
+    fn handle_hold_down_end(&mut self) {
         let mut names = BTreeSet::new();
         self.health.send_if_modified(|health| {
             names = health.handle_timeout(&self.config, &self.overrides, boot_now());
             !names.is_empty()
         });
-        self.tell_of(&self.config.excerpt(&names));
+        self.report_changes(&self.config.excerpt(&names));
     }
 }
 
@@ -231,5 +238,5 @@ pub(crate) fn socket_limit() -> anyhow::Result<usize> {
         Err(_) => soft,
     };
     let quarter = usize::try_from(limit / 4).unwrap_or(usize::MAX);
-    Ok(quarter.clamp(1, AT_ONCE))
+    Ok(quarter.clamp(1, MAX_CONCURRENT_PROBES))
 }

@@ -19,7 +19,7 @@ use crate::support::paced::Paced;
 pub(crate) type Reasons = BTreeMap<RealName, String>;
 
 /// The minimum time between two reports.
-const REPORT_APART: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
@@ -60,7 +60,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
             differs
         });
         // Changes during the pause go into the next report.
-        tokio::time::sleep(REPORT_APART).await;
+        tokio::time::sleep(REPORT_INTERVAL).await;
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
         let ((), lasted, (count, last)) = tokio::join!(thread, flap, listen);
         assert_eq!(last.as_ref().map(|down| down.named.len()), Some(1));
         assert_eq!(*shown.borrow(), last);
-        let most = lasted.as_millis() / REPORT_APART.as_millis() + 2;
+        let most = lasted.as_millis() / REPORT_INTERVAL.as_millis() + 2;
         assert!((1..=most).contains(&count), "{count} reports in {lasted:?}");
     }
 }

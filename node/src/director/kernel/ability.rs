@@ -13,13 +13,13 @@ use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
 use tokio::time::Instant;
 
-use super::lookout::{changed, unheard};
 use super::obstacles::{Machine, obstacles};
+use super::pending_work::{changed, to_reannounce};
 use super::{KernelThread, is_among};
 
 /// The maximum number of this machine's own addresses in a report. Every renewal carries the
 /// report.
-const OWN_NAMED: usize = 32;
+const MAX_OWN_ADDRESSES: usize = 32;
 
 /// By instance: the result of its bind probe.
 type Outcomes = BTreeMap<String, Result<(), String>>;
@@ -46,11 +46,11 @@ impl KernelThread {
         let mut groups = BTreeSet::new();
         for (binding, why) in lost {
             if let Some(name) = homes.get(&binding.vip()) {
-                self.unable.handle_lease(name, &state.config, why, now);
+                self.probes.handle_lease_failure(name, &state.config, why, now);
             }
             groups.insert(binding.group);
         }
-        self.tell_ability();
+        self.report_eligibility();
         self.surrender(groups);
     }
 
@@ -66,9 +66,9 @@ impl KernelThread {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
         for (name, _) in groups.filter(|(_, group)| !desired.open.contains_key(group)) {
-            self.unable.handle_lease(name, config, why, Instant::now());
+            self.probes.handle_lease_failure(name, config, why, Instant::now());
         }
-        self.tell_ability();
+        self.report_eligibility();
     }
 
     /// Records which VIPs other nodes' fences drop on this machine, and surrenders their leases.
@@ -78,7 +78,7 @@ impl KernelThread {
             tracing::error!("{why}");
         }
         self.fenced = fenced;
-        self.tell_ability();
+        self.report_eligibility();
         let lost = {
             let desired = self.desired.borrow();
             let lost =
@@ -108,27 +108,27 @@ impl KernelThread {
                 macvlan.is_some_and(|macvlan| changed_links.contains(&macvlan.name))
                     || !interfaces(instance, &self.name).is_disjoint(&changed_links)
             };
-            self.unable.handle_change(concerns, Instant::now());
+            self.probes.handle_change(concerns, Instant::now());
         }
-        let unheard = unheard(&self.links, &links);
+        let unheard = to_reannounce(&self.links, &links);
         self.links = links;
         Ok(unheard)
     }
 
     /// Reports to the leader which instances this director can't serve, and this machine's own
     /// addresses.
-    pub(super) fn tell_ability(&mut self) {
+    pub(super) fn report_eligibility(&mut self) {
         let (state, is_known) = {
             let desired = self.desired.borrow();
             (desired.state.clone(), desired.serial > 0)
         };
         let (config, now) = (&state.config, Instant::now());
-        let before = std::mem::replace(&mut self.judged, is_known.then(|| config.clone()));
+        let before = std::mem::replace(&mut self.checked_config, is_known.then(|| config.clone()));
         // Bind probes need the BPF fence. Without it, the probed addresses would reply to clients.
         if is_known && before.is_none() && self.kernel.fence.is_some() {
-            self.unable.handle_start(config, now);
+            self.probes.handle_start(config, now);
         }
-        self.look_at_arp(&state);
+        self.reconcile_arp_ignore(&state);
         let theirs = self.links.iter().filter(|(_, link)| !link.ours);
         let machine = Machine {
             name: &self.name,
@@ -138,7 +138,7 @@ impl KernelThread {
             fenced: &self.fenced,
         };
         let mut unable = obstacles(config, &machine);
-        self.unable.handle_config(config, now);
+        self.probes.handle_config(config, now);
         // Read the latest state, because `Desired` is not updated when another director's lease
         // changes.
         let newest = self.state.borrow().clone();
@@ -152,14 +152,14 @@ impl KernelThread {
                     lease.holder.is_none() && !is_left_to_others(instance, lease)
                 })
         };
-        self.unable.handle_unheld(is_unheld, now);
+        self.probes.handle_unheld(is_unheld, now);
         let is_served = |group: &GroupId| self.taken.contains_key(group);
         let served = state.groups.iter().filter(|(_, group)| is_served(group));
-        for (name, _) in served.filter(|_| self.carried_out.is_some()) {
-            self.unable.handle_served(name);
+        for (name, _) in served.filter(|_| self.applied.is_some()) {
+            self.probes.handle_served(name);
         }
-        let untried = &self.unable.untried() | &self.uncleared(config);
-        for (name, why) in self.unable.list() {
+        let untried = &self.probes.unprobed() | &self.uncleared(config);
+        for (name, why) in self.probes.list() {
             unable.entry(name.clone()).or_insert_with(|| why.clone());
         }
         let own = self.kernel.own().iter().copied();
@@ -175,7 +175,8 @@ impl KernelThread {
             );
         }
         self.own_vips = vips.iter().copied().collect();
-        let own: BTreeSet<IpAddr> = vips.into_iter().chain(non_vips).take(OWN_NAMED).collect();
+        let own: BTreeSet<IpAddr> =
+            vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
         self.eligibility.send_if_modified(|eligibility| {
             let differs = eligibility.unable != unable
                 || eligibility.untried != untried
@@ -188,7 +189,7 @@ impl KernelThread {
 
     /// Runs the bind probes that are due: binds the VIPs behind the closed fence, then unbinds
     /// them.
-    pub(super) async fn try_out(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn run_bind_probes(&mut self) -> anyhow::Result<()> {
         let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
         let can_try = |name: &String| {
             let instance = config.instances.get(name);
@@ -200,30 +201,30 @@ impl KernelThread {
             })
         };
         let (due, later): (Vec<String>, Vec<String>) =
-            self.unable.due(now).into_iter().partition(can_try);
+            self.probes.due(now).into_iter().partition(can_try);
         for name in later {
-            self.unable.postpone(&name, now);
+            self.probes.postpone(&name, now);
         }
         if due.is_empty() {
             return Ok(());
         }
-        let mut outcomes = self.attempt(&due).await?;
+        let mut outcomes = self.probe_bind(&due).await?;
         for name in due {
             let Some(outcome) = outcomes.remove(&name) else {
-                self.unable.postpone(&name, now);
+                self.probes.postpone(&name, now);
                 continue;
             };
             match &outcome {
                 Ok(()) => tracing::info!("bind probe passed: this director can serve {name}"),
-                Err(why) if self.unable.why(&name) == Some(why) => {}
+                Err(why) if self.probes.why(&name) == Some(why) => {}
                 Err(why) => {
                     tracing::info!("bind probe failed: this director can't serve {name} yet: {why}")
                 }
             }
-            self.unable.handle_try(&name, &config, outcome, Instant::now());
+            self.probes.handle_probe(&name, &config, outcome, Instant::now());
         }
         self.pass().await?;
-        self.tell_ability();
+        self.report_eligibility();
         Ok(())
     }
 
@@ -231,19 +232,19 @@ impl KernelThread {
     ///
     /// An instance gets no result if its lease is open but an address is not bound yet. No instance
     /// gets a result if the fence already reflects a newer desired state than this thread has seen.
-    async fn attempt(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
+    async fn probe_bind(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
         let desired = self.desired.borrow().clone();
         let state = &desired.state;
         if self.kernel.fence.is_none() {
             // Without the fence, a probed VIP would reply to clients. Use the result of the last
             // reconcile pass instead of a probe.
             let why = "addresses can't be bound or unbound";
-            let outcome = self.carried_out.as_ref().map(drop).ok_or_else(|| why.to_owned());
+            let outcome = self.applied.as_ref().map(drop).ok_or_else(|| why.to_owned());
             return Ok(names.iter().map(|name| (name.clone(), outcome.clone())).collect());
         }
         let retiring: BTreeSet<IpAddr> =
             state.retiring.iter().map(|entry| entry.vip.address).collect();
-        let (mut tried, untried) = (Vec::new(), self.unable.untried());
+        let (mut tried, untried) = (Vec::new(), self.probes.unprobed());
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };

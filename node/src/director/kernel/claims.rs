@@ -17,18 +17,18 @@ use tokio::sync::watch;
 
 pub(super) struct Claims {
     /// The VIPs that the other program has bound, published to the vrrp thread.
-    told: watch::Sender<BTreeSet<IpAddr>>,
+    published: watch::Sender<BTreeSet<IpAddr>>,
     /// The VIPs that the other program has bound and that the fence does not block.
     free: BTreeSet<IpAddr>,
 }
 
 impl Claims {
     pub(super) fn new(published: watch::Sender<BTreeSet<IpAddr>>) -> Self {
-        Self { told: published, free: BTreeSet::new() }
+        Self { published, free: BTreeSet::new() }
     }
 
     /// Removes the VIPs that another program has bound from the desired state, and publishes them.
-    pub(super) async fn leave(&mut self, desired: &mut Desired, kernel: &Kernel) {
+    pub(super) async fn exclude_claimed(&mut self, desired: &mut Desired, kernel: &Kernel) {
         let instances = desired.state.config.instances.values().filter(|instance| yields(instance));
         let vips: BTreeSet<IpAddr> =
             instances.flat_map(Instance::vips).map(|vip| vip.address).collect();
@@ -59,7 +59,7 @@ impl Claims {
             Arc::make_mut(&mut desired.owned).remove(vip);
         }
         let claimed = bound.iter().map(|entry| entry.address).collect();
-        self.told.send_if_modified(|published| {
+        self.published.send_if_modified(|published| {
             let differs = *published != claimed;
             *published = claimed;
             differs
@@ -67,7 +67,7 @@ impl Claims {
     }
 
     /// Whether `event` is the removal of a VIP that the other program had bound.
-    pub(super) fn ends_with(&self, event: &Event) -> bool {
-        matches!(event, Event::AddressRemoved { address } if self.told.borrow().contains(address))
+    pub(super) fn is_released_by(&self, event: &Event) -> bool {
+        matches!(event, Event::AddressRemoved { address } if self.published.borrow().contains(address))
     }
 }

@@ -22,7 +22,7 @@ impl KernelThread {
             if self.bound.contains(&binding.vip()) {
                 return !clearance.is_in_use(interface, binding.address);
             }
-            !self.links.get(interface).is_some_and(|link| link.up && link.carries_greetings())
+            !self.links.get(interface).is_some_and(|link| link.up && link.carries_hellos())
                 || clearance.allows(interface, binding.address)
         });
     }
@@ -34,7 +34,7 @@ impl KernelThread {
         let is_uncleared = |instance: &Instance| {
             instance.vips().any(|vip| {
                 let interface = instance.interface_of(vip, &self.name);
-                self.links.get(interface).is_some_and(Link::carries_greetings)
+                self.links.get(interface).is_some_and(Link::carries_hellos)
                     && !clearance.allows(interface, vip.address)
             })
         };

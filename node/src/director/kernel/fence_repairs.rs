@@ -2,7 +2,7 @@
 //! of it.
 
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
-use leasehold_raft::state::What;
+use leasehold_raft::state::EventKind;
 
 use super::KernelThread;
 
@@ -44,7 +44,7 @@ impl KernelThread {
         }
         for repair in repairs {
             tracing::warn!("{repair}");
-            self.reporter.report(|node| What::Repaired { node, repair });
+            self.reporter.report(|node| EventKind::Repaired { node, repair });
         }
 
         let problem = self.displacements.problem().map(str::to_owned);

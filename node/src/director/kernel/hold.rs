@@ -18,7 +18,7 @@ fn services_within(ttl: Duration) -> Duration {
 /// The minimum time between two reports that a group's services are late. If all directors are
 /// slow, as with a large nftables table, frequent reports would move the VIPs from one director to
 /// the next for ever.
-const REPORTS_APART: Duration = Duration::from_secs(600);
+const LATE_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// New addresses that wait for their services.
 pub(super) struct Hold {
@@ -65,7 +65,7 @@ impl KernelThread {
             "timed out waiting for virtual servers to be programmed, so their VIPs are bound \
              without them"
         );
-        self.reported_late.retain(|_, at| at.elapsed() < REPORTS_APART);
+        self.reported_late.retain(|_, at| at.elapsed() < LATE_REPORT_INTERVAL);
         let groups =
             desired.bindings.iter().filter(|binding| new(binding)).map(|binding| binding.group);
         let groups: BTreeSet<GroupId> =

@@ -5,22 +5,22 @@
 //! traffic, and this thread never opens the fence.
 
 mod ability;
-mod aftercare;
+mod bind_probes;
 mod claims;
 mod clearance;
 mod fence_repairs;
 mod hold;
 pub(crate) mod lifetime;
-mod lookout;
 mod neighbours;
 mod obstacles;
+mod pending_work;
 mod refresh;
 mod routed;
 mod routing;
 mod shared;
+mod subnet_routes;
+mod takeover_checks;
 mod transit;
-mod unable;
-mod way_home;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,25 +38,25 @@ use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::lease::Timing;
-use leasehold_raft::state::{State, What};
+use leasehold_raft::state::{EventKind, State};
 use tokio::sync::{mpsc, watch};
 
 use crate::member::events::Reporter;
 use crate::support::thread::die;
 use crate::support::wake;
-use aftercare::Aftercare;
+use bind_probes::BindProbes;
 use claims::Claims;
 use hold::Hold;
-use lookout::Lookout;
 use neighbours::{announced, taken};
+use pending_work::PendingWork;
 use routing::Router;
+use takeover_checks::TakeoverChecks;
 use transit::JustUnbound;
-use unable::Unable;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
 /// How often to scan for other nodes' fences. They cause no netlink event.
-const OTHERS_EVERY: Duration = Duration::from_secs(5);
+const FENCE_SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The thread's settings and channels.
 pub(crate) struct Inputs {
@@ -110,7 +110,7 @@ struct KernelThread {
     timing: Timing,
     /// The routed VIPs that get a short lifetime, so that their route ends with the lease: see
     /// [`routed`].
-    brief: BTreeSet<Zoned>,
+    short_lived: BTreeSet<Zoned>,
     state: watch::Receiver<Arc<State>>,
     desired: watch::Receiver<Desired>,
     programmed: watch::Sender<u64>,
@@ -128,16 +128,16 @@ struct KernelThread {
     /// The leases that were open in the last pass.
     taken: BTreeMap<GroupId, Epoch>,
     /// The desired state of the last pass, if that pass applied it completely.
-    carried_out: Option<Desired>,
+    applied: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
     /// When this director last reported to the leader that a group's services were late.
     reported_late: BTreeMap<GroupId, tokio::time::Instant>,
     announcements: Announcements,
     /// Instances that could not be served, or that need a bind probe first.
-    unable: Unable,
+    probes: BindProbes,
     /// The configuration last checked for obstacles. `None` until the first one is known.
-    judged: Option<Arc<Config>>,
+    checked_config: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
     /// See [`obstacles::Machine`]. Kept up to date only while an IPv4 VIP is shared.
@@ -151,7 +151,7 @@ struct KernelThread {
     fenced: BTreeMap<Zoned, String>,
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
-    aftercare: Aftercare,
+    checks: TakeoverChecks,
     reporter: Reporter,
 }
 
@@ -168,8 +168,8 @@ impl KernelThread {
             kernel,
             router,
             timing: inputs.timing,
-            brief: BTreeSet::new(),
-            aftercare: Aftercare::new(desired.clone(), pin_dir),
+            short_lived: BTreeSet::new(),
+            checks: TakeoverChecks::new(desired.clone(), pin_dir),
             state: inputs.state,
             desired,
             programmed,
@@ -184,12 +184,12 @@ impl KernelThread {
             bound: BTreeSet::new(),
             just_unbound: JustUnbound::default(),
             taken: BTreeMap::new(),
-            carried_out: None,
+            applied: None,
             hold: None,
             reported_late: BTreeMap::new(),
             announcements: Announcements::default(),
-            unable: Unable::default(),
-            judged: None,
+            probes: BindProbes::default(),
+            checked_config: None,
             links: BTreeMap::new(),
             answers_arp_on: None,
             guarded: BTreeSet::new(),
@@ -206,12 +206,12 @@ impl KernelThread {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut brief = tokio::time::Instant::now();
-        let mut fence_scan = tokio::time::interval(OTHERS_EVERY);
+        let mut fence_scan = tokio::time::interval(FENCE_SCAN_INTERVAL);
         fence_scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut pending = Lookout::default();
+        let mut pending = PendingWork::default();
         // Report unprobed instances before the interfaces, or this node could preempt their
         // holders.
-        self.tell_ability();
+        self.report_eligibility();
         self.report_interfaces().await?;
         let eligibility = self.eligibility.clone();
         // May block: the test for IPVS runs `modprobe`.
@@ -225,57 +225,57 @@ impl KernelThread {
             tokio::select! {
                 biased;
                 // Before all other work: an address whose lifetime is not refreshed expires.
-                () = tokio::time::sleep_until(brief), if !self.brief.is_empty() => {
-                    self.refresh(&self.brief).await;
+                () = tokio::time::sleep_until(brief), if !self.short_lived.is_empty() => {
+                    self.refresh(&self.short_lived).await;
                     // Count from the end of the refresh, or slow refreshes would starve other work.
-                    brief = tokio::time::Instant::now() + self.brief_lifetime() / routed::REFRESHES;
+                    brief = tokio::time::Instant::now() + self.short_lifetime() / routed::REFRESHES;
                 }
                 _ = refresh.tick() => {
-                    if self.follow_timing() {
+                    if self.update_timing() {
                         brief = tokio::time::Instant::now();
                     }
                     // Poll to catch missed events, and removed tcx links, which cause no event.
-                    self.look(true).await?;
+                    self.reconcile_and_report(true).await?;
                     self.refresh_in_slices().await?;
                 }
                 changed = self.desired.changed() => {
                     if changed.is_err() { return Ok(()) }
-                    self.follow().await?;
+                    self.handle_desired().await?;
                 }
                 changed = self.services_ready.changed(), if held.is_some() => {
                     if changed.is_err() { return Ok(()) }
                     self.pass().await?;
                 }
                 () = wake::at(held) => self.pass().await?,
-                Ok(()) = self.clearance.changed() => self.look(false).await?,
+                Ok(()) = self.clearance.changed() => self.reconcile_and_report(false).await?,
                 () = wake::at(self.just_unbound.poll_timeout()) => self.pass().await?,
                 changed = renewed(&mut self.open) => {
                     if changed.is_err() { return Ok(()) }
                     self.refresh(&self.bound).await;
                 }
                 event = changes.next() => {
-                    pending.look |= self.claims.ends_with(&event);
+                    pending.reconcile |= self.claims.is_released_by(&event);
                     let owned = |address: &IpAddr| is_among(&self.desired.borrow().owned, address);
-                    pending.hear(event, &self.bound, owned);
+                    pending.handle_event(event, &self.bound, owned);
                 }
-                () = tokio::task::yield_now(), if pending.look || self.is_attaching => {
-                    let links = std::mem::take(&mut pending).links;
-                    self.look(links).await?;
+                () = tokio::task::yield_now(), if pending.reconcile || self.is_attaching => {
+                    let links = std::mem::take(&mut pending).reread_links;
+                    self.reconcile_and_report(links).await?;
                 }
-                () = wake::at(self.unable.poll_timeout()) => self.try_out().await?,
-                _ = fence_scan.tick() => self.aftercare.look_for_other_fences(),
-                Some(fenced) = self.aftercare.fenced() => self.handle_fenced(fenced),
-                Some(name) = self.reannounce.recv() => self.doubt(&name),
+                () = wake::at(self.probes.poll_timeout()) => self.run_bind_probes().await?,
+                _ = fence_scan.tick() => self.checks.scan_for_other_fences(),
+                Some(fenced) = self.checks.fenced() => self.handle_fenced(fenced),
+                Some(name) = self.reannounce.recv() => self.reannounce_instance(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
             }
         }
     }
 
     /// Reconciles, and updates this node's report. If `links` is set, rereads the interfaces first.
-    async fn look(&mut self, links: bool) -> anyhow::Result<()> {
+    async fn reconcile_and_report(&mut self, links: bool) -> anyhow::Result<()> {
         let unheard = if links { self.report_interfaces().await? } else { BTreeSet::new() };
         self.pass().await?;
-        self.tell_ability();
+        self.report_eligibility();
         // Neighbours on a link that came back may have missed our announcements.
         let desired = self.desired.borrow().clone();
         let stale: Vec<_> = desired
@@ -283,18 +283,20 @@ impl KernelThread {
             .iter()
             .filter(|binding| unheard.contains(&binding.interface))
             .collect();
-        self.announcements.handle_doubt(&announced(&desired.state, &self.name, &stale), boot_now());
+        self.announcements
+            .handle_reannounce(&announced(&desired.state, &self.name, &stale), boot_now());
         Ok(())
     }
 
     /// Another router has advertised this instance: schedules new announcements of its VIPs.
-    fn doubt(&mut self, name: &str) {
+    fn reannounce_instance(&mut self, name: &str) {
         let desired = self.desired.borrow().clone();
         let Some(instance) = desired.state.config.instances.get(name) else { return };
         let theirs: BTreeSet<Zoned> = places(instance, &self.name).map(|(_, vip)| vip).collect();
         let stale: Vec<_> =
             desired.bindings.iter().filter(|binding| theirs.contains(&binding.vip())).collect();
-        self.announcements.handle_doubt(&announced(&desired.state, &self.name, &stale), boot_now());
+        self.announcements
+            .handle_reannounce(&announced(&desired.state, &self.name, &stale), boot_now());
     }
 
     async fn announce_due(&mut self) {
@@ -315,26 +317,27 @@ impl KernelThread {
 
     /// Handles a new desired state. Skips the pass if only virtual servers changed, unless a VIP is
     /// waiting to be removed from the fence: only a pass confirms that the VIP is unbound.
-    async fn follow(&mut self) -> anyhow::Result<()> {
+    async fn handle_desired(&mut self) -> anyhow::Result<()> {
         let serial = {
             let desired = self.desired.borrow_and_update();
-            let seen = |done: &Desired| done.serial >= desired.awaited && done.binds_as(&desired);
-            self.carried_out.as_ref().is_some_and(seen).then_some(desired.serial)
+            let seen =
+                |done: &Desired| done.serial >= desired.awaited && done.has_same_bindings(&desired);
+            self.applied.as_ref().is_some_and(seen).then_some(desired.serial)
         };
         match serial {
             Some(serial) => drop(self.programmed.send_replace(serial)),
             None => self.pass().await?,
         }
-        let judged = self.judged.as_ref().map(Arc::as_ptr);
+        let judged = self.checked_config.as_ref().map(Arc::as_ptr);
         if judged != Some(Arc::as_ptr(&self.desired.borrow().state.config)) {
-            self.tell_ability();
+            self.report_eligibility();
         }
         Ok(())
     }
 
     async fn pass(&mut self) -> anyhow::Result<()> {
         let whole = self.desired.borrow_and_update().clone();
-        self.carried_out = None;
+        self.applied = None;
         let mut desired = whole.clone();
         // Publish the groups before binding: a lease may end before this pass does.
         let wanted: BTreeSet<GroupId> =
@@ -347,10 +350,10 @@ impl KernelThread {
         self.refuse_shared_on_wire(&mut desired);
         self.withhold_uncleared(&mut desired);
         self.hold_back(&mut desired);
-        self.claims.leave(&mut desired, &self.kernel).await;
+        self.claims.exclude_claimed(&mut desired, &self.kernel).await;
         self.router.withdraw(&whole.routing).await;
         // Macvlans come first, so that the fence is attached before anything is bound to them.
-        let failed = self.router.raise(&whole.macvlans).await;
+        let failed = self.router.reconcile_macvlans(&whole.macvlans).await;
         let (stranded, usable): (Vec<Binding>, Vec<Binding>) = desired
             .bindings
             .into_iter()
@@ -382,7 +385,7 @@ impl KernelThread {
                     });
                     groups.len() != before
                 });
-                told(&report, &before, &self.reporter);
+                report_repairs(&report, &before, &self.reporter);
                 self.report_fence_repairs(&report.fence, was_attaching);
                 self.reconcile_transit(&whole);
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
@@ -400,10 +403,10 @@ impl KernelThread {
             }
         };
         self.taken.clone_from(&whole.open);
-        self.brief = routed::brief(&whole.bindings, |binding| self.is_routed(binding));
+        self.short_lived = routed::short_lived(&whole.bindings, |binding| self.is_routed(binding));
         self.announce_taken(added, &desired).await;
-        self.router.lay(&whole.routing, &whole.bindings, &self.bound).await;
-        self.carried_out = whole_done.then_some(whole);
+        self.router.add_missing(&whole.routing, &whole.bindings, &self.bound).await;
+        self.applied = whole_done.then_some(whole);
         Ok(())
     }
 
@@ -417,7 +420,7 @@ impl KernelThread {
         self.announce(&added).await;
         let taken: Vec<_> = added.iter().collect();
         self.announcements.handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
-        self.aftercare.begin(&added, &self.links);
+        self.checks.begin(&added, &self.links);
     }
 
     /// After a failed reconcile: gives up the bindings that are missing, and keeps the rest.
@@ -454,7 +457,7 @@ impl KernelThread {
 }
 
 /// Reports repairs: VIPs in `before` that had to be bound again, and VIPs that were reordered.
-fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
+fn report_repairs(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
     let gone = report.bound.iter().filter(|vip| before.contains(*vip) && !changed(vip));
     for Zoned { address, .. } in gone {
@@ -463,7 +466,7 @@ fn told(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
              again"
         );
         tracing::warn!("{repair}");
-        reporter.report(|node| What::Repaired { node, repair });
+        reporter.report(|node| EventKind::Repaired { node, repair });
     }
     for Zoned { address, .. } in &report.reordered {
         tracing::info!(

@@ -24,17 +24,17 @@ const YIELDS_FOR: Duration = Duration::from_millis(300);
 
 impl KernelThread {
     /// Adopts the timing from the replicated state. Returns true if it changed.
-    pub(super) fn follow_timing(&mut self) -> bool {
+    pub(super) fn update_timing(&mut self) -> bool {
         let timing = self.state.borrow().longest_timing(self.timing);
         std::mem::replace(&mut self.timing, timing) != timing
     }
 
     pub(super) fn valid_lifetime(&self) -> Duration {
-        self.brief_lifetime() + BEYOND_TTL
+        self.short_lifetime() + BEYOND_TTL
     }
 
     /// The short lifetime that routed VIPs get: see [`routed`].
-    pub(super) fn brief_lifetime(&self) -> Duration {
+    pub(super) fn short_lifetime(&self) -> Duration {
         routed::lifetime(self.timing.ttl)
     }
 
@@ -49,7 +49,7 @@ impl KernelThread {
                 self.hold.is_some() && self.services_ready.has_changed().unwrap_or(false);
             let is_new = self.desired.has_changed().unwrap_or(false);
             if (is_ready || is_new) && begun.elapsed() < YIELDS_FOR {
-                self.follow().await?;
+                self.handle_desired().await?;
             }
         }
         Ok(())
@@ -72,8 +72,11 @@ impl KernelThread {
         let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
         for binding in bindings {
             if let Some(left) = lifetimes.get(&binding.group) {
-                let most =
-                    if self.brief.contains(&binding.vip()) { self.brief_lifetime() } else { *left };
+                let most = if self.short_lived.contains(&binding.vip()) {
+                    self.short_lifetime()
+                } else {
+                    *left
+                };
                 by_lifetime.entry(most.min(*left)).or_default().push(binding);
             }
         }

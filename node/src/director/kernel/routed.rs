@@ -24,7 +24,10 @@ pub(super) fn lifetime(ttl: Duration) -> Duration {
 }
 
 /// The VIPs that get the short [`lifetime`].
-pub(super) fn brief(bindings: &[Binding], is_routed: impl Fn(&Binding) -> bool) -> BTreeSet<Zoned> {
+pub(super) fn short_lived(
+    bindings: &[Binding],
+    is_routed: impl Fn(&Binding) -> bool,
+) -> BTreeSet<Zoned> {
     let few = if bindings.len() <= MOST_BOUND { bindings } else { &[] };
     few.iter().filter(|binding| is_routed(binding)).map(Binding::vip).collect()
 }
@@ -67,7 +70,7 @@ mod tests {
         };
         let all: Vec<Binding> = (0..).map(vip).take(MOST_BOUND + 1).collect();
         let on_lo = |binding: &Binding| binding.interface == "lo";
-        assert_eq!(brief(&all[..MOST_BOUND], on_lo), [all[0].vip()].into());
-        assert_eq!(brief(&all, on_lo), [].into());
+        assert_eq!(short_lived(&all[..MOST_BOUND], on_lo), [all[0].vip()].into());
+        assert_eq!(short_lived(&all, on_lo), [].into());
     }
 }

@@ -12,43 +12,46 @@ use leasehold_dataplane::plan::{Binding, Macvlan, Routing, routing_diff};
 use leasehold_dataplane::route::{Refused, Routes};
 use leasehold_model::{GroupId, Zoned};
 
-use super::way_home::WayHome;
+use super::subnet_routes::SubnetRoutes;
 
 pub(super) struct Router {
     routes: Routes,
     macvlans: Macvlans,
-    way_home: WayHome,
+    subnet_routes: SubnetRoutes,
     /// The last pass needed no macvlans, and none exist.
-    flat: bool,
+    has_no_macvlans: bool,
     /// The last pass found no routes or rules of ours.
-    bare: bool,
+    has_no_routes: bool,
     /// Errors that were logged and still persist.
-    said: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
 impl Router {
     pub(super) fn open(addresses: &Addresses) -> Result<Self, DataplaneError> {
         let macvlans = Macvlans::new(addresses.handle().clone());
         let routes = Routes::open()?;
-        let subnet_routes = WayHome::new(addresses);
+        let subnet_routes = SubnetRoutes::new(addresses);
         Ok(Self {
             routes,
             macvlans,
-            way_home: subnet_routes,
-            flat: false,
-            bare: false,
-            said: BTreeSet::new(),
+            subnet_routes,
+            has_no_macvlans: false,
+            has_no_routes: false,
+            logged: BTreeSet::new(),
         })
     }
 
     /// Reconciles the macvlans. Returns the name and the reason for each macvlan that failed. No
     /// address may be bound to an interface of that name, since it may belong to another program.
-    pub(super) async fn raise(&mut self, wanted: &[Macvlan]) -> BTreeMap<String, String> {
-        if self.flat && wanted.is_empty() {
+    pub(super) async fn reconcile_macvlans(
+        &mut self,
+        wanted: &[Macvlan],
+    ) -> BTreeMap<String, String> {
+        if self.has_no_macvlans && wanted.is_empty() {
             return BTreeMap::new();
         }
         let outcome = self.macvlans.reconcile(wanted).await;
-        self.flat = wanted.is_empty() && outcome.as_ref().is_ok_and(Vec::is_empty);
+        self.has_no_macvlans = wanted.is_empty() && outcome.as_ref().is_ok_and(Vec::is_empty);
         match outcome {
             Ok(failed) => failed.into_iter().map(|(name, why)| (name, why.to_string())).collect(),
             Err(error) => {
@@ -64,24 +67,24 @@ impl Router {
     /// Removes routes and rules that no open lease needs. Call it before addresses are unbound.
     pub(super) async fn withdraw(&mut self, wanted: &BTreeMap<GroupId, Routing>) {
         let mut wanted = merged(wanted.values());
-        wanted.routes.extend_from_slice(self.way_home.routes());
-        if self.bare && wanted.is_empty() {
+        wanted.routes.extend_from_slice(self.subnet_routes.routes());
+        if self.has_no_routes && wanted.is_empty() {
             return;
         }
         let outcome = async {
             let actual = self.routes.read().await?;
             let stale = routing_diff(&wanted, &actual).remove;
-            self.bare = actual.is_empty();
+            self.has_no_routes = actual.is_empty();
             if stale.is_empty() { Ok(Refused::new()) } else { self.routes.remove(&stale).await }
         };
         for error in outcome.await.unwrap_or_else(|error| vec![error]) {
-            self.say(&error);
+            self.log_once(&error);
         }
     }
 
     /// Adds missing routes and rules once all of a lease's VIPs are bound: a route may have a VIP
     /// as its source.
-    pub(super) async fn lay(
+    pub(super) async fn add_missing(
         &mut self,
         wanted: &BTreeMap<GroupId, Routing>,
         bindings: &[Binding],
@@ -91,26 +94,26 @@ impl Router {
         let late: BTreeSet<GroupId> = late.map(|binding| binding.group).collect();
         let ready = wanted.iter().filter(|(group, _)| !late.contains(group));
         let mut ready = merged(ready.map(|(_, routing)| routing));
-        self.way_home.look(bindings, bound).await;
-        ready.routes.extend_from_slice(self.way_home.routes());
+        self.subnet_routes.check(bindings, bound).await;
+        ready.routes.extend_from_slice(self.subnet_routes.routes());
         if ready.is_empty() {
             return;
         }
         let outcome = async {
             let missing = routing_diff(&ready, &self.routes.read().await?).add;
-            self.bare = false;
+            self.has_no_routes = false;
             if missing.is_empty() { Ok(Refused::new()) } else { self.routes.add(&missing).await }
         };
         let refused = outcome.await.unwrap_or_else(|error| vec![error]);
         for error in &refused {
-            self.say(error);
+            self.log_once(error);
         }
         let still: BTreeSet<String> = refused.iter().map(ToString::to_string).collect();
-        self.said.retain(|error| still.contains(error));
+        self.logged.retain(|error| still.contains(error));
     }
 
-    fn say(&mut self, error: &DataplaneError) {
-        if self.said.insert(error.to_string()) {
+    fn log_once(&mut self, error: &DataplaneError) {
+        if self.logged.insert(error.to_string()) {
             tracing::error!("{error}; the VIPs are still served, and the change will be retried");
         }
     }

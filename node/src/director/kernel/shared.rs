@@ -16,7 +16,7 @@ impl KernelThread {
     /// The leader normally does not grant such a lease, but the link or the configuration may have
     /// just changed.
     pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
-        self.look_at_arp(&desired.state);
+        self.reconcile_arp_ignore(&desired.state);
         let is_refused = |binding: &mut Binding| self.is_shared_on_wire(&desired.state, binding);
         let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
         let why = "a shared VIP must not be visible to ARP or neighbour discovery; bind it to lo \
@@ -25,25 +25,28 @@ impl KernelThread {
     }
 
     pub(super) fn is_shared_on_wire(&self, state: &State, vip: &Binding) -> bool {
-        self.is_seen(vip.address, &vip.interface) && state.owner(vip.group).is_some()
+        self.is_visible_to_neighbours(vip.address, &vip.interface)
+            && state.owner(vip.group).is_some()
     }
 
     /// Whether `instance` is shared and has a VIP that neighbours would see on this director.
     pub(super) fn is_kept_off_wire(&self, instance: &Instance) -> bool {
         let mut vips = instance.vips();
         instance.shared
-            && vips.any(|vip| self.is_seen(vip.address, instance.interface_of(vip, &self.name)))
+            && vips.any(|vip| {
+                self.is_visible_to_neighbours(vip.address, instance.interface_of(vip, &self.name))
+            })
     }
 
     /// Whether neighbours could resolve `address` if it were bound to `interface`.
-    fn is_seen(&self, address: IpAddr, interface: &str) -> bool {
+    fn is_visible_to_neighbours(&self, address: IpAddr, interface: &str) -> bool {
         self.links.get(interface).is_none_or(|link| link.has_neighbours)
             || (address.is_ipv4() && self.answers_arp_on.is_some())
     }
 
     /// By default Linux replies to ARP on every link for every local address. If an IPv4 VIP is
     /// shared, this sets `arp_ignore`, and records any link on which the setting has no effect.
-    pub(super) fn look_at_arp(&mut self, state: &State) {
+    pub(super) fn reconcile_arp_ignore(&mut self, state: &State) {
         let shared = state.shares.keys().filter_map(|name| state.config.instances.get(name));
         if !shared.flat_map(Instance::vips).any(|vip| vip.address.is_ipv4()) {
             return;

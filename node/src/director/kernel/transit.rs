@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_dataplane::DataplaneError;
-use leasehold_dataplane::fence::Home;
+use leasehold_dataplane::fence::VipInterface;
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
 use leasehold_node_core::member::{ANNOUNCED_WITHIN, Desired};
@@ -57,7 +57,7 @@ impl KernelThread {
         for instance in config.instances.values().filter(|_| !vips.is_empty()) {
             for vip in instance.vips() {
                 let link = self.links.get(instance.interface_of(vip, &self.name));
-                let home = link.map(|link| Home { interface: link.index, drops_packets });
+                let home = link.map(|link| VipInterface { interface: link.index, drops_packets });
                 homes.extend(home.map(|home| (instance.zoned_at(vip, &self.name), home)));
             }
         }
@@ -96,7 +96,8 @@ impl KernelThread {
 /// With connection sync, a standby has the services too. A firewall-mark service needs no bound
 /// address, and with direct routing the fence can't distinguish its packets from forwarded packets.
 fn balances_unbound_vips(config: &Config) -> bool {
-    let mut entrances = config.virtual_servers.iter().flat_map(|server| config.entrances(server));
+    let mut entrances =
+        config.virtual_servers.iter().flat_map(|server| config.service_matches(server));
     config.global.lvs_sync_daemon.is_some()
         && entrances.any(|entrance| matches!(entrance, ServiceMatch::Fwmark { .. }))
 }

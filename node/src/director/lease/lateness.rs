@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// The upper bounds of the histogram's buckets, in microseconds. One more bucket counts all later
 /// wake-ups.
-pub(crate) const CLASSES_US: [u64; 13] =
+pub(crate) const BUCKETS_US: [u64; 13] =
     [10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000];
 
 const MINUTE_NS: u64 = 60_000_000_000;
@@ -20,7 +20,7 @@ pub(crate) struct Lateness {
     /// the previous minute.
     recent: (u64, [Duration; 2]),
     pub(crate) sum: Duration,
-    pub(crate) counts: [u64; CLASSES_US.len() + 1],
+    pub(crate) counts: [u64; BUCKETS_US.len() + 1],
 }
 
 impl Lateness {
@@ -32,7 +32,7 @@ impl Lateness {
         self.recent.1[0] = self.recent.1[0].max(late);
         self.max_ns = self.max_ns.max(u64::try_from(late.as_nanos()).unwrap_or(u64::MAX));
         self.sum = self.sum.saturating_add(late);
-        let class = CLASSES_US.partition_point(|end| Duration::from_micros(*end) < late);
+        let class = BUCKETS_US.partition_point(|end| Duration::from_micros(*end) < late);
         self.counts[class] += 1;
     }
 
@@ -44,7 +44,7 @@ impl Lateness {
     /// For `status`: the maximum, and the cumulative count of each bucket.
     pub(crate) fn json(&self) -> Value {
         let mut sum = 0;
-        let up_to = CLASSES_US.iter().zip(&self.counts).map(|(end, count)| {
+        let up_to = BUCKETS_US.iter().zip(&self.counts).map(|(end, count)| {
             sum += count;
             json!({ "le_us": end, "count": sum })
         });

@@ -23,7 +23,7 @@ use crate::director::adverts::Farewell;
 use crate::director::guard::pipe::GuardPipe;
 use crate::support::priority;
 
-pub(crate) use lateness::{CLASSES_US, Lateness};
+pub(crate) use lateness::{BUCKETS_US, Lateness};
 pub(crate) use suspend::Suspends;
 
 /// How long a stop waits for the kernel thread to unbind. The fence is closed by then.
@@ -67,7 +67,7 @@ pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
 }
 
 impl Host for Machine {
-    fn carry_out(&mut self, command: KernelCommand) {
+    fn execute(&mut self, command: KernelCommand) {
         match command {
             KernelCommand::Fence(vips) => self.write(|gate| gate.set_vips(&vips)),
             KernelCommand::Open { group, lease } => {
@@ -80,15 +80,15 @@ impl Host for Machine {
         }
     }
 
-    fn beat(&mut self, member: &Member, leading: bool) -> BootNanos {
+    fn heartbeat(&mut self, member: &Member, leading: bool) -> BootNanos {
         self.settings.timing = *member.timing();
-        self.guard.follow(member.timing());
-        self.load.look();
+        self.guard.handle_timing(member.timing());
+        self.load.poll();
         let every = self.settings.timing.report_interval();
         let farewells = self.farewells.borrow().clone();
-        self.guard.charge(member.state(), member.fenced(), leading, farewells);
+        self.guard.update_cleanup(member.state(), member.fenced(), leading, farewells);
         self.guard.beat(boot_now(), every / 4);
-        self.guard.beaten().max(boot_now().before(every)).after(every)
+        self.guard.last_beat().max(boot_now().before(every)).after(every)
     }
 
     fn was_suspended(&mut self) -> bool {

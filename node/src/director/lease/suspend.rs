@@ -27,10 +27,12 @@ impl Suspends {
     /// For how long the machine was suspended since the last check, if it was.
     pub(crate) fn check(&mut self) -> Option<Duration> {
         let clocks = [ClockId::CLOCK_MONOTONIC, ClockId::CLOCK_BOOTTIME, ClockId::CLOCK_MONOTONIC];
-        self.judge(clocks.map(|clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from)))
+        self.handle_readings(
+            clocks.map(|clock| clock_gettime(clock).map_or(Duration::ZERO, Duration::from)),
+        )
     }
 
-    fn judge(&mut self, [before, boot, after]: [Duration; 3]) -> Option<Duration> {
+    fn handle_readings(&mut self, [before, boot, after]: [Duration; 3]) -> Option<Duration> {
         let slept = boot.saturating_sub(after).saturating_sub(self.at_most);
         self.at_most = boot.saturating_sub(before);
         (slept > SHORTEST).then_some(slept)
@@ -44,7 +46,7 @@ mod tests {
     #[test]
     fn a_suspend_is_detected_once_and_preemption_is_ignored() {
         let mut suspends = Suspends { at_most: Duration::MAX };
-        let mut slept = |ms: [u64; 3]| suspends.judge(ms.map(Duration::from_millis));
+        let mut slept = |ms: [u64; 3]| suspends.handle_readings(ms.map(Duration::from_millis));
         assert_eq!(slept([1000, 1500, 1000]), None, "suspended before the daemon started");
         assert_eq!(slept([2000, 2580, 2080]), None, "preempted before the boot clock");
         assert_eq!(slept([3000, 3500, 3080]), None, "preempted after it");

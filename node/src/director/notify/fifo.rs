@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Sink;
-use super::news::{Field, Key, Keys, Lasting, News, is_known};
+use super::notification::{Category, Key, Keys, Notification, NotificationKind, is_known};
 use crate::director::script::{self, Ended, Job, RunAs};
 use crate::support::wake;
 
@@ -50,24 +50,24 @@ const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Identifies a pipe by the setting that configures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Which {
+pub(super) enum PipeKind {
     /// `notify_fifo`, which gets everything.
     All,
     /// `vrrp_notify_fifo` or `lvs_notify_fifo`.
-    Of(Field),
+    Of(Category),
     /// `vrrp_notify_fifo` and `lvs_notify_fifo`, when both name the same path.
     Both,
 }
 
-impl Which {
+impl PipeKind {
     pub(super) const EVERY: [Self; 4] =
-        [Self::All, Self::Of(Field::Vrrp), Self::Of(Field::Lvs), Self::Both];
+        [Self::All, Self::Of(Category::Vrrp), Self::Of(Category::Lvs), Self::Both];
 
     fn name(self) -> &'static str {
         match self {
             Self::All => "notify_fifo",
-            Self::Of(Field::Vrrp) => "vrrp_notify_fifo",
-            Self::Of(Field::Lvs) => "lvs_notify_fifo",
+            Self::Of(Category::Vrrp) => "vrrp_notify_fifo",
+            Self::Of(Category::Lvs) => "lvs_notify_fifo",
             Self::Both => "vrrp_notify_fifo and lvs_notify_fifo",
         }
     }
@@ -75,14 +75,14 @@ impl Which {
     pub(super) fn takes(self, key: &Key) -> bool {
         match self {
             Self::All | Self::Both => true,
-            Self::Of(field) => field == key.field(),
+            Self::Of(field) => field == key.category(),
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settings {
-    which: Which,
+    kind: PipeKind,
     path: String,
     script: Option<Script>,
     /// The default user and group of scripts.
@@ -92,22 +92,22 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Returns `None` if this pipe is not configured.
-    pub(super) fn new(which: Which, alerts: &Alerts) -> Option<Self> {
+    pub(super) fn new(which: PipeKind, alerts: &Alerts) -> Option<Self> {
         let (vrrp, lvs) = (&alerts.vrrp_notify_fifo, &alerts.lvs_notify_fifo);
         let is_same_path = vrrp.is_some() && vrrp == lvs;
         let (path, script) = match which {
-            Which::All => (&alerts.notify_fifo, &alerts.notify_fifo_script),
-            Which::Of(_) if is_same_path => return None,
-            Which::Of(Field::Vrrp) => (vrrp, &alerts.vrrp_notify_fifo_script),
-            Which::Of(Field::Lvs) => (lvs, &alerts.lvs_notify_fifo_script),
-            Which::Both if !is_same_path => return None,
-            Which::Both if alerts.vrrp_notify_fifo_script.is_some() => {
+            PipeKind::All => (&alerts.notify_fifo, &alerts.notify_fifo_script),
+            PipeKind::Of(_) if is_same_path => return None,
+            PipeKind::Of(Category::Vrrp) => (vrrp, &alerts.vrrp_notify_fifo_script),
+            PipeKind::Of(Category::Lvs) => (lvs, &alerts.lvs_notify_fifo_script),
+            PipeKind::Both if !is_same_path => return None,
+            PipeKind::Both if alerts.vrrp_notify_fifo_script.is_some() => {
                 (vrrp, &alerts.vrrp_notify_fifo_script)
             }
-            Which::Both => (lvs, &alerts.lvs_notify_fifo_script),
+            PipeKind::Both => (lvs, &alerts.lvs_notify_fifo_script),
         };
         Some(Self {
-            which,
+            kind: which,
             path: path.clone()?,
             script: script.clone(),
             user: alerts.script_user.clone(),
@@ -121,7 +121,7 @@ impl Settings {
 
     /// Whether the open pipe can be kept under the new settings, without sending all states again.
     /// True if there is no reader script, and only the scripts' user or group differs.
-    pub(super) fn goes_on_as(&self, new: &Self) -> bool {
+    pub(super) fn can_keep_pipe_for(&self, new: &Self) -> bool {
         let owned = Self { user: new.user.clone(), group: new.group.clone(), ..self.clone() };
         owned == *new && self.script.is_none()
     }
@@ -135,11 +135,11 @@ impl Settings {
         match Job::new(self.script.as_ref()?, &alerts, Vec::new(), FOR_EVER) {
             Ok(mut job) => {
                 job.is_patient = true;
-                job.words.push(self.path.clone());
+                job.argv.push(self.path.clone());
                 Some(job)
             }
             Err(error) => {
-                tracing::error!("{}_script: {error}", self.which.name());
+                tracing::error!("{}_script: {error}", self.kind.name());
                 None
             }
         }
@@ -155,13 +155,15 @@ pub(super) struct States {
 }
 
 impl States {
-    pub(super) fn handle_news(&mut self, notification: &News) {
-        match notification.lasting {
-            Lasting::State if is_known(self.keys.as_deref(), &notification.key) => {
+    pub(super) fn handle_notification(&mut self, notification: &Notification) {
+        match notification.kind {
+            NotificationKind::State if is_known(self.keys.as_deref(), &notification.key) => {
                 self.lines.insert(notification.key.clone(), notification.line.clone());
             }
-            Lasting::Moment => {}
-            Lasting::State | Lasting::Last => drop(self.lines.remove(&notification.key)),
+            NotificationKind::Transient => {}
+            NotificationKind::State | NotificationKind::Removed => {
+                drop(self.lines.remove(&notification.key))
+            }
         }
     }
 
@@ -175,7 +177,7 @@ impl States {
     }
 
     /// The states that the pipe `which` receives.
-    pub(super) fn of(&self, which: Which) -> Self {
+    pub(super) fn of(&self, which: PipeKind) -> Self {
         let mine = self.lines.iter().filter(|(key, _)| which.takes(key));
         let lines = mine.map(|(key, line)| (key.clone(), line.clone())).collect();
         Self { lines, keys: self.keys.clone() }
@@ -192,13 +194,13 @@ impl States {
 
 /// Messages to a pipe's task.
 pub(super) enum ToPipe {
-    News(Arc<News>),
+    Notification(Arc<Notification>),
     /// The configuration changed. Carries the instances, groups and servers that it contains.
     Keys(Arc<Keys>),
     /// Only the scripts' user or group changed. Sent only to a pipe without a reader script.
     Settings(Settings),
     /// The pipe is being replaced: its reader is killed and its backlog discarded.
-    Leave,
+    Shutdown,
 }
 
 pub(super) struct Fifo {
@@ -260,13 +262,13 @@ impl Fifo {
             }
             tokio::select! {
                 message = messages.recv(), if !ended => match message {
-                    Some(ToPipe::News(notification)) => {
-                        self.states.handle_news(&notification);
+                    Some(ToPipe::Notification(notification)) => {
+                        self.states.handle_notification(&notification);
                         self.keep(format!("{}\n", notification.line));
                     }
                     Some(ToPipe::Keys(keys)) => self.states.retain(&keys),
                     Some(ToPipe::Settings(settings)) => self.settings = settings,
-                    Some(ToPipe::Leave) => return self.leave().await,
+                    Some(ToPipe::Shutdown) => return self.leave().await,
                     None => ended = true,
                 },
                 () = gone(&mut self.before) => {}
@@ -366,7 +368,7 @@ impl Fifo {
                 Sink::Fifo.failed();
                 tracing::error!(
                     "can't open {} {}: {error}",
-                    self.settings.which.name(),
+                    self.settings.kind.name(),
                     self.settings.path
                 );
                 self.open_at = Instant::now() + REOPEN_AFTER;
@@ -386,7 +388,7 @@ impl Fifo {
                 let result = script::run_until(job, &STARTING, over).await;
                 // Wait for a reader that was still starting, or it could consume the next reader's
                 // lines.
-                if let Some(left) = result.left {
+                if let Some(left) = result.leftover {
                     let _ = tokio::time::timeout(GONE_WITHIN, left).await;
                 }
                 result.ended
@@ -402,7 +404,7 @@ impl Fifo {
         let ended = ended.map_or_else(|| "ended".to_owned(), |ended| ended.to_string());
         tracing::warn!(
             "{}_script {ended}; restarting it in {:?}",
-            self.settings.which.name(),
+            self.settings.kind.name(),
             pause
         );
         self.read_from = Some(Instant::now() + pause);

@@ -12,7 +12,9 @@ use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use tokio::time::Instant;
 
 use super::Sink;
-use super::news::{Field, Key, Keys, Lasting, Letter, News, is_known};
+use super::notification::{
+    Category, Key, Keys, MailContent, Notification, NotificationKind, is_known,
+};
 use super::queue::Queue;
 
 /// The default for `smtp_connect_timeout`, as in keepalived.
@@ -55,7 +57,7 @@ enum MailError {
     #[error("{0}")]
     Smtp(#[from] lettre::transport::smtp::Error),
     #[error("the SMTP server did not accept the mail within {0:?}")]
-    Silent(Duration),
+    Timeout(Duration),
 }
 
 /// The last state that was mailed for each key, so that no state is mailed twice in a row.
@@ -69,12 +71,12 @@ pub(super) struct Mailed {
 impl Mailed {
     /// Builds the mail for this notification. `None` if no mail is configured or it would be a
     /// repeat.
-    pub(super) fn compose(&mut self, notification: &News, global: &Global) -> Option<Mail> {
+    pub(super) fn compose(&mut self, notification: &Notification, global: &Global) -> Option<Mail> {
         let alerts = &global.alerts;
         let Some(letter) = notification.mail.as_ref() else {
             // A real server or quorum changed without a mail. Forget its last mailed state, so that
             // the next change is not suppressed as a repeat.
-            if notification.key.field() == Field::Lvs {
+            if notification.key.category() == Category::Lvs {
                 self.last.remove(&notification.key);
             }
             return None;
@@ -83,16 +85,16 @@ impl Mailed {
         if alerts.notification_email.is_empty() {
             return None;
         }
-        let last = match notification.lasting {
-            Lasting::Last => self.last.remove(&notification.key),
+        let last = match notification.kind {
+            NotificationKind::Removed => self.last.remove(&notification.key),
             // The key has left the configuration meanwhile: send the mail, but don't remember the
             // state.
-            Lasting::State | Lasting::Moment
+            NotificationKind::State | NotificationKind::Transient
                 if !is_known(self.keys.as_deref(), &notification.key) =>
             {
                 self.last.remove(&notification.key)
             }
-            Lasting::State | Lasting::Moment => {
+            NotificationKind::State | NotificationKind::Transient => {
                 self.last.insert(notification.key.clone(), notification.state)
             }
         };
@@ -133,7 +135,7 @@ impl Mailed {
 
 fn write(
     subject: &str,
-    letter: &Letter,
+    letter: &MailContent,
     node: &str,
     alerts: &Alerts,
 ) -> Result<Message, MailError> {
@@ -162,7 +164,7 @@ fn write(
 pub(super) async fn run(mails: Arc<Queue<Mail>>) {
     while let Some(mail) = mails.pop().await {
         for pause in RETRY.delays() {
-            let Some(sent) = mails.in_time(deliver(&mail)).await else {
+            let Some(sent) = mails.run_unless_closed(deliver(&mail)).await else {
                 tracing::warn!(
                     "the mail `{}` was not sent: the daemon is stopping and the SMTP server did \
                      not reply in time",
@@ -178,7 +180,7 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>) {
                 break;
             }
             tracing::debug!(%error, "retrying the mail `{}` in {pause:?}", mail.subject);
-            mails.rest(pause).await;
+            mails.sleep(pause).await;
         }
     }
 }
@@ -196,6 +198,6 @@ async fn deliver(mail: &Mail) -> Result<(), MailError> {
     }
     let limit = mail.connect_within * STEPS;
     let sent = tokio::time::timeout(limit, builder.build().send(mail.message.clone())).await;
-    sent.map_err(|_| MailError::Silent(limit))??;
+    sent.map_err(|_| MailError::Timeout(limit))??;
     Ok(())
 }

@@ -7,7 +7,7 @@
 mod counts;
 mod fifo;
 mod mail;
-mod news;
+mod notification;
 mod queue;
 mod scripts;
 mod server;
@@ -61,7 +61,7 @@ const REPORT_WITHIN: Duration = Duration::from_secs(5);
 const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// How often to recheck a silence. It ends by the wall clock, which may be adjusted meanwhile.
-const SILENCE_LOOK: Duration = Duration::from_secs(10);
+const SILENCE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the thread. At a stop, it ends once all notifications are delivered or time runs out.
 pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()>> {
@@ -80,7 +80,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
     let first_report = inputs.eligibility.wait_for(|report| *report != Eligibility::default());
     // After a timeout, carry on and treat all interfaces as down.
     let _ = tokio::time::timeout(REPORT_WITHIN, first_report).await;
-    let mut thread = Teller::new(inputs);
+    let mut thread = NotifyThread::new(inputs);
     thread.watch().await;
     let late = tokio::time::timeout(END_WITHIN, thread.finish()).await.is_err();
     if late {
@@ -90,7 +90,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
     }
 }
 
-struct Teller {
+struct NotifyThread {
     inputs: Inputs,
     notifier: Notifier,
     /// The previous configuration, used to notify of deleted instances and groups.
@@ -99,27 +99,27 @@ struct Teller {
     /// notified only when it is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
     /// The health thread has sent its last event.
-    checked: bool,
-    ways: Sinks,
+    health_ended: bool,
+    sinks: Sinks,
 }
 
-impl Teller {
+impl NotifyThread {
     fn new(inputs: Inputs) -> Self {
         Self {
             inputs,
             notifier: Notifier::default(),
             config: Arc::default(),
             epochs: BTreeMap::new(),
-            checked: false,
-            ways: Sinks::new(),
+            health_ended: false,
+            sinks: Sinks::new(),
         }
     }
 
     async fn watch(&mut self) {
-        self.look().await;
+        self.update().await;
         let mut heard = true;
         while !self.is_over() {
-            let silent_for = self.follow_silence();
+            let silent_for = self.update_silence();
             tokio::select! {
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
@@ -136,52 +136,52 @@ impl Teller {
                         // The lease thread has ended. It has already closed the fence, and has
                         // waited a limited time for the addresses to be unbound.
                         self.epochs.clear();
-                        self.tell().await;
+                        self.notify_transitions().await;
                         return;
                     }
                     // Most updates only extend the deadlines.
-                    if !self.take_leases() { continue }
+                    if !self.update_epochs() { continue }
                 }
                 Ok(()) = self.inputs.bound.changed() => {
-                    if !self.take_leases() { continue }
+                    if !self.update_epochs() { continue }
                 }
                 advert = self.inputs.lower_adverts.recv(), if heard => match advert {
                     Some(instance) => self.notifier.handle_lower_advert(&instance),
                     None => heard = false,
                 },
-                change = self.inputs.server_changes.pop(), if !self.checked => {
-                    self.tell_server(change).await;
+                change = self.inputs.server_changes.pop(), if !self.health_ended => {
+                    self.notify_server_change(change).await;
                     continue;
                 }
-                () = self.ways.turn() => continue,
+                () = self.sinks.poll() => continue,
                 () = tokio::time::sleep(silent_for.unwrap_or_default()), if silent_for.is_some() => continue,
             }
-            self.look().await;
+            self.update().await;
         }
     }
 
     /// Holds mail back during a silence, and sends it afterwards. Returns the time until the next
     /// check.
-    fn follow_silence(&mut self) -> Option<Duration> {
+    fn update_silence(&mut self) -> Option<Duration> {
         let now = unix_ms();
         let until = self.inputs.state.borrow().silence_at(now).map(|silence| silence.until_unix_ms);
-        self.ways.set_silenced(until.is_some(), &self.config.global);
-        until.map(|until| Duration::from_millis(until - now).min(SILENCE_LOOK))
+        self.sinks.set_silenced(until.is_some(), &self.config.global);
+        until.map(|until| Duration::from_millis(until - now).min(SILENCE_POLL_INTERVAL))
     }
 
     /// Whether the daemon is stopping and all its notifications have been queued.
     fn is_over(&self) -> bool {
         let stopped = self.notifier.is_stopped() && self.inputs.eligibility.borrow().stopping;
-        stopped && self.checked
+        stopped && self.health_ended
     }
 
-    async fn look(&mut self) {
-        self.take_leases();
-        self.tell().await;
+    async fn update(&mut self) {
+        self.update_epochs();
+        self.notify_transitions().await;
     }
 
     /// Updates `epochs`. True if they changed.
-    fn take_leases(&mut self) -> bool {
+    fn update_epochs(&mut self) -> bool {
         let bound = self.inputs.bound.borrow_and_update();
         let before = self.epochs.clone();
         self.epochs.retain(|group, _| bound.contains(group));
@@ -191,14 +191,14 @@ impl Teller {
     }
 
     /// Finds the transitions of instances and groups, and sends all their notifications.
-    async fn tell(&mut self) {
+    async fn notify_transitions(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.inputs.eligibility.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.config, state.config.clone());
         if !Arc::ptr_eq(&before, &self.config) {
-            self.ways.follow(&self.config, &before).await;
+            self.sinks.reconcile(&self.config, &before).await;
         }
-        self.follow_silence();
+        self.update_silence();
         let node = state.node_named(&self.inputs.name).map(|(node, _)| node);
         let held = |name: &str| {
             let group = state.groups.get(name).or_else(|| state.shares.get(name)?.get(&node?))?;
@@ -218,7 +218,7 @@ impl Teller {
             self.inputs.tallies.send_modify(|tallies| counts::count(tallies, &transition));
             let change = Change::new(transition, &state, &before, &self.inputs.name, unix_ms());
             let global = &self.config.global;
-            self.ways.tell(change.news(&global.alerts), global).await;
+            self.sinks.notify(change.notification(&global.alerts), global).await;
         }
         if !Arc::ptr_eq(&before, &self.config) {
             let is_configured = |name: &String| self.config.instances.contains_key(name);
@@ -228,32 +228,32 @@ impl Teller {
 
     /// Sends all notifications for a change of a real server or quorum. `None` means that the
     /// health thread has ended.
-    async fn tell_server(&mut self, change: Option<ServerChange>) {
+    async fn notify_server_change(&mut self, change: Option<ServerChange>) {
         let Some(change) = change else {
-            self.checked = true;
+            self.health_ended = true;
             return;
         };
         // Apply a pending configuration first: it may have added both the server and the
         // recipients.
         if self.inputs.state.is_outdated() {
-            self.look().await;
+            self.update().await;
         }
         change.report(&self.inputs.reporter);
         let cluster = self.inputs.state.borrow().cluster.clone();
         let global = &self.config.global;
-        let notification = change.news(&cluster, &self.inputs.name, &global.alerts);
+        let notification = change.notification(&cluster, &self.inputs.name, &global.alerts);
         tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", notification.line);
-        self.ways.tell(notification, global).await;
+        self.sinks.notify(notification, global).await;
     }
 
     /// Waits until all notifications are delivered.
     async fn finish(&mut self) {
-        while !self.checked {
+        while !self.health_ended {
             tokio::select! {
-                change = self.inputs.server_changes.pop() => self.tell_server(change).await,
-                () = self.ways.turn() => {}
+                change = self.inputs.server_changes.pop() => self.notify_server_change(change).await,
+                () = self.sinks.poll() => {}
             }
         }
-        self.ways.finish().await;
+        self.sinks.finish().await;
     }
 }

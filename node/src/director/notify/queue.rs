@@ -15,11 +15,11 @@ const LAST_TRY_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Queue<T> {
     what: &'static str,
     capacity: usize,
-    line: Mutex<Line<T>>,
+    state: Mutex<QueueState<T>>,
     changed: Notify,
 }
 
-struct Line<T> {
+struct QueueState<T> {
     waiting: VecDeque<T>,
     closed: bool,
     dropped: u64,
@@ -28,12 +28,12 @@ struct Line<T> {
 impl<T> Queue<T> {
     /// `what` names the kind of entry, for log messages.
     pub(super) fn new(what: &'static str, capacity: usize) -> Arc<Self> {
-        let line = Mutex::new(Line { waiting: VecDeque::new(), closed: false, dropped: 0 });
-        Arc::new(Self { what, capacity, line, changed: Notify::new() })
+        let line = Mutex::new(QueueState { waiting: VecDeque::new(), closed: false, dropped: 0 });
+        Arc::new(Self { what, capacity, state: line, changed: Notify::new() })
     }
 
     pub(super) fn push(&self, entry: T) {
-        let mut line = self.line();
+        let mut line = self.state();
         line.waiting.push_back(entry);
         let full = line.waiting.len() > self.capacity;
         if full {
@@ -57,7 +57,7 @@ impl<T> Queue<T> {
 
     /// Closes the queue; queued entries can still be taken.
     pub(super) fn close(&self) {
-        self.line().closed = true;
+        self.state().closed = true;
         self.changed.notify_one();
     }
 
@@ -65,7 +65,7 @@ impl<T> Queue<T> {
     pub(crate) async fn pop(&self) -> Option<T> {
         loop {
             {
-                let mut line = self.line();
+                let mut line = self.state();
                 if let Some(entry) = line.waiting.pop_front() {
                     return Some(entry);
                 }
@@ -78,12 +78,15 @@ impl<T> Queue<T> {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.line().closed
+        self.state().closed
     }
 
     /// Runs `work`, but abandons it shortly after the queue is closed, because the closing task
     /// waits for deliveries in progress.
-    pub(super) async fn in_time<Done>(&self, work: impl Future<Output = Done>) -> Option<Done> {
+    pub(super) async fn run_unless_closed<Done>(
+        &self,
+        work: impl Future<Output = Done>,
+    ) -> Option<Done> {
         let over = async {
             self.closed().await;
             tokio::time::sleep(LAST_TRY_WITHIN).await;
@@ -96,7 +99,7 @@ impl<T> Queue<T> {
     }
 
     /// Sleeps for `pause`, or until the queue is closed.
-    pub(super) async fn rest(&self, pause: Duration) {
+    pub(super) async fn sleep(&self, pause: Duration) {
         let _ = tokio::time::timeout(pause, self.closed()).await;
     }
 
@@ -108,8 +111,8 @@ impl<T> Queue<T> {
         }
     }
 
-    fn line(&self) -> MutexGuard<'_, Line<T>> {
+    fn state(&self) -> MutexGuard<'_, QueueState<T>> {
         // Ignore poisoning: no code can panic in the middle of an update.
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -14,7 +14,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::Sink;
-use super::news::{Call, Key, News};
+use super::notification::{Call, Key, Notification};
 use crate::director::script::{self, Ended, Job};
 use crate::support::wake;
 
@@ -22,15 +22,15 @@ use crate::support::wake;
 pub(super) const PARALLEL: usize = 64;
 
 /// The maximum number of queued scripts for one instance, group or server.
-pub(super) const WAITING: usize = 64;
+pub(super) const MAX_QUEUED_PER_KEY: usize = 64;
 
 /// The maximum number of queued scripts in total. Each takes a few kilobytes.
-pub(super) const WAITING_IN_ALL: usize = 16_384;
+pub(super) const MAX_QUEUED: usize = 16_384;
 
 /// One run of one script.
 struct Planned {
     /// The name of the setting that configures the script, such as `notify_master`.
-    word: &'static str,
+    setting: &'static str,
     /// The event as a FIFO line, for log messages.
     line: String,
     job: Job,
@@ -38,51 +38,51 @@ struct Planned {
 
 pub(super) struct Scripts {
     /// The time limit, after which a script is killed and the next script starts.
-    within: Duration,
+    timeout: Duration,
     /// The minimum time between two starts, so that a burst of scripts can't starve the CPUs.
-    apart: Duration,
+    start_interval: Duration,
     /// Limits concurrent starts. A hung start delays only scripts that share this semaphore.
     starting: &'static Semaphore,
     start_at: Instant,
     /// Each subject's queued scripts, numbered in order of arrival.
-    lines: BTreeMap<Key, VecDeque<(u64, Planned)>>,
+    queues: BTreeMap<Key, VecDeque<(u64, Planned)>>,
     /// The subject of each queued script, by its number.
     waiting: BTreeMap<u64, Key>,
     number: u64,
     /// Subjects with a script queued and none running: quorums first, then in order of arrival.
     ready: VecDeque<Key>,
     running: JoinSet<(Planned, Ended)>,
-    whose: BTreeMap<Id, Key>,
+    running_keys: BTreeMap<Id, Key>,
     dropped: u64,
 }
 
 impl Scripts {
     pub(super) fn new(within: Duration, apart: Duration, starting: &'static Semaphore) -> Self {
         Self {
-            within,
-            apart,
+            timeout: within,
+            start_interval: apart,
             starting,
             start_at: Instant::now(),
-            lines: BTreeMap::new(),
+            queues: BTreeMap::new(),
             waiting: BTreeMap::new(),
             number: 0,
             ready: VecDeque::new(),
             running: JoinSet::new(),
-            whose: BTreeMap::new(),
+            running_keys: BTreeMap::new(),
             dropped: 0,
         }
     }
 
     /// Queues the notification's scripts, and starts as many as the limits allow.
-    pub(super) fn handle_news(&mut self, notification: &News, alerts: &Alerts) {
-        for Call { word: setting, script, arguments } in &notification.scripts {
-            match Job::new(script, alerts, notification.env.clone(), self.within) {
+    pub(super) fn handle_notification(&mut self, notification: &Notification, alerts: &Alerts) {
+        for Call { setting, script, arguments } in &notification.scripts {
+            match Job::new(script, alerts, notification.env.clone(), self.timeout) {
                 Ok(mut job) => {
                     job.is_patient = true;
-                    job.words.extend(arguments.iter().cloned());
+                    job.argv.extend(arguments.iter().cloned());
                     self.plan(
                         &notification.key,
-                        Planned { word: setting, line: notification.line.clone(), job },
+                        Planned { setting, line: notification.line.clone(), job },
                     );
                 }
                 Err(error) => {
@@ -95,28 +95,28 @@ impl Scripts {
     }
 
     fn plan(&mut self, key: &Key, planned: Planned) {
-        let runs = self.whose.values().any(|running| running == key);
-        let line = self.lines.entry(key.clone()).or_default();
+        let runs = self.running_keys.values().any(|running| running == key);
+        let line = self.queues.entry(key.clone()).or_default();
         if line.is_empty() && !runs {
-            self.line_up(key.clone());
+            self.mark_ready(key.clone());
         }
-        let line = self.lines.entry(key.clone()).or_default();
+        let line = self.queues.entry(key.clone()).or_default();
         self.number += 1;
         line.push_back((self.number, planned));
         self.waiting.insert(self.number, key.clone());
-        if line.len() > WAITING {
-            self.drop_oldest(key, WAITING);
+        if line.len() > MAX_QUEUED_PER_KEY {
+            self.drop_oldest(key, MAX_QUEUED_PER_KEY);
         }
-        if self.waiting.len() > WAITING_IN_ALL
+        if self.waiting.len() > MAX_QUEUED
             && let Some(key) = self.waiting.first_key_value().map(|(_, key)| key.clone())
         {
-            self.drop_oldest(&key, WAITING_IN_ALL);
+            self.drop_oldest(&key, MAX_QUEUED);
         }
     }
 
     /// Marks `key` as ready to run. Quorum scripts go first: there may be so many scripts of real
     /// servers that a stopping daemon can't run them all.
-    fn line_up(&mut self, key: Key) {
+    fn mark_ready(&mut self, key: Key) {
         match &key {
             Key::Server(_, Subject::VirtualServer) => self.ready.push_front(key),
             Key::Instance(_) | Key::Group(_) | Key::Server(_, Subject::RealServer(_)) => {
@@ -128,10 +128,10 @@ impl Scripts {
     fn drop_oldest(&mut self, key: &Key, limit: usize) {
         let Some(oldest) = self.take(key) else { return };
         self.dropped += 1;
-        if self.lines.get(key).is_some_and(VecDeque::is_empty) {
-            self.lines.remove(key);
+        if self.queues.get(key).is_some_and(VecDeque::is_empty) {
+            self.queues.remove(key);
             // The search is short: the oldest subjects are at the front.
-            if !self.whose.values().any(|running| running == key)
+            if !self.running_keys.values().any(|running| running == key)
                 && let Some(at) = self.ready.iter().position(|ready| ready == key)
             {
                 self.ready.remove(at);
@@ -143,7 +143,7 @@ impl Scripts {
             tracing::warn!(
                 dropped = self.dropped,
                 "{} for {}: skipped, because more than {limit} scripts are queued",
-                oldest.word,
+                oldest.setting,
                 oldest.line,
             );
         }
@@ -151,7 +151,7 @@ impl Scripts {
 
     /// Removes and returns the oldest queued script for `key`.
     fn take(&mut self, key: &Key) -> Option<Planned> {
-        let (number, planned) = self.lines.get_mut(key)?.pop_front()?;
+        let (number, planned) = self.queues.get_mut(key)?.pop_front()?;
         self.waiting.remove(&number);
         Some(planned)
     }
@@ -166,14 +166,14 @@ impl Scripts {
             let starting = self.starting;
             let run = async move { (planned, script::run(job, starting).await) };
             let run = self.running.spawn(run);
-            self.whose.insert(run.id(), key);
-            self.start_at = Instant::now() + self.apart;
+            self.running_keys.insert(run.id(), key);
+            self.start_at = Instant::now() + self.start_interval;
         }
     }
 
     /// Waits until a script ends or a start is due, then starts the next scripts. Stays pending
     /// while there are no scripts.
-    pub(super) async fn turn(&mut self) {
+    pub(super) async fn poll(&mut self) {
         let may_start = self.running.len() < PARALLEL && !self.ready.is_empty();
         tokio::select! {
             Some(ended) = self.running.join_next_with_id() => self.handle_end(ended),
@@ -183,13 +183,13 @@ impl Scripts {
 
     fn handle_end(&mut self, ended: Result<(Id, (Planned, Ended)), JoinError>) {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
-        let Some(key) = self.whose.remove(&id) else { return };
+        let Some(key) = self.running_keys.remove(&id) else { return };
         if let Ok((_, (planned, ended))) = &ended {
             report(planned, ended);
         }
-        match self.lines.get(&key).is_none_or(VecDeque::is_empty) {
-            true => drop(self.lines.remove(&key)),
-            false => self.line_up(key),
+        match self.queues.get(&key).is_none_or(VecDeque::is_empty) {
+            true => drop(self.queues.remove(&key)),
+            false => self.mark_ready(key),
         }
         self.start();
     }
@@ -197,7 +197,7 @@ impl Scripts {
     /// Waits until all running and queued scripts have ended.
     pub(super) async fn finish(&mut self) {
         while !self.running.is_empty() || !self.ready.is_empty() {
-            self.turn().await;
+            self.poll().await;
         }
     }
 
@@ -208,7 +208,7 @@ impl Scripts {
 }
 
 fn report(planned: &Planned, ended: &Ended) {
-    let Planned { word: setting, line, job } = planned;
+    let Planned { setting, line, job } = planned;
     if !matches!(ended, Ended::Exited(0)) {
         Sink::Script.failed();
     }

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use leasehold_dataplane::checker::{Cause, Event, Standing, Subject};
+use leasehold_dataplane::checker::{Cause, Event, RealServerState, Subject};
 use leasehold_model::{Alerts, Epoch};
 use leasehold_node_config::document::{MAX_DESTINATIONS, MAX_SERVICES};
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::What;
+use leasehold_raft::state::EventKind;
 use serde::Serialize;
 
-use super::news::{Call, Key, Lasting, Letter, News, environment};
+use super::notification::{Call, Key, MailContent, Notification, NotificationKind, environment};
 use super::queue::Queue;
 use crate::member::events::Reporter;
 
 /// The capacity of the queue of changes, which take about 300 bytes each. It allows two changes for
 /// the maximum number of real and virtual servers, so nothing is lost if a whole site goes down and
 /// comes back.
-pub(super) const WAITING: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
+pub(super) const QUEUE_CAPACITY: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
 
 /// The maximum length of a reason in the event journal, in bytes.
 const REASON_MAX: usize = 200;
@@ -40,7 +40,7 @@ pub(crate) struct ServerChangeSender(Arc<Queue<ServerChange>>);
 pub(crate) type ServerChanges = Arc<Queue<ServerChange>>;
 
 pub(crate) fn server_changes() -> (ServerChangeSender, ServerChanges) {
-    let queue = Queue::new("real server event", WAITING);
+    let queue = Queue::new("real server event", QUEUE_CAPACITY);
     (ServerChangeSender(queue.clone()), queue)
 }
 
@@ -82,19 +82,19 @@ impl ServerChange {
     pub(super) fn report(&self, reporter: &Reporter) {
         let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
         let is_recorded = match cause {
-            Cause::Standing(standing) => *standing != Standing::Disabled,
+            Cause::State(standing) => *standing != RealServerState::Disabled,
             Cause::Quorum => true,
-            Cause::Began | Cause::Removed | Cause::GivenUp => false,
+            Cause::Initial | Cause::Removed | Cause::GivenUp => false,
         };
         if !is_recorded || self.epoch == Epoch::default() {
             return;
         }
         let (virtual_server, up) = (service.name(*protocol), *up);
         reporter.report(|node| match subject {
-            Subject::VirtualServer => What::VirtualServer { node, virtual_server, up },
+            Subject::VirtualServer => EventKind::VirtualServer { node, virtual_server, up },
             Subject::RealServer(address) => {
                 let reason = self.cause[..self.cause.floor_char_boundary(REASON_MAX)].to_owned();
-                What::RealServer {
+                EventKind::RealServer {
                     node,
                     virtual_server,
                     real_server: address.to_string(),
@@ -105,7 +105,7 @@ impl ServerChange {
         });
     }
 
-    pub(super) fn news(&self, cluster: &str, node: &str, alerts: &Alerts) -> News {
+    pub(super) fn notification(&self, cluster: &str, node: &str, alerts: &Alerts) -> Notification {
         let Self { event, cause, epoch, unix_ms } = self;
         let (service, protocol) = &event.server;
         let virtual_server = service.name(*protocol);
@@ -137,10 +137,10 @@ impl ServerChange {
             ("CAUSE", cause.clone()),
         ]);
         env.extend(real_server.map(|address| ("LEASEHOLD_REAL_SERVER".to_owned(), address)));
-        News {
+        Notification {
             key: Key::Server(event.server.clone(), event.subject),
             state,
-            lasting: if event.is_last() { Lasting::Last } else { Lasting::State },
+            kind: if event.is_last() { NotificationKind::Removed } else { NotificationKind::State },
             line: event.to_string(),
             scripts: self.script().into_iter().collect(),
             env,
@@ -158,12 +158,12 @@ impl ServerChange {
             (Subject::VirtualServer, false) => "quorum_down",
         };
         let script = self.event.script.clone()?;
-        Some(Call { word: setting, script, arguments: Vec::new() })
+        Some(Call { setting, script, arguments: Vec::new() })
     }
 
     /// By default, real servers send mail and virtual servers don't, as with keepalived
     /// (`validate_check_config` of `check_data.c`).
-    fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<Letter> {
+    fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<MailContent> {
         let event = &self.event;
         let default = match event.subject {
             Subject::RealServer(_) => true,
@@ -176,6 +176,6 @@ impl ServerChange {
             "{event} at director {node} of cluster {cluster}.\r\nWhy: {}\r\nEpoch: {}\r\n",
             self.cause, self.epoch.0,
         );
-        Some(Letter { subject: event.mail_subject(), body })
+        Some(MailContent { subject: event.mail_subject(), body })
     }
 }

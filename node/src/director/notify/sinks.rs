@@ -10,9 +10,9 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::fifo::{self, Fifo, States, ToPipe, Which};
+use super::fifo::{self, Fifo, PipeKind, States, ToPipe};
 use super::mail::{self, Mail, Mailed};
-use super::news::{Field, Key, Keys, Lasting, News};
+use super::notification::{Category, Key, Keys, Notification, NotificationKind};
 use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
 use super::webhook;
@@ -22,7 +22,7 @@ const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
 
 /// The minimum time between two starts of real-server or quorum scripts. Thousands of real servers
 /// may change state at once.
-const LVS_APART: Duration = Duration::from_millis(5);
+const LVS_START_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Limits concurrent script starts, separately for VRRP and LVS. Scripts of instances can then
 /// start even if all scripts of real servers hang on a file server.
@@ -30,32 +30,32 @@ static VRRP_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 static LVS_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 
 /// The capacity of each queue of mails or webhook posts. When it is full, the oldest is dropped.
-const WAITING: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 
 pub(super) struct Sinks {
-    vrrp: Apart,
-    lvs: Apart,
+    vrrp: CategorySinks,
+    lvs: CategorySinks,
     states: States,
-    pipes: BTreeMap<Which, Pipe>,
+    pipes: BTreeMap<PipeKind, Pipe>,
     /// Replaced pipes that are still shutting down, by path.
     leaving: BTreeMap<String, oneshot::Receiver<Infallible>>,
     tasks: JoinSet<()>,
 }
 
 /// The queues and state for one category of events: VRRP or LVS.
-struct Apart {
+struct CategorySinks {
     scripts: Scripts,
     mails: Arc<Queue<Mail>>,
     mailed: Mailed,
     /// During a silence: the latest notification for each key, to be mailed afterwards.
-    held: Option<BTreeMap<Key, Arc<News>>>,
-    webhooks: BTreeMap<String, Arc<Queue<Arc<News>>>>,
+    held: Option<BTreeMap<Key, Arc<Notification>>>,
+    webhooks: BTreeMap<String, Arc<Queue<Arc<Notification>>>>,
 }
 
 /// A handle to the task that writes to a pipe.
 struct Pipe {
     settings: fifo::Settings,
-    tell: mpsc::Sender<ToPipe>,
+    sender: mpsc::Sender<ToPipe>,
     /// Resolves when the task and its reader script have ended.
     gone: oneshot::Receiver<Infallible>,
 }
@@ -64,8 +64,8 @@ impl Sinks {
     pub(super) fn new() -> Self {
         let mut tasks = JoinSet::new();
         Self {
-            vrrp: Apart::new(Duration::ZERO, &VRRP_STARTING, &mut tasks),
-            lvs: Apart::new(LVS_APART, &LVS_STARTING, &mut tasks),
+            vrrp: CategorySinks::new(Duration::ZERO, &VRRP_STARTING, &mut tasks),
+            lvs: CategorySinks::new(LVS_START_INTERVAL, &LVS_STARTING, &mut tasks),
             states: States::default(),
             pipes: BTreeMap::new(),
             leaving: BTreeMap::new(),
@@ -74,26 +74,26 @@ impl Sinks {
     }
 
     /// Waits until a script or task ends, or a script is due to start. Stays pending while idle.
-    pub(super) async fn turn(&mut self) {
+    pub(super) async fn poll(&mut self) {
         tokio::select! {
-            () = self.vrrp.scripts.turn() => {}
-            () = self.lvs.scripts.turn() => {}
+            () = self.vrrp.scripts.poll() => {}
+            () = self.lvs.scripts.poll() => {}
             Some(_) = self.tasks.join_next() => {}
         }
     }
 
-    pub(super) async fn tell(&mut self, notification: News, global: &Global) {
+    pub(super) async fn notify(&mut self, notification: Notification, global: &Global) {
         let notification = Arc::new(notification);
-        let apart = match notification.key.field() {
-            Field::Vrrp => &mut self.vrrp,
-            Field::Lvs => &mut self.lvs,
+        let apart = match notification.key.category() {
+            Category::Vrrp => &mut self.vrrp,
+            Category::Lvs => &mut self.lvs,
         };
-        apart.tell(&notification, global);
-        self.states.handle_news(&notification);
+        apart.notify(&notification, global);
+        self.states.handle_notification(&notification);
         for (which, pipe) in &self.pipes {
             if which.takes(&notification.key) {
                 // This does not block for long: if the pipe is full, its task keeps a backlog.
-                let _ = pipe.tell.send(ToPipe::News(notification.clone())).await;
+                let _ = pipe.sender.send(ToPipe::Notification(notification.clone())).await;
             }
         }
     }
@@ -112,18 +112,18 @@ impl Sinks {
 
     /// Reconciles the sinks with the configuration, and forgets removed instances, groups and
     /// servers.
-    pub(super) async fn follow(&mut self, config: &Arc<Config>, before: &Config) {
+    pub(super) async fn reconcile(&mut self, config: &Arc<Config>, before: &Config) {
         let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
         self.states.retain(&keys);
-        self.vrrp.follow(alerts, &keys, &mut self.tasks);
-        self.lvs.follow(alerts, &keys, &mut self.tasks);
-        self.follow_pipes(alerts).await;
+        self.vrrp.reconcile(alerts, &keys, &mut self.tasks);
+        self.lvs.reconcile(alerts, &keys, &mut self.tasks);
+        self.reconcile_pipes(alerts).await;
         for pipe in self.pipes.values() {
-            let _ = pipe.tell.send(ToPipe::Keys(keys.clone())).await;
+            let _ = pipe.sender.send(ToPipe::Keys(keys.clone())).await;
         }
     }
 
-    async fn follow_pipes(&mut self, alerts: &Alerts) {
+    async fn reconcile_pipes(&mut self, alerts: &Alerts) {
         // A path must never have two readers, even if it moves to another setting. So a new pipe
         // waits until the old pipe at its path has shut down.
         self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
@@ -131,29 +131,29 @@ impl Sinks {
             let settings = fifo::Settings::new(which, alerts);
             match settings {
                 Some(settings) if settings == pipe.settings => {}
-                Some(settings) if pipe.settings.goes_on_as(&settings) => {
+                Some(settings) if pipe.settings.can_keep_pipe_for(&settings) => {
                     pipe.settings = settings.clone();
-                    let _ = pipe.tell.send(ToPipe::Settings(settings)).await;
+                    let _ = pipe.sender.send(ToPipe::Settings(settings)).await;
                 }
                 Some(_) | None => {
-                    let _ = pipe.tell.send(ToPipe::Leave).await;
+                    let _ = pipe.sender.send(ToPipe::Shutdown).await;
                     self.leaving.insert(pipe.settings.path().to_owned(), pipe.gone);
                     continue;
                 }
             }
             self.pipes.insert(which, pipe);
         }
-        for which in Which::EVERY {
+        for which in PipeKind::EVERY {
             let Some(settings) = fifo::Settings::new(which, alerts) else { continue };
             if self.pipes.contains_key(&which) {
                 continue;
             }
-            let (sender, receiver) = mpsc::channel(WAITING);
+            let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let (going, gone) = oneshot::channel();
             let before = self.leaving.remove(settings.path());
             let fifo = Fifo::new(settings.clone(), self.states.of(which), before, going);
             self.tasks.spawn(fifo.run(receiver));
-            self.pipes.insert(which, Pipe { settings, tell: sender, gone });
+            self.pipes.insert(which, Pipe { settings, sender, gone });
         }
     }
 
@@ -167,9 +167,9 @@ impl Sinks {
     }
 }
 
-impl Apart {
+impl CategorySinks {
     fn new(scripts_apart: Duration, starting: &'static Semaphore, tasks: &mut JoinSet<()>) -> Self {
-        let mails = Queue::new("mail", WAITING);
+        let mails = Queue::new("mail", QUEUE_CAPACITY);
         tasks.spawn(mail::run(mails.clone()));
         Self {
             scripts: Scripts::new(SCRIPT_WITHIN, scripts_apart, starting),
@@ -180,8 +180,8 @@ impl Apart {
         }
     }
 
-    fn tell(&mut self, notification: &Arc<News>, global: &Global) {
-        self.scripts.handle_news(notification, &global.alerts);
+    fn notify(&mut self, notification: &Arc<Notification>, global: &Global) {
+        self.scripts.handle_notification(notification, &global.alerts);
         let mut post = notification.clone();
         match &mut self.held {
             None => self.mail(notification, global),
@@ -197,13 +197,13 @@ impl Apart {
         }
     }
 
-    fn mail(&mut self, notification: &News, global: &Global) {
+    fn mail(&mut self, notification: &Notification, global: &Global) {
         if let Some(mail) = self.mailed.compose(notification, global) {
             self.mails.push(mail);
         }
     }
 
-    fn follow(&mut self, alerts: &Alerts, keys: &Arc<Keys>, tasks: &mut JoinSet<()>) {
+    fn reconcile(&mut self, alerts: &Alerts, keys: &Arc<Keys>, tasks: &mut JoinSet<()>) {
         self.mailed.retain(keys);
         self.webhooks.retain(|url, queue| {
             let stays = alerts.webhook.contains(url);
@@ -216,7 +216,7 @@ impl Apart {
             if self.webhooks.contains_key(url) {
                 continue;
             }
-            let queue = Queue::new("webhook", WAITING);
+            let queue = Queue::new("webhook", QUEUE_CAPACITY);
             tasks.spawn(webhook::run(url.clone(), queue.clone()));
             self.webhooks.insert(url.clone(), queue);
         }
@@ -231,15 +231,15 @@ impl Apart {
 }
 
 /// Keeps a notification for mailing after the silence, if it will still be relevant then.
-fn hold(held: &mut BTreeMap<Key, Arc<News>>, notification: &Arc<News>) {
-    if notification.lasting == Lasting::Moment {
+fn hold(held: &mut BTreeMap<Key, Arc<Notification>>, notification: &Arc<Notification>) {
+    if notification.kind == NotificationKind::Transient {
         return;
     }
     let earlier = held.remove(&notification.key);
     // A real server is up or down, so its second change undoes the first.
-    let is_undone = notification.key.field() == Field::Lvs
+    let is_undone = notification.key.category() == Category::Lvs
         && earlier.is_some_and(|earlier| earlier.state != notification.state);
-    if notification.lasting == Lasting::State && !is_undone {
+    if notification.kind == NotificationKind::State && !is_undone {
         held.insert(notification.key.clone(), notification.clone());
     }
 }

@@ -7,7 +7,7 @@ use leasehold_node_core::notify::{Kind, State, Transition};
 use leasehold_raft::state::State as Cluster;
 use serde::Serialize;
 
-use super::news::{Call, Key, Lasting, Letter, News, environment};
+use super::notification::{Call, Key, MailContent, Notification, NotificationKind, environment};
 
 #[derive(Clone, Debug)]
 pub(super) struct Change {
@@ -55,20 +55,20 @@ impl Change {
         Self { transition, cluster, node, vips, unix_ms, notify, gone }
     }
 
-    pub(super) fn news(&self, alerts: &Alerts) -> News {
+    pub(super) fn notification(&self, alerts: &Alerts) -> Notification {
         let Transition { kind, name, state, .. } = &self.transition;
         let lasting = match (self.gone, is_state(*state)) {
-            (true, _) => Lasting::Last,
-            (false, true) => Lasting::State,
-            (false, false) => Lasting::Moment,
+            (true, _) => NotificationKind::Removed,
+            (false, true) => NotificationKind::State,
+            (false, false) => NotificationKind::Transient,
         };
-        News {
+        Notification {
             key: match kind {
                 Kind::Instance => Key::Instance(name.clone()),
                 Kind::Group => Key::Group(name.clone()),
             },
-            state: state.word(),
-            lasting,
+            state: state.keyword(),
+            kind: lasting,
             line: self.transition.to_string(),
             scripts: self.scripts(),
             env: self.env(),
@@ -95,14 +95,14 @@ impl Change {
         };
         let own = own.and_then(|(setting, script)| {
             let script = script.clone()?;
-            Some(Call { word: setting, script, arguments: Vec::new() })
+            Some(Call { setting, script, arguments: Vec::new() })
         });
         let every = notify.notify.clone().filter(|_| is_state(transition.state));
         let every = every.map(|script| {
-            let (kind, state) = (transition.kind.word(), transition.state.word());
+            let (kind, state) = (transition.kind.keyword(), transition.state.keyword());
             let (name, priority) = (transition.name.clone(), transition.priority.to_string());
             let arguments = vec![kind.to_owned(), name, state.to_owned(), priority];
-            Call { word: "notify", script, arguments }
+            Call { setting: "notify", script, arguments }
         });
         own.into_iter().chain(every).collect()
     }
@@ -111,9 +111,9 @@ impl Change {
         let Transition { kind, name, state, priority, epoch, cause } = &self.transition;
         environment([
             ("EPOCH", epoch.0.to_string()),
-            ("KIND", kind.word().to_owned()),
+            ("KIND", kind.keyword().to_owned()),
             ("INSTANCE", name.clone()),
-            ("STATE", state.word().to_owned()),
+            ("STATE", state.keyword().to_owned()),
             ("PRIORITY", priority.to_string()),
             ("NODE", self.node.clone()),
             ("CLUSTER", self.cluster.clone()),
@@ -127,9 +127,9 @@ impl Change {
         let post = Post {
             cluster: &self.cluster,
             node: &self.node,
-            kind: kind.word(),
+            kind: kind.keyword(),
             name,
-            state: state.word(),
+            state: state.keyword(),
             priority: *priority,
             epoch: epoch.0,
             vips: &self.vips,
@@ -140,7 +140,7 @@ impl Change {
     }
 
     /// The mail for this transition, if any. Its subject is the same as keepalived's.
-    fn mail(&self, alerts: &Alerts) -> Option<Letter> {
+    fn mail(&self, alerts: &Alerts) -> Option<MailContent> {
         let Transition { kind, name, state, priority, epoch, cause } = &self.transition;
         let entering = entering(*state, alerts)?;
         if !self.notify.smtp_alert.unwrap_or(alerts.smtp_alert) {
@@ -153,14 +153,14 @@ impl Change {
         let body = format!(
             "{} \"{name}\" is {} at director {} of cluster {}.\r\n\
              Why: {cause}\r\nPriority: {priority}\r\nEpoch: {}\r\nAddresses: {}\r\n",
-            kind.word(),
-            state.word(),
+            kind.keyword(),
+            state.keyword(),
             self.node,
             self.cluster,
             epoch.0,
             self.addresses(),
         );
-        Some(Letter { subject: format!("VRRP {what} {name} - {entering}"), body })
+        Some(MailContent { subject: format!("VRRP {what} {name} - {entering}"), body })
     }
 
     fn addresses(&self) -> String {

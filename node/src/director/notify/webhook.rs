@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::Sink;
-use super::news::News;
+use super::notification::Notification;
 use super::queue::Queue;
 
 /// The time limit for one attempt, from the DNS lookup to the response headers.
@@ -29,7 +29,7 @@ enum PostError {
     #[error("can't connect to {0}: {1}")]
     Connect(String, std::io::Error),
     #[error("no reply within {TIMEOUT:?}")]
-    Silent,
+    Timeout,
     #[error("the daemon is stopping and the server did not reply in time")]
     Stopping,
     #[error("the server replied with HTTP status {0}")]
@@ -47,7 +47,7 @@ struct Target {
 }
 
 /// Posts every notification in `queue`, until the queue is closed and empty.
-pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
+pub(super) async fn run(url: String, queue: Arc<Queue<Arc<Notification>>>) {
     let target = match target(&url) {
         Ok(target) => target,
         Err(error) => return tracing::error!("webhook: {error}"),
@@ -67,18 +67,18 @@ pub(super) async fn run(url: String, queue: Arc<Queue<Arc<News>>>) {
 /// once the queue is closed.
 async fn deliver(
     target: &Target,
-    notification: &News,
-    queue: &Queue<Arc<News>>,
+    notification: &Notification,
+    queue: &Queue<Arc<Notification>>,
 ) -> Result<(), PostError> {
     let mut tried = 0;
     loop {
         let post = tokio::time::timeout(TIMEOUT, post(target, notification.json.clone()));
-        let posted = queue.in_time(post).await.ok_or(PostError::Stopping)?;
+        let posted = queue.run_unless_closed(post).await.ok_or(PostError::Stopping)?;
         tried += 1;
-        match posted.unwrap_or(Err(PostError::Silent)) {
+        match posted.unwrap_or(Err(PostError::Timeout)) {
             Err(error) if tried < TRIES && !queue.is_closed() => {
                 tracing::debug!(%error, "retrying a webhook");
-                queue.rest(PAUSE).await;
+                queue.sleep(PAUSE).await;
             }
             outcome => return outcome,
         }

@@ -44,7 +44,7 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
     /// The program and its arguments.
-    pub(crate) words: Vec<String>,
+    pub(crate) argv: Vec<String>,
     pub(crate) run_as: RunAs,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) timeout: Duration,
@@ -87,16 +87,16 @@ impl fmt::Display for Ended {
 }
 
 /// The result of one run of a program.
-pub(crate) struct Turn {
+pub(crate) struct RunResult {
     pub(crate) ended: Ended,
     /// After a failed run: the user and the last two lines of output, worded to follow `ended`.
     pub(crate) details: String,
-    pub(crate) left: Option<Leftover>,
+    pub(crate) leftover: Option<Leftover>,
 }
 
-impl From<Ended> for Turn {
+impl From<Ended> for RunResult {
     fn from(ended: Ended) -> Self {
-        Self { ended, details: String::new(), left: None }
+        Self { ended, details: String::new(), leftover: None }
     }
 }
 
@@ -157,7 +157,7 @@ impl Job {
             let group = script.group.as_ref().or(alerts.script_group.as_ref());
             RunAs { user: alerts.script_user.clone(), group: group.cloned() }
         };
-        Ok(Self { words, run_as, env, timeout, is_patient: false })
+        Ok(Self { argv: words, run_as, env, timeout, is_patient: false })
     }
 }
 
@@ -178,9 +178,9 @@ pub(crate) async fn run(job: Job, starting: &'static Semaphore) -> Ended {
 
 /// Like [`run`], for a repeated check; the caller awaits any [`Leftover`] before the next run.
 /// Reads standard output too, where many checks say why they fail.
-pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> Turn {
+pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> RunResult {
     let over = sleep_until(Instant::now() + job.timeout);
-    turn(job, starting, over, true).await
+    execute(job, starting, over, true).await
 }
 
 /// Like [`run`], but the program times out when `over` resolves. `job.timeout` is ignored.
@@ -188,16 +188,16 @@ pub(crate) async fn run_until(
     job: Job,
     starting: &'static Semaphore,
     over: impl Future<Output = ()>,
-) -> Turn {
-    turn(job, starting, over, false).await
+) -> RunResult {
+    execute(job, starting, over, false).await
 }
 
-async fn turn(
+async fn execute(
     job: Job,
     starting: &'static Semaphore,
     over: impl Future<Output = ()>,
     reads_stdout: bool,
-) -> Turn {
+) -> RunResult {
     let mut over = pin!(over);
     let mut start = Box::pin(async move {
         // The semaphore is never closed.
@@ -224,7 +224,7 @@ async fn turn(
             };
             let why = "timed out; check for a hung file system or a slow user lookup";
             let ended = Ended::NotStarted(why.to_owned());
-            return Turn { left: Some(Box::pin(left)), ..ended.into() };
+            return RunResult { leftover: Some(Box::pin(left)), ..ended.into() };
         }
         Some(Err(error)) => return Ended::NotStarted(format!("internal error: {error}")).into(),
         Some(Ok(Err(error))) => return Ended::from(error).into(),
@@ -240,7 +240,7 @@ async fn turn(
         Some(Ok(status)) => {
             program.group = None;
             let details = if status.success() { String::new() } else { program.details() };
-            Turn { details, ..ended(status).into() }
+            RunResult { details, ..ended(status).into() }
         }
         Some(Err(error)) => {
             Ended::NotStarted(format!("waiting for the process failed: {error}")).into()
@@ -250,7 +250,7 @@ async fn turn(
             program.end().await;
             let left = program.group.is_some();
             let left = left.then(|| Box::pin(async move { program.reap().await }) as Leftover);
-            Turn { ended: Ended::TimedOut, details, left }
+            RunResult { ended: Ended::TimedOut, details, leftover: left }
         }
     }
 }
@@ -332,7 +332,7 @@ impl Drop for Program {
 
 /// Spawns the program. Every step may block: name services, file servers, the fork.
 fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
-    let Some((name, arguments)) = job.words.split_first() else {
+    let Some((name, arguments)) = job.argv.split_first() else {
         return Err(StartError::NotFound(String::new()));
     };
     let (user, gid) = account(&job.run_as)?;

@@ -16,7 +16,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use tokio::net::unix::pipe::Receiver;
 
 /// How many characters of a line are reported.
-const TOLD_MAX: usize = 200;
+const REPORTED_CHARS_MAX: usize = 200;
 
 /// How many bytes of output are kept. This allows for a long last line, followed by empty lines.
 const KEPT_MAX: usize = 4096;
@@ -70,7 +70,10 @@ impl Output {
         let text = String::from_utf8_lossy(&self.tail);
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let tidy = |line: &str| {
-            line.chars().filter(|character| !character.is_control()).take(TOLD_MAX).collect()
+            line.chars()
+                .filter(|character| !character.is_control())
+                .take(REPORTED_CHARS_MAX)
+                .collect()
         };
         lines.rev().take(2).map(tidy).reduce(|last, before| format!("{before} / {last}"))
     }

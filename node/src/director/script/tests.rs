@@ -23,7 +23,7 @@ fn user() -> String {
 
 fn job(words: &[&str], timeout: Duration) -> Job {
     Job {
-        words: words.iter().map(ToString::to_string).collect(),
+        argv: words.iter().map(ToString::to_string).collect(),
         run_as: RunAs { user: Some(user()), group: None },
         env: Vec::new(),
         timeout,

@@ -13,11 +13,11 @@ use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
 /// How often sysctls and firewall rules are polled. Their changes cause no event.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
-    looked: Option<Instant>,
+    polled_at: Option<Instant>,
     /// By address family: why this machine does not forward packets.
     obstacles: BTreeMap<Family, String>,
     groups: BTreeMap<GroupId, String>,
@@ -30,24 +30,25 @@ impl Forwarding {
     }
 
     /// Checks forwarding again if that is due, and logs newly affected groups.
-    pub(crate) fn follow(&mut self, state: &State) {
+    pub(crate) fn poll(&mut self, state: &State) {
         if !state.config.virtual_servers.iter().any(translates) {
             return self.groups.clear();
         }
-        if self.looked.is_none_or(|at| at.elapsed() >= LOOK_EVERY) {
+        if self.polled_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
             self.obstacles = obstacles();
-            self.looked = Some(Instant::now());
+            self.polled_at = Some(Instant::now());
         }
-        let groups = if self.obstacles.is_empty() { BTreeMap::new() } else { self.hindered(state) };
+        let groups =
+            if self.obstacles.is_empty() { BTreeMap::new() } else { self.affected_groups(state) };
         for (_, why) in groups.iter().filter(|(group, _)| !self.groups.contains_key(group)) {
             tracing::warn!("{why}");
         }
         self.groups = groups;
     }
 
-    fn hindered(&self, state: &State) -> BTreeMap<GroupId, String> {
+    fn affected_groups(&self, state: &State) -> BTreeMap<GroupId, String> {
         let mut groups = BTreeMap::new();
-        let homes = state.config.homes();
+        let homes = state.config.vip_index();
         for server in state.config.virtual_servers.iter().filter(|server| translates(server)) {
             for (entrance, name) in homes.of_server(server) {
                 let key = Key::new(entrance, server.protocol);
@@ -73,7 +74,7 @@ pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault
     if chains.is_empty() {
         return Vec::new();
     }
-    let homes = config.homes();
+    let homes = config.vip_index();
     let names: BTreeSet<&str> =
         nat().flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
     let instances = names.into_iter().filter_map(|name| config.instances.get(name));

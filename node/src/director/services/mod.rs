@@ -4,8 +4,8 @@
 //! entries. The kernel thread waits for it before binding a new address, but only for a limited
 //! time.
 
-mod complaints;
 pub(crate) mod forwarding;
+mod service_failures;
 mod service_probe;
 mod virtual_servers;
 
@@ -18,15 +18,15 @@ use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use service_probe::Rehearsals;
+use service_probe::ServiceProbes;
 use virtual_servers::Facts;
 
 pub(crate) use virtual_servers::{Loads, VirtualServers};
 
 /// The minimum delay before a change of health triggers another reconcile. Check results arrive one
 /// by one, and would otherwise keep this thread busy all the time.
-const LOOK_APART: Duration = Duration::from_millis(50);
-const LOOK_SHARE: u32 = 4;
+const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(50);
+const RECONCILE_PAUSE_FACTOR: u32 = 4;
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
@@ -42,21 +42,21 @@ pub(crate) struct Inputs {
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
     let mut thread = Services {
-        followed: Facts::default(),
+        applied: Facts::default(),
         retired: true,
         health_at: Instant::now(),
-        rehearsals: Rehearsals::default(),
+        probes: ServiceProbes::default(),
         inputs,
     };
-    thread.turn().await;
+    thread.run().await;
     thread.inputs.servers.end();
 }
 
 struct Services {
     inputs: Inputs,
-    rehearsals: Rehearsals,
+    probes: ServiceProbes,
     /// The desired state and health from which the services were last programmed.
-    followed: Facts,
+    applied: Facts,
     /// Whether stale services have been deleted since the last full reconcile.
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
@@ -64,15 +64,15 @@ struct Services {
 }
 
 impl Services {
-    async fn turn(&mut self) {
+    async fn run(&mut self) {
         loop {
-            let reconcile_at = Instant::from_std(self.inputs.servers.look_at());
+            let reconcile_at = Instant::from_std(self.inputs.servers.reconcile_at());
             let rested = Instant::now() >= self.health_at;
             tokio::select! {
                 biased;
                 changed = self.inputs.desired.changed() => {
                     if changed.is_err() { return }
-                    self.look();
+                    self.reconcile();
                 }
                 changed = self.inputs.programmed.changed() => {
                     if changed.is_err() { return }
@@ -80,40 +80,41 @@ impl Services {
                 }
                 changed = self.inputs.health.changed(), if rested => {
                     if changed.is_err() { return }
-                    self.look();
+                    self.reconcile();
                 }
                 () = tokio::time::sleep_until(self.health_at), if !rested => {}
-                () = tokio::time::sleep_until(reconcile_at) => self.look(),
+                () = tokio::time::sleep_until(reconcile_at) => self.reconcile(),
             }
         }
     }
 
     /// Reconciles the services, then lets the kernel thread bind their addresses.
-    fn look(&mut self) {
+    fn reconcile(&mut self) {
         let begun = Instant::now();
         let desired = self.inputs.desired.borrow_and_update().clone();
         let health = self.inputs.health.borrow_and_update().clone();
-        let before = std::mem::replace(&mut self.followed, (desired, health));
-        let (desired, health) = &self.followed;
+        let before = std::mem::replace(&mut self.applied, (desired, health));
+        let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
         let is_full =
-            !servers.amend(&self.followed, &before) || begun.into_std() >= servers.look_at();
+            !servers.amend(&self.applied, &before) || begun.into_std() >= servers.reconcile_at();
         if is_full {
             servers.put(desired, health);
             self.retired = false;
         }
         self.inputs.services_ready.send_replace(desired.serial);
         if is_full {
-            self.rehearsals.follow(&desired.state);
+            self.probes.handle_state(&desired.state);
             self.report_impaired(desired);
         }
         self.retire();
-        self.health_at = Instant::now() + LOOK_APART.max(begun.elapsed() * LOOK_SHARE);
+        self.health_at =
+            Instant::now() + MIN_RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_PAUSE_FACTOR);
     }
 
     /// Removes obsolete services, once the kernel thread has unbound their addresses.
     fn retire(&mut self) {
-        if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.followed.0.serial {
+        if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.applied.0.serial {
             self.inputs.servers.retire();
             self.retired = true;
         }
@@ -122,7 +123,7 @@ impl Services {
     /// Reports to the leader the instances whose services can't all be served here.
     fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
         // For groups that are open here, use the real result instead of the service probe's.
-        let probed = self.rehearsals.groups().filter(|(group, _)| !open.contains_key(group));
+        let probed = self.probes.groups().filter(|(group, _)| !open.contains_key(group));
         let groups: BTreeMap<GroupId, &str> =
             probed.chain(self.inputs.servers.impaired()).collect();
         let why =
@@ -132,7 +133,7 @@ impl Services {
             let differs = eligibility.impaired != now;
             eligibility.impaired = now;
             // A change of only the revision is not urgent: the next regular renewal carries it.
-            eligibility.services_checked = Some(self.rehearsals.revision());
+            eligibility.services_checked = Some(self.probes.revision());
             differs
         });
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane::rehearse;
+use leasehold_dataplane::probe_services;
 use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol, Revision};
 use leasehold_raft::state::State;
@@ -31,7 +31,7 @@ struct Kind {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Rehearsals {
+pub(super) struct ServiceProbes {
     config: Arc<Config>,
     revision: Revision,
     searched: Option<Instant>,
@@ -41,7 +41,7 @@ pub(super) struct Rehearsals {
     groups: BTreeMap<GroupId, String>,
 }
 
-impl Rehearsals {
+impl ServiceProbes {
     /// The groups with a service that can't be programmed, and why.
     pub(super) fn groups(&self) -> impl Iterator<Item = (GroupId, &str)> {
         self.groups.iter().map(|(group, why)| (*group, why.as_str()))
@@ -52,7 +52,7 @@ impl Rehearsals {
         self.revision
     }
 
-    pub(super) fn follow(&mut self, state: &State) {
+    pub(super) fn handle_state(&mut self, state: &State) {
         let config = &state.config;
         if config.virtual_servers.is_empty()
             || config.global.dataplane != self.config.global.dataplane
@@ -78,7 +78,7 @@ impl Rehearsals {
         let table =
             service::desired(config, &state.groups, &all, &Health::default(), &Overrides::new());
         self.took = begun.elapsed();
-        self.rehearse_unproven(&table);
+        self.probe_unverified(&table);
         let failure = |(key, service): (&Key, &Service)| {
             let why = self.results.get(&Kind::of(key, service))?.as_ref()?;
             Some((service.group, format!("{key}: {why}")))
@@ -86,7 +86,7 @@ impl Rehearsals {
         self.groups = table.iter().filter_map(failure).collect();
     }
 
-    fn rehearse_unproven(&mut self, table: &Table) {
+    fn probe_unverified(&mut self, table: &Table) {
         let mut samples: BTreeMap<Kind, Key> =
             table.iter().map(|(key, service)| (Kind::of(key, service), *key)).collect();
         samples.retain(|kind, _| self.results.get(kind) != Some(&None));
@@ -94,7 +94,7 @@ impl Rehearsals {
             return;
         }
         let some = samples.values().map(|key| (*key, table[key].clone())).collect();
-        let mut failures = rehearse(self.config.global.dataplane, some)
+        let mut failures = probe_services(self.config.global.dataplane, some)
             .inspect_err(
                 |error| tracing::info!(%error, "can't test virtual servers before a takeover"),
             )

@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
 use leasehold_dataplane::{
-    Balancer, BalancerError, DesiredServices, Done, Failures, Journal, returning, sloppy,
+    Balancer, BalancerError, DesiredServices, Failures, PassResult, ServiceRecord, returning,
+    sloppy,
 };
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
 use tokio::sync::watch;
 
-use super::complaints::Complaints;
 use super::forwarding::Forwarding;
+use super::service_failures::ServiceFailures;
 
 /// The services that the kernel had when it was last read, with their counters.
 pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
@@ -25,29 +26,29 @@ pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
 pub(super) type Facts = (Desired, Health);
 
 /// The interval of the periodic reconcile. Outside changes, as by `ipvsadm`, cause no event.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The periodic reconcile uses at most `1 / LOOK_SHARE` of this thread's time.
-const LOOK_SHARE: u32 = 20;
+const RECONCILE_SHARE: u32 = 20;
 
 const DRAIN_FOR: Duration = Duration::from_secs(60);
 
 pub(crate) struct VirtualServers {
     node: NodeId,
-    journal: Journal,
+    journal: ServiceRecord,
     balancer: Option<(Dataplane, Balancer)>,
     drains: Drains,
     table: Table,
-    look_at: Instant,
+    reconcile_at: Instant,
     loads: watch::Sender<Loads>,
     /// The failures of the last reconcile, so that each is logged only once.
-    told: BTreeMap<Key, String>,
-    told_of_all: Option<String>,
-    told_of_returning: Option<String>,
+    logged_failures: BTreeMap<Key, String>,
+    logged_global_error: Option<String>,
+    logged_sysctl_error: Option<String>,
     /// The table has services of a shared instance.
     is_shared: bool,
     /// Groups that can't be served in full.
-    complaints: Complaints,
+    failures: ServiceFailures,
     forwarding: Forwarding,
 }
 
@@ -61,23 +62,23 @@ impl VirtualServers {
         Ok(Self {
             node,
             loads,
-            told: BTreeMap::new(),
-            told_of_all: None,
-            told_of_returning: None,
+            logged_failures: BTreeMap::new(),
+            logged_global_error: None,
+            logged_sysctl_error: None,
             is_shared: false,
-            journal: Journal::open(path)?,
+            journal: ServiceRecord::open(path)?,
             balancer: None,
             drains: Drains::default(),
             table: Table::new(),
-            look_at: Instant::now(),
-            complaints: Complaints::default(),
+            reconcile_at: Instant::now(),
+            failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
         })
     }
 
     /// When the next periodic reconcile is due.
-    pub(crate) fn look_at(&self) -> Instant {
-        self.look_at
+    pub(crate) fn reconcile_at(&self) -> Instant {
+        self.reconcile_at
     }
 
     /// The fast path: if only real servers have changed since `before`, programs just these
@@ -97,10 +98,10 @@ impl VirtualServers {
                     == change.after.map(VirtualServer::settings)
             });
         if !only_real_servers
-            || !state.config.has_surroundings_of(&old.config)
+            || !state.config.has_same_dependencies(&old.config)
             || (&state.groups, &desired.open) != (&old.groups, &before.open)
             || served != served_here(self.node, before)
-            || self.complaints.list().next().is_some()
+            || self.failures.list().next().is_some()
         {
             return false;
         }
@@ -125,7 +126,7 @@ impl VirtualServers {
         let config = &state.config;
         let mut served = served_here(self.node, desired);
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
-        let tried = self.complaints.due(&served, begun);
+        let tried = self.failures.due(&served, begun);
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
         let shared = shared(&self.table, desired);
@@ -135,8 +136,8 @@ impl VirtualServers {
             && config.global.lvs_sync_daemon.is_none()
             && !self.journal.has_sync()
         {
-            self.told.clear();
-            self.told_of_all = None;
+            self.logged_failures.clear();
+            self.logged_global_error = None;
             self.loads.send_replace(Loads::default());
             BTreeMap::new()
         } else {
@@ -153,15 +154,16 @@ impl VirtualServers {
                      kernel"
                 );
             }
-            self.carry_out(desired, &shared)
+            self.program(desired, &shared)
         };
-        self.judge(desired, &served, failures);
+        self.record_failures(desired, &served, failures);
         self.table.retain(|_, service| !tried.contains(&service.group));
-        self.look_at = Instant::now() + LOOK_EVERY.max(begun.elapsed() * LOOK_SHARE);
+        self.reconcile_at =
+            Instant::now() + RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_SHARE);
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
-    fn carry_out(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
+    fn program(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
         // Sync only while this node is a member: otherwise it has no services (see `served_here`).
@@ -180,7 +182,7 @@ impl VirtualServers {
             // Retry once with a new balancer: the old netlink socket may have lost a reply.
             .or_else(|_| put(&mut self.balancer, choice, &services, &mut self.drains));
         match put {
-            Ok(Done { mut failures, unsynced, before, others_persist }) => {
+            Ok(PassResult { mut failures, sync_error: unsynced, before, others_persist }) => {
                 if let Some(Err(error)) =
                     self.is_shared.then(|| sloppy::switch_on(&mut self.journal))
                 {
@@ -191,71 +193,74 @@ impl VirtualServers {
                     }
                 }
                 self.loads.send_replace(Arc::new(before));
-                self.follow_returning(others_persist);
+                self.reconcile_persistence_sysctl(others_persist);
                 // A sync daemon that could not be stopped stays in the journal.
                 if unsynced.is_none() && sync.is_none() {
                     drop(self.journal.note_sync(false));
                 }
-                self.complain_of_all(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
-                self.complain(failures)
+                self.log_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
+                self.log_failures(failures)
             }
             Err(error) => {
                 let groups: BTreeSet<GroupId> =
                     self.table.values().map(|service| service.group).collect();
-                self.complain_of_all(Some(format!("virtual servers: {error}")));
+                self.log_global_error(Some(format!("virtual servers: {error}")));
                 groups.into_iter().map(|group| (group, error.to_string())).collect()
             }
         }
     }
 
     /// Reconciles the sysctl that keeps persistent clients away from real servers of weight 0.
-    fn follow_returning(&mut self, others_persist: bool) {
-        let why = returning::follow(&self.table, others_persist, &mut self.journal);
-        if let Some(why) = why.as_ref().filter(|why| self.told_of_returning.as_ref() != Some(*why))
+    fn reconcile_persistence_sysctl(&mut self, others_persist: bool) {
+        let why = returning::reconcile(&self.table, others_persist, &mut self.journal);
+        if let Some(why) =
+            why.as_ref().filter(|why| self.logged_sysctl_error.as_ref() != Some(*why))
         {
             tracing::warn!("{why}");
         }
-        self.told_of_returning = why;
+        self.logged_sysctl_error = why;
     }
 
     /// Logs an error that affects all services, once.
-    fn complain_of_all(&mut self, why: Option<String>) {
-        if let Some(why) = why.as_ref().filter(|why| self.told_of_all.as_ref() != Some(*why)) {
+    fn log_global_error(&mut self, why: Option<String>) {
+        if let Some(why) =
+            why.as_ref().filter(|why| self.logged_global_error.as_ref() != Some(*why))
+        {
             tracing::error!("{why}");
         }
-        self.told_of_all = why;
+        self.logged_global_error = why;
     }
 
     /// Logs the new failures, and returns the first failure of each group.
-    fn complain(&mut self, failures: Failures) -> BTreeMap<GroupId, String> {
+    fn log_failures(&mut self, failures: Failures) -> BTreeMap<GroupId, String> {
         let mut groups = BTreeMap::new();
         for (key, why) in &failures {
-            if self.told.get(key) != Some(why) {
+            if self.logged_failures.get(key) != Some(why) {
                 tracing::error!("{key} can't be served: {why}");
             }
             if let Some(service) = self.table.get(key) {
                 groups.entry(service.group).or_insert_with(|| format!("{key}: {why}"));
             }
         }
-        self.told = failures;
+        self.logged_failures = failures;
         groups
     }
 
-    fn judge(
+    fn record_failures(
         &mut self,
         desired: &Desired,
         served: &BTreeSet<GroupId>,
         failures: BTreeMap<GroupId, String>,
     ) {
-        self.complaints.handle_look(&desired.state, served, failures, Instant::now());
+        self.failures.handle_reconcile(&desired.state, served, failures, Instant::now());
         // Forwarding can be checked for every group, held here or not.
-        self.forwarding.follow(&desired.state);
+        self.forwarding.poll(&desired.state);
     }
 
     /// Removes the services that no open group needs. Call it after their addresses are unbound.
     pub(crate) fn retire(&mut self) {
         let Some((_, balancer)) = &mut self.balancer else { return };
-        let left = match balancer.retire(&self.table, self.journal.keys()) {
+        let left = match balancer.remove_stale(&self.table, self.journal.keys()) {
             Ok(failures) => {
                 for (key, why) in &failures {
                     tracing::error!("{key} can't be removed: {why}");
@@ -269,10 +274,10 @@ impl VirtualServers {
             }
         };
         if self.table.is_empty() {
-            self.follow_returning(false);
+            self.reconcile_persistence_sysctl(false);
         }
         if self.table.is_empty() || !self.is_shared {
-            sloppy::give_back(&mut self.journal);
+            sloppy::restore(&mut self.journal);
         }
         let noted = self.table.keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
@@ -296,7 +301,7 @@ impl VirtualServers {
 
     /// Groups that can't be served in full, and why.
     pub(crate) fn impaired(&self) -> impl Iterator<Item = (GroupId, &str)> {
-        self.complaints.list().chain(self.forwarding.groups())
+        self.failures.list().chain(self.forwarding.groups())
     }
 }
 
@@ -307,12 +312,12 @@ fn put(
     choice: Dataplane,
     services: &DesiredServices<'_>,
     drains: &mut Drains,
-) -> Result<Done, BalancerError> {
+) -> Result<PassResult, BalancerError> {
     let mut opened = match balancer.take().filter(|(is, _)| *is == choice) {
         Some((_, opened)) => opened,
         None => Balancer::open_alone(choice, services.owned, services.end_sync)?,
     };
-    let done = opened.put(services, drains, boot_now())?;
+    let done = opened.apply(services, drains, boot_now())?;
     *balancer = Some((choice, opened));
     Ok(done)
 }

@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use leasehold_model::TrackFile;
-use leasehold_node_core::tracking::{number, oddity};
+use leasehold_node_core::tracking::{content_warning, number};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
@@ -172,7 +172,7 @@ fn read_all(files: &BTreeMap<String, TrackFile>, last: &Readings) -> Readings {
     let reading = |(name, file): (&String, &TrackFile)| {
         let last = last.get(name).cloned().unwrap_or_default();
         let now = read(Path::new(&file.file));
-        let now = now.map(|text| (number(&text).unwrap_or(last.0), oddity(&text)));
+        let now = now.map(|text| (number(&text).unwrap_or(last.0), content_warning(&text)));
         (name.clone(), now.unwrap_or(last))
     };
     files.iter().map(reading).collect()

@@ -21,10 +21,10 @@ use leasehold_model::{
     Tracking,
 };
 use leasehold_node_core::tracking::{
-    Condition, Facts, ProcessName, Quorum, Verdict, followed, judge,
+    Condition, Facts, ProcessName, Quorum, Verdict, evaluate, tracked_items,
 };
 use leasehold_node_lease::holding::Order;
-use leasehold_raft::state::{Cause, Held, State};
+use leasehold_raft::state::{Cause, HeldInstance, State};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
@@ -69,7 +69,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = eligibility.subscribe();
     let mut tracker = Tracker { name, ..Tracker::default() };
-    tracker.follow(&state.borrow_and_update().clone(), &sender);
+    tracker.reconcile(&state.borrow_and_update().clone(), &sender);
     let mut only_leases_moved = false;
     loop {
         {
@@ -83,7 +83,7 @@ pub(crate) async fn run(inputs: Inputs) {
         }
         if !std::mem::take(&mut only_leases_moved) {
             tracker.report(&eligibility);
-            tracker.tell(&numbers);
+            tracker.publish_numbers(&numbers);
             scripts.send_replace(tracker.script_results());
         }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
@@ -98,7 +98,7 @@ pub(crate) async fn run(inputs: Inputs) {
                 if changed.is_err() { return }
                 let state = state.borrow_and_update().clone();
                 only_leases_moved = Arc::ptr_eq(&state.config, &tracker.config);
-                tracker.follow(&state, &sender);
+                tracker.reconcile(&state, &sender);
             }
             changed = reported.changed() => {
                 if changed.is_err() { return }
@@ -117,7 +117,7 @@ struct Tracker {
     groups: Vec<(String, GroupId)>,
     /// A group is new, so its first grant may be waiting for this director's results.
     is_awaited: bool,
-    followed: Tracking,
+    tracked: Tracking,
     scripts: Scripts,
     files: Source<BTreeMap<String, TrackFile>>,
     processes: Source<BTreeMap<String, TrackProcess>>,
@@ -159,7 +159,7 @@ impl<Of> Drop for Source<Of> {
 }
 
 impl Tracker {
-    fn follow(&mut self, state: &State, sender: &mpsc::Sender<Observed>) {
+    fn reconcile(&mut self, state: &State, sender: &mpsc::Sender<Observed>) {
         self.revision = state.revision;
         let config = &state.config;
         if Arc::ptr_eq(config, &self.config) {
@@ -169,15 +169,15 @@ impl Tracker {
         let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
         self.is_awaited |= self.groups != groups;
         self.groups = groups;
-        let followed = followed(config);
-        self.scripts.follow(config, &self.name, &followed, sender);
+        let followed = tracked_items(config);
+        self.scripts.reconcile(config, &self.name, &followed, sender);
         self.facts.scripts = self.scripts.conditions();
-        self.follow_files(&followed, sender);
-        self.follow_processes(&followed, sender);
-        self.followed = followed;
+        self.reconcile_files(&followed, sender);
+        self.reconcile_processes(&followed, sender);
+        self.tracked = followed;
     }
 
-    fn follow_files(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
+    fn reconcile_files(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
         let mut files = self.config.files.clone();
         files.retain(|name, _| followed.files.contains_key(name));
         if files == self.files.of {
@@ -197,7 +197,7 @@ impl Tracker {
         self.files.of = files;
     }
 
-    fn follow_processes(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
+    fn reconcile_processes(&mut self, followed: &Tracking, sender: &mpsc::Sender<Observed>) {
         let mut processes = self.config.processes.clone();
         processes.retain(|name, _| followed.processes.contains_key(name));
         if processes == self.processes.of {
@@ -260,14 +260,14 @@ impl Tracker {
     }
 
     fn handle_files(&mut self, readings: files::Readings) {
-        let logged = std::mem::take(&mut self.facts.odd_files);
+        let logged = std::mem::take(&mut self.facts.file_warnings);
         self.facts.files.clear();
         for (name, (number, odd)) in readings {
             if let Some(odd) = odd {
                 if logged.get(&name) != Some(&odd) {
                     tracing::warn!(file = %name, "{odd}");
                 }
-                self.facts.odd_files.insert(name.clone(), odd);
+                self.facts.file_warnings.insert(name.clone(), odd);
             }
             self.facts.files.insert(name, number);
         }
@@ -286,10 +286,10 @@ impl Tracker {
 
     fn count(&mut self) {
         let why = |name: &String| self.bad_counts.get(name).cloned().unwrap_or_default();
-        let condition = |name: &String, quorum: &Quorum| match quorum.well() {
+        let condition = |name: &String, quorum: &Quorum| match quorum.is_healthy() {
             None => Condition::Unknown,
-            Some(true) => Condition::Well,
-            Some(false) => Condition::NotWell(why(name)),
+            Some(true) => Condition::Healthy,
+            Some(false) => Condition::Failed(why(name)),
         };
         let all = self.quorums.iter();
         self.facts.processes =
@@ -300,7 +300,7 @@ impl Tracker {
     /// after `report`, or the leader would grant them straight back.
     fn give_up(
         &self,
-        held: &[Held<'_>],
+        held: &[HeldInstance<'_>],
         given_up: &mut BTreeMap<GroupId, Epoch>,
         orders: &mpsc::Sender<Order>,
     ) {
@@ -323,7 +323,7 @@ impl Tracker {
         }
     }
 
-    fn tell(&self, numbers: &watch::Sender<Numbers>) {
+    fn publish_numbers(&self, numbers: &watch::Sender<Numbers>) {
         numbers.send_if_modified(|published| {
             let differs = **published != self.facts.files;
             if differs {
@@ -336,12 +336,12 @@ impl Tracker {
     fn script_results(&self) -> ScriptResults {
         let known =
             self.facts.scripts.iter().filter(|(_, condition)| **condition != Condition::Unknown);
-        known.map(|(name, condition)| (name.clone(), *condition == Condition::Well)).collect()
+        known.map(|(name, condition)| (name.clone(), *condition == Condition::Healthy)).collect()
     }
 
     /// Evaluates each instance, and reports its fault, priority change and remark if they changed.
     fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
-        let verdicts = judge(&self.config, &self.name, &self.facts, &self.verdicts);
+        let verdicts = evaluate(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
             let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
             match (before, &verdict.fault) {
@@ -364,7 +364,7 @@ impl Tracker {
             .filter_map(|(name, verdict)| Some((name.clone(), verdict.remark.clone()?)))
             .collect();
         self.verdicts = verdicts;
-        let is_complete = self.facts.are_complete(&self.followed) && !self.scripts.is_any_rising();
+        let is_complete = self.facts.are_complete(&self.tracked) && !self.scripts.is_any_rising();
         let complete = is_complete.then_some(self.revision);
         eligibility.send_if_modified(|report| {
             let tracked = complete.or(report.tracked).or(Some(Revision::default()));

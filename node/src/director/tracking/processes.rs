@@ -74,7 +74,7 @@ fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     for pid in all.filter(|pid| !without.contains(pid)) {
-        let Some((comm, command)) = look(pid, full) else { continue };
+        let Some((comm, command)) = read_process(pid, full) else { continue };
         for (name, wanted) in names {
             if wanted.matches(&comm, &command) {
                 *counts.entry(name.clone()).or_default() += 1;
@@ -90,11 +90,12 @@ fn matches_any(pid: u32, names: &Names) -> bool {
     if names.values().any(ProcessName::is_full) {
         return true;
     }
-    look(pid, false).is_some_and(|(comm, _)| names.values().any(|name| name.matches(&comm, &[])))
+    read_process(pid, false)
+        .is_some_and(|(comm, _)| names.values().any(|name| name.matches(&comm, &[])))
 }
 
 /// A process's name (comm), and its command line if `full`. `None` if it is gone or a zombie.
-fn look(pid: u32, full: bool) -> Option<(Vec<u8>, Vec<u8>)> {
+fn read_process(pid: u32, full: bool) -> Option<(Vec<u8>, Vec<u8>)> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let (comm, state) = parse(&stat)?;
     if matches!(state, b'Z' | b'X') {

@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use super::Observed;
-use crate::director::script::{Ended, Job, Turn, WordsError, run_check};
+use crate::director::script::{Ended, Job, RunResult, WordsError, run_check};
 
 /// The shortest interval at which a script runs.
 const INTERVAL_MIN_MS: u32 = 10;
@@ -60,7 +60,7 @@ pub(super) struct Report {
 impl Scripts {
     /// Reconciles the running scripts with the configuration. A restarted script keeps its results
     /// if its command line is unchanged.
-    pub(super) fn follow(
+    pub(super) fn reconcile(
         &mut self,
         config: &Config,
         director: &str,
@@ -76,7 +76,7 @@ impl Scripts {
             if known.is_some_and(|known| known.job == job && known.interval == interval) {
                 continue;
             }
-            let same = known.filter(|known| words(&known.job) == words(&job));
+            let same = known.filter(|known| argv(&known.job) == argv(&job));
             let unusable = same.and_then(|same| same.unusable.clone());
             let is_rising = same.map_or(script.init_fail, |same| same.is_rising);
             let (streak, why) = match same {
@@ -125,7 +125,7 @@ impl Scripts {
                 tracing::warn!(script = %name, "the script {}", running.why);
             }
         }
-        running.is_rising &= good && running.streak.well() == Some(false);
+        running.is_rising &= good && running.streak.is_healthy() == Some(false);
     }
 
     /// Whether any script with `init_fail` has neither failed nor reached `rise` successes yet.
@@ -134,11 +134,11 @@ impl Scripts {
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
-        let condition = |running: &Running| match (&running.unusable, running.streak.well()) {
+        let condition = |running: &Running| match (&running.unusable, running.streak.is_healthy()) {
             (Some(why), _) => Condition::Unusable(why.clone()),
             (None, None) => Condition::Unknown,
-            (None, Some(true)) => Condition::Well,
-            (None, Some(false)) => Condition::NotWell(running.why.clone()),
+            (None, Some(true)) => Condition::Healthy,
+            (None, Some(false)) => Condition::Failed(running.why.clone()),
         };
         self.running.iter().map(|(name, running)| (name.clone(), condition(running))).collect()
     }
@@ -149,8 +149,8 @@ fn job(script: &TrackScript, config: &Config, director: &str) -> Result<Job, Wor
     Job::new(&script.at(director), &config.global.alerts, Vec::new(), timeout)
 }
 
-fn words(job: &Result<Job, WordsError>) -> Option<&[String]> {
-    job.as_ref().ok().map(|job| job.words.as_slice())
+fn argv(job: &Result<Job, WordsError>) -> Option<&[String]> {
+    job.as_ref().ok().map(|job| job.argv.as_slice())
 }
 
 /// Limits concurrent starts of tracked scripts. Notify scripts have their own semaphores, so starts
@@ -169,7 +169,7 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         start.tick().await;
-        let Turn { ended, details, left } = match &job {
+        let RunResult { ended, details, leftover: left } = match &job {
             Ok(job) => run_check(job.clone(), &STARTING).await,
             Err(error) => Ended::NotStarted(error.to_string()).into(),
         };

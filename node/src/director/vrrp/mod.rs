@@ -13,16 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::vrrp::wire::{Command, Reason, Standing};
+use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Config, Eligibility, Epoch, Foreigner, GroupId, NodeId};
+use leasehold_model::{BootNanos, Config, Eligibility, Epoch, ForeignRouter, GroupId, NodeId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::node::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
 
-use crate::director::adverts::{Farewell, Sources, Spoken};
+use crate::director::adverts::{AdvertParams, Farewell, Sources};
 use crate::support::paced::Paced;
 use crate::support::wake;
 use routers::{Instance, Routers};
@@ -32,7 +32,7 @@ pub(crate) use view::{InstanceView, VrrpView};
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The minimum time between two reports of foreign masters.
-const REPORT_APART: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the counters are published for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
@@ -76,14 +76,14 @@ pub(crate) async fn run(inputs: Inputs) {
         transmitter,
         routers: Routers::default(),
         joined: BTreeSet::new(),
-        followed: None,
+        built_from: None,
         epochs: Vec::new(),
         unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
-        untold: false,
+        is_unreported: false,
         reported_at: None,
     };
-    thread.turn().await;
+    thread.run().await;
 }
 
 /// Waits before a socket is opened again. Not fatal: leases do not depend on adverts.
@@ -100,27 +100,27 @@ struct VrrpThread {
     routers: Routers,
     /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
-    followed: Option<Followed>,
+    built_from: Option<BuiltFrom>,
     /// The open leases that were last passed to the routers.
     epochs: Vec<(GroupId, Epoch)>,
     unknown: BTreeMap<Reason, u64>,
     /// Foreign masters by instance. `is_unreported` is set while a change has not been reported.
-    foreigners: BTreeMap<String, Foreigner>,
-    untold: bool,
+    foreigners: BTreeMap<String, ForeignRouter>,
+    is_unreported: bool,
     /// When the foreign masters were last reported to the leader.
     reported_at: Option<BootNanos>,
 }
 
 /// The inputs from which the routers and their adverts were last built.
 #[derive(PartialEq)]
-struct Followed {
+struct BuiltFrom {
     config: Arc<Config>,
     groups: Arc<BTreeMap<String, GroupId>>,
     interfaces_up: BTreeSet<String>,
     priority_delta: BTreeMap<String, i16>,
 }
 
-impl Followed {
+impl BuiltFrom {
     fn is(&self, state: &State, report: &Eligibility) -> bool {
         self.config == state.config
             && self.groups == state.groups
@@ -130,13 +130,13 @@ impl Followed {
 }
 
 impl VrrpThread {
-    async fn turn(&mut self) {
+    async fn run(&mut self) {
         let mut show = tokio::time::interval(SHOW_EVERY);
         show.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        self.follow();
+        self.reconcile();
         loop {
             let report_at =
-                self.reported_at.filter(|_| self.untold).map(|at| at.after(REPORT_APART));
+                self.reported_at.filter(|_| self.is_unreported).map(|at| at.after(REPORT_INTERVAL));
             let due = self.routers.poll_timeout().into_iter().chain(report_at).min();
             tokio::select! {
                 biased;
@@ -152,7 +152,7 @@ impl VrrpThread {
                 }
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
-                    self.follow();
+                    self.reconcile();
                 }
                 changed = self.inputs.leadership.changed() => {
                     if changed.is_err() { return }
@@ -160,7 +160,7 @@ impl VrrpThread {
                 }
                 changed = self.reported.changed() => {
                     if changed.is_err() { return }
-                    self.follow();
+                    self.reconcile();
                 }
                 // A closed channel is ignored: the kernel thread ends before this one.
                 Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
@@ -170,7 +170,7 @@ impl VrrpThread {
                 }
                 arrival = self.receiver.receive() => match arrival {
                     Ok(arrival) => {
-                        self.hear(&arrival);
+                        self.handle_arrival(&arrival);
                         self.carry_out();
                     }
                     Err(error) => self.open_again(&error).await,
@@ -178,7 +178,7 @@ impl VrrpThread {
                 _ = show.tick() => {
                     self.listen_again();
                     if self.lacks_source() {
-                        self.follow();
+                        self.reconcile();
                     }
                     self.show();
                 }
@@ -201,19 +201,19 @@ impl VrrpThread {
     }
 
     /// Handles a change of the configuration, the leases or this node's interfaces.
-    fn follow(&mut self) {
+    fn reconcile(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.reported.borrow_and_update().clone();
-        let known = self.followed.as_ref().is_some_and(|followed| followed.is(&state, &report));
+        let known = self.built_from.as_ref().is_some_and(|followed| followed.is(&state, &report));
         if !known || self.lacks_source() {
-            let followed = Followed {
+            let followed = BuiltFrom {
                 config: state.config.clone(),
                 groups: state.groups.clone(),
                 interfaces_up: report.interfaces_up,
                 priority_delta: report.priority_delta,
             };
             self.compose(&state, &followed);
-            self.followed = Some(followed);
+            self.built_from = Some(followed);
         }
         self.handle_leases();
     }
@@ -221,10 +221,10 @@ impl VrrpThread {
     /// Whether any instance has no source address. This is polled, because no event signals a new
     /// address.
     fn lacks_source(&self) -> bool {
-        self.routers.all().iter().any(|instance| instance.spoken.lacks_source())
+        self.routers.all().iter().any(|instance| instance.adverts.lacks_source())
     }
 
-    fn compose(&mut self, state: &State, followed: &Followed) {
+    fn compose(&mut self, state: &State, followed: &BuiltFrom) {
         let now = boot_now();
         let config = &state.config;
         let mut sources = Sources::new(config);
@@ -234,17 +234,18 @@ impl VrrpThread {
         let mut all = Vec::new();
         for (name, group, instance, _) in state.instances() {
             let delta = followed.priority_delta.get(name).copied().unwrap_or(0);
-            let known = before.get(name).map(|known| &known.spoken);
+            let known = before.get(name).map(|known| &known.adverts);
             let up = &followed.interfaces_up;
             let director = (self.inputs.name.as_str(), delta);
-            let adverts = Spoken::new(&config.global, instance, director, &mut sources, up, known);
+            let adverts =
+                AdvertParams::new(&config.global, instance, director, &mut sources, up, known);
             all.push(match before.remove(name) {
                 Some(mut existing) => {
                     existing.group = group;
                     existing
                         .router
                         .handle_settings(adverts.settings(existing.sequence.highest()), now);
-                    existing.spoken = adverts;
+                    existing.adverts = adverts;
                     existing
                 }
                 None => Instance::new(name.to_owned(), group, adverts, now),
@@ -252,11 +253,11 @@ impl VrrpThread {
         }
         // Instances that left the configuration stop being master.
         self.routers = Routers::new(before.into_values().collect());
-        self.routers.handle_standings(|_| Standing::Nobody, now);
+        self.routers.handle_standings(|_| LeaseState::Nobody, now);
         self.carry_out();
         let heard = self.foreigners.len();
         self.foreigners.retain(|name, _| config.instances.contains_key(name));
-        self.untold |= self.foreigners.len() != heard;
+        self.is_unreported |= self.foreigners.len() != heard;
         self.routers = Routers::new(all);
         self.listen();
     }
@@ -264,7 +265,7 @@ impl VrrpThread {
     /// Joins the multicast groups that the instances need, and leaves all others.
     fn listen(&mut self) {
         let groups = self.routers.all().iter().filter_map(|instance| {
-            Some((instance.spoken.interface.clone(), instance.spoken.group?))
+            Some((instance.adverts.interface.clone(), instance.adverts.group?))
         });
         let wanted: BTreeSet<(String, IpAddr)> = groups.collect();
         for (interface, group) in self.joined.difference(&wanted) {
@@ -306,25 +307,25 @@ impl VrrpThread {
                     match (opened, led && !was_open) {
                         (true, _) => {
                             instance.opened = Some(epoch);
-                            Standing::Open
+                            LeaseState::Open
                         }
-                        (false, true) => Standing::Granted,
-                        (false, false) => Standing::Unknown,
+                        (false, true) => LeaseState::Granted,
+                        (false, false) => LeaseState::Unknown,
                     }
                 }
-                Some((Some(_), _)) => Standing::Another,
+                Some((Some(_), _)) => LeaseState::Another,
                 // With no leader the log may be stale: an advert may come from a newer holder.
-                Some((None, _)) | None if !led => Standing::Unknown,
-                Some((None, _)) | None => Standing::Nobody,
+                Some((None, _)) | None if !led => LeaseState::Unknown,
+                Some((None, _)) | None => LeaseState::Nobody,
             }
         };
         self.routers.handle_standings(standing, now);
         self.routers.handle_claims(&claims, now);
         self.carry_out();
-        self.tell_guard(&open);
+        self.publish_farewells(&open);
     }
 
-    fn hear(&mut self, arrival: &Arrival) {
+    fn handle_arrival(&mut self, arrival: &Arrival) {
         let packet = match &arrival.packet {
             Ok(packet) => packet,
             Err(malformed) => {
@@ -339,18 +340,18 @@ impl VrrpThread {
 
     /// Executes the routers' pending commands.
     fn carry_out(&mut self) {
-        let dirty = self.routers.take_stirred();
+        let dirty = self.routers.take_dirty();
         // Report foreign masters before yielding, so that the leader knows why the lease ended.
         for index in &dirty {
-            self.judge(*index);
+            self.check_foreign_master(*index);
         }
         self.report();
         for index in dirty {
-            self.obey(index);
+            self.execute_commands(index);
         }
     }
 
-    fn obey(&mut self, index: usize) {
+    fn execute_commands(&mut self, index: usize) {
         let instance = self.routers.at(index);
         while let Some(command) = instance.router.poll_command() {
             match command {
@@ -380,7 +381,7 @@ impl VrrpThread {
     }
 
     /// Notes an instance's foreign master for the next report, and logs it if it persists.
-    fn judge(&mut self, index: usize) {
+    fn check_foreign_master(&mut self, index: usize) {
         let now = boot_now();
         let instance = self.routers.at(index);
         let master = instance.router.foreign_master(now);
@@ -388,7 +389,9 @@ impl VrrpThread {
         let interval =
             Duration::from_millis(instance.router.settings().expected.interval_ms.into());
         let lasting = master.filter(|foreign| now.since(foreign.since) >= interval);
-        if let Some(master) = lasting.filter(|foreign| instance.told != Some(foreign.source)) {
+        if let Some(master) =
+            lasting.filter(|foreign| instance.logged_master != Some(foreign.source))
+        {
             tracing::error!(
                 "{}: router {}, outside the cluster, sends adverts for VRID {} with priority {}",
                 instance.name,
@@ -397,14 +400,15 @@ impl VrrpThread {
                 master.priority
             );
         }
-        instance.told = lasting.map(|foreign| foreign.source);
+        instance.logged_master = lasting.map(|foreign| foreign.source);
         // An instance that is configured to yield is reported even if it has no foreign master.
-        let foreigner = (master.is_some() || instance.router.would_yield()).then(|| Foreigner {
-            master: master.map(|foreign| (foreign.source, foreign.priority)),
-            listens: instance.router.listens(now),
-        });
+        let foreigner =
+            (master.is_some() || instance.router.would_yield()).then(|| ForeignRouter {
+                master: master.map(|foreign| (foreign.source, foreign.priority)),
+                listens: instance.router.listens(now),
+            });
         if self.foreigners.get(&instance.name) != foreigner.as_ref() {
-            self.untold = true;
+            self.is_unreported = true;
             match foreigner {
                 Some(foreigner) => drop(self.foreigners.insert(instance.name.clone(), foreigner)),
                 None => drop(self.foreigners.remove(&instance.name)),
@@ -416,20 +420,20 @@ impl VrrpThread {
     fn report(&mut self) {
         let now = boot_now();
         // Rate-limited: each report triggers a renewal, and anybody on the link can send adverts.
-        let rests = self.reported_at.is_some_and(|at| now.since(at) < REPORT_APART);
-        if !self.untold || rests {
+        let rests = self.reported_at.is_some_and(|at| now.since(at) < REPORT_INTERVAL);
+        if !self.is_unreported || rests {
             return;
         }
-        (self.untold, self.reported_at) = (false, Some(now));
+        (self.is_unreported, self.reported_at) = (false, Some(now));
         self.inputs
             .eligibility
             .send_modify(|report| report.foreigners.clone_from(&self.foreigners));
     }
 
-    fn tell_guard(&self, open: &OpenLeases) {
+    fn publish_farewells(&self, open: &OpenLeases) {
         let mine = self.routers.all().iter().filter(|instance| open.contains_key(&instance.group));
         let farewells: Vec<Farewell> = mine
-            .filter_map(|instance| instance.spoken.farewell(instance.sequence.highest()))
+            .filter_map(|instance| instance.adverts.farewell(instance.sequence.highest()))
             .collect();
         self.inputs.farewells.send_if_modified(|published| {
             let differs = !same(published, &farewells);
@@ -445,7 +449,7 @@ impl VrrpThread {
         let instances = self.routers.all().iter().map(|instance| {
             let view = InstanceView {
                 sent: instance.sent,
-                heard: instance.router.counters.heard,
+                heard: instance.router.counters.received,
                 dropped: instance.router.counters.dropped.clone(),
                 unsent: instance.unsent.clone(),
                 foreign: instance
@@ -467,7 +471,8 @@ impl VrrpThread {
 /// Compares two lists, ignoring sequence numbers. These rise with every advert, and the guard
 /// computes its own.
 fn same(old: &[Farewell], new: &[Farewell]) -> bool {
-    old.len() == new.len() && old.iter().zip(new).all(|(before, after)| before.is_like(after))
+    old.len() == new.len()
+        && old.iter().zip(new).all(|(before, after)| before.eq_ignoring_sequence(after))
 }
 
 fn epochs(open: &OpenLeases) -> Vec<(GroupId, Epoch)> {

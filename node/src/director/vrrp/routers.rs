@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use leasehold_dataplane::vrrp::wire::{Received, Router, Sequence, Standing};
+use leasehold_dataplane::vrrp::wire::{LeaseState, Received, Router, Sequence};
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
 
-use crate::director::adverts::Spoken;
+use crate::director::adverts::AdvertParams;
 
 pub(super) struct Instance {
     pub(super) name: String,
     pub(super) group: GroupId,
-    pub(super) spoken: Spoken,
+    pub(super) adverts: AdvertParams,
     pub(super) router: Router,
     pub(super) sequence: Sequence,
     pub(super) sent: u64,
@@ -22,9 +22,9 @@ pub(super) struct Instance {
     /// The epoch of the last lease that was open on this director.
     pub(super) opened: Option<Epoch>,
     /// The foreign master that was logged last, so that it is logged only once.
-    pub(super) told: Option<IpAddr>,
+    pub(super) logged_master: Option<IpAddr>,
     /// The state of the lease, as last passed to `router`.
-    standing: Option<Standing>,
+    standing: Option<LeaseState>,
     claimed: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Routers {
     numbers: BTreeMap<String, BTreeMap<(Family, u8), Vec<usize>>>,
     due: BTreeSet<(BootNanos, usize)>,
     /// The routers that have had an event, and may have commands to carry out.
-    stirred: BTreeSet<usize>,
+    dirty: BTreeSet<usize>,
 }
 
 impl Routers {
@@ -43,14 +43,14 @@ impl Routers {
     pub(super) fn new(all: Vec<Instance>) -> Self {
         let mut numbers = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
         for (index, instance) in all.iter().enumerate() {
-            let here = numbers.entry(instance.spoken.interface.clone()).or_default();
+            let here = numbers.entry(instance.adverts.interface.clone()).or_default();
             let vrid = instance.router.settings().expected.vrid;
-            here.entry((instance.spoken.family, vrid)).or_default().push(index);
+            here.entry((instance.adverts.family, vrid)).or_default().push(index);
         }
         let due = all.iter().enumerate();
         let due =
             due.filter_map(|(index, instance)| Some((instance.router.poll_timeout()?, index)));
-        Self { due: due.collect(), stirred: (0..all.len()).collect(), numbers, all }
+        Self { due: due.collect(), dirty: (0..all.len()).collect(), numbers, all }
     }
 
     pub(super) fn all(&self) -> &[Instance] {
@@ -75,14 +75,14 @@ impl Routers {
     /// Passes each router the state of its lease, if that has changed.
     pub(super) fn handle_standings(
         &mut self,
-        mut standing: impl FnMut(&mut Instance) -> Standing,
+        mut standing: impl FnMut(&mut Instance) -> LeaseState,
         now: BootNanos,
     ) {
         for index in 0..self.all.len() {
             let instance = &mut self.all[index];
             let current = standing(instance);
             if instance.standing.replace(current) != Some(current) {
-                self.change(index, |instance| instance.router.handle_standing(current, now));
+                self.change(index, |instance| instance.router.handle_lease_state(current, now));
             }
         }
     }
@@ -91,7 +91,7 @@ impl Routers {
     pub(super) fn handle_claims(&mut self, claims: &BTreeSet<IpAddr>, now: BootNanos) {
         for index in 0..self.all.len() {
             let instance = &mut self.all[index];
-            let claimed = instance.spoken.has_any(claims);
+            let claimed = instance.adverts.has_any(claims);
             if std::mem::replace(&mut instance.claimed, claimed) != claimed {
                 self.change(index, |instance| instance.router.handle_claimed(claimed, now));
             }
@@ -114,20 +114,20 @@ impl Routers {
         // Two instances may share a VRID if they use different multicast groups.
         let to = Some(packet.destination());
         let Some(index) =
-            theirs.copied().max_by_key(|candidate| self.all[*candidate].spoken.group == to)
+            theirs.copied().max_by_key(|candidate| self.all[*candidate].adverts.group == to)
         else {
             return false;
         };
         self.change(index, |instance| {
             instance.router.handle_packet(packet, now);
-            instance.sequence.hear(instance.router.highest_sequence());
+            instance.sequence.observe(instance.router.highest_sequence());
         });
         true
     }
 
     /// The routers that have had an event since the last call.
-    pub(super) fn take_stirred(&mut self) -> BTreeSet<usize> {
-        std::mem::take(&mut self.stirred)
+    pub(super) fn take_dirty(&mut self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.dirty)
     }
 
     /// Returns an instance, for executing its router's commands. Events must go through the
@@ -145,36 +145,36 @@ impl Routers {
         if let Some(at) = instance.router.poll_timeout() {
             self.due.insert((at, index));
         }
-        self.stirred.insert(index);
+        self.dirty.insert(index);
     }
 }
 
 impl Instance {
-    pub(super) fn new(name: String, group: GroupId, adverts: Spoken, now: BootNanos) -> Self {
+    pub(super) fn new(name: String, group: GroupId, adverts: AdvertParams, now: BootNanos) -> Self {
         let router = Router::new(adverts.settings(0), now);
         Self {
             name,
             group,
-            spoken: adverts,
+            adverts,
             router,
             sequence: Sequence::default(),
             sent: 0,
             unsent: None,
             opened: None,
-            told: None,
+            logged_master: None,
             standing: None,
             claimed: false,
         }
     }
 
     pub(super) fn advertise(&mut self, transmitter: &mut Transmitter, priority: u8) {
-        if self.spoken.is_silent() {
+        if self.adverts.is_disabled() {
             self.unsent = None;
             return;
         }
-        let Some(source) = self.spoken.source else {
+        let Some(source) = self.adverts.source else {
             return self
-                .fail(format!("{} has no address to send adverts from", self.spoken.interface));
+                .fail(format!("{} has no address to send adverts from", self.adverts.interface));
         };
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let Some(sequence) = self.sequence.next(unix.as_secs()) else {
@@ -182,8 +182,9 @@ impl Instance {
                 "the authentication sequence numbers are exhausted; change auth_pass".to_owned(),
             );
         };
-        let advert = self.spoken.advert(priority, sequence);
-        let Spoken { interface, leaves_by, to, manner, .. } = &self.spoken;
+        let advert = self.adverts.advert(priority, sequence);
+        let AdvertParams { interface, send_interface: leaves_by, to, send_options: manner, .. } =
+            &self.adverts;
         let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
             // The macvlan was removed with the lease. Use its parent: receivers ignore the MAC
             // address.
@@ -198,7 +199,7 @@ impl Instance {
                 self.unsent = None;
             }
             // The macvlan is created as the lease opens: the next advert will find it.
-            Err(VrrpError::NoInterface { name }) if name != self.spoken.interface => {
+            Err(VrrpError::NoInterface { name }) if name != self.adverts.interface => {
                 tracing::debug!(name, "skipped an advert because its interface does not exist yet");
             }
             Err(error) => self.fail(error.to_string()),

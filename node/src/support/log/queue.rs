@@ -12,10 +12,10 @@ use std::time::Duration;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// The capacity of the queue, in lines.
-const WAITING: usize = 4096;
+const CAPACITY: usize = 4096;
 
 /// How long an exiting process waits for its last lines to be written.
-const FLUSHED_WITHIN: Duration = Duration::from_millis(200);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 static WRITER: OnceLock<SyncSender<Message>> = OnceLock::new();
 static LOST: AtomicU64 = AtomicU64::new(0);
@@ -50,7 +50,7 @@ pub(super) struct Queue;
 
 /// Starts the writer thread.
 pub(super) fn start(mut sink: impl Sink + Send + 'static) -> io::Result<Queue> {
-    let (lines, received) = sync_channel(WAITING);
+    let (lines, received) = sync_channel(CAPACITY);
     let thread = std::thread::Builder::new().name("log".to_owned());
     thread.spawn(move || write(&received, &mut sink, &LOST))?;
     // If called twice, the first writer stays and the second thread ends.
@@ -62,7 +62,7 @@ pub(super) fn start(mut sink: impl Sink + Send + 'static) -> io::Result<Queue> {
 pub(crate) fn flush() -> bool {
     let Some(writer) = WRITER.get() else { return true };
     let (answer, written) = sync_channel(1);
-    writer.try_send(Message::Flush(answer)).is_ok() && written.recv_timeout(FLUSHED_WITHIN).is_ok()
+    writer.try_send(Message::Flush(answer)).is_ok() && written.recv_timeout(FLUSH_TIMEOUT).is_ok()
 }
 
 fn write(received: &Receiver<Message>, to: &mut impl Sink, lost: &AtomicU64) {
@@ -82,7 +82,7 @@ fn write(received: &Receiver<Message>, to: &mut impl Sink, lost: &AtomicU64) {
     }
 }
 
-fn hand_on(writer: &SyncSender<Message>, line: &[u8], lost: &AtomicU64) {
+fn enqueue(writer: &SyncSender<Message>, line: &[u8], lost: &AtomicU64) {
     if let Err(TrySendError::Full(_)) = writer.try_send(Message::Line(line.to_vec())) {
         lost.fetch_add(1, Ordering::Relaxed);
     }
@@ -91,7 +91,7 @@ fn hand_on(writer: &SyncSender<Message>, line: &[u8], lost: &AtomicU64) {
 impl Write for Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(writer) = WRITER.get() {
-            hand_on(writer, line, &LOST);
+            enqueue(writer, line, &LOST);
         }
         Ok(line.len())
     }
@@ -118,7 +118,7 @@ mod tests {
         let (writer, received) = sync_channel(2);
         let lost = AtomicU64::new(0);
         for number in 0..5 {
-            hand_on(&writer, format!("line {number}\n").as_bytes(), &lost);
+            enqueue(&writer, format!("line {number}\n").as_bytes(), &lost);
         }
         drop(writer);
         let mut written = Vec::new();
@@ -144,7 +144,7 @@ mod tests {
     fn a_closed_pipe_does_not_stop_the_writer() {
         let (writer, received) = sync_channel(8);
         let (answer, written) = sync_channel(1);
-        hand_on(&writer, b"a line\n", &LOST);
+        enqueue(&writer, b"a line\n", &LOST);
         writer.try_send(Message::Flush(answer)).expect("the queue is not full");
         drop(writer);
         let lost = AtomicU64::new(0);

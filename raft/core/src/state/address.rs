@@ -13,7 +13,7 @@ impl State {
         Some(format!("{address} is already the address of {}", owner.name))
     }
 
-    pub(super) fn readdress(&mut self, node: NodeId, address: &str) -> Outcome {
+    pub(super) fn change_address(&mut self, node: NodeId, address: &str) -> Outcome {
         if let Some(why) = self.address_taken(node, address) {
             return Outcome::Refused(why);
         }

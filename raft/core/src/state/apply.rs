@@ -7,7 +7,8 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 
 use super::shares::{self, Shares};
 use super::{
-    Cause, Command, Entry, FIRST, Lease, Member, Note, Outcome, Retiring, Revised, State, Token,
+    Cause, Command, Entry, FIRST, Lease, Member, Note, Outcome, Retiring, RevisionView, State,
+    Token,
 };
 
 impl State {
@@ -15,9 +16,9 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Outcome {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        let before = self.before(&entry.command);
+        let before = self.event_context(&entry.command);
         let outcome = self.change(index, entry.at_unix_ms, &entry.command);
-        self.note(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
+        self.record_events(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
         outcome
     }
 
@@ -64,8 +65,8 @@ impl State {
             Command::Admit { token_hash, name, address } => {
                 self.admit(index, at, token_hash, name, address)
             }
-            Command::Override { real_server, word } => self.say(real_server, *word),
-            Command::Address { node, address } => self.readdress(*node, address),
+            Command::Override { real_server, word } => self.set_override(real_server, *word),
+            Command::Address { node, address } => self.change_address(*node, address),
             Command::Remove { node } => self.remove(index, at, *node),
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => {
@@ -116,7 +117,7 @@ impl State {
 
     /// Returns a conflict if `expected` is set and is not the current revision.
     pub(super) fn conflict(&self, expected: Option<Revision>) -> Option<Outcome> {
-        let Revised { revision: in_force, origin, .. } = self.in_force();
+        let RevisionView { revision: in_force, origin, .. } = self.current_revision();
         let expected = expected.filter(|expected| *expected != in_force)?;
         Some(Outcome::Conflict { expected, in_force, origin: origin.cloned() })
     }
@@ -132,7 +133,7 @@ impl State {
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
-        self.regroup(index, at, config);
+        self.reconcile_groups(index, at, config);
         self.forget_overrides_of_removed(config);
         self.draft = None;
         self.revise(index, at, config, note, unshared_bytes);
@@ -140,14 +141,14 @@ impl State {
     }
 
     /// Creates the shares of directors that joined, and drops those of removed directors.
-    fn follow_members(&mut self, index: u64, at: u64) {
+    fn reconcile_shares(&mut self, index: u64, at: u64) {
         if !self.shares.is_empty() {
-            self.regroup(index, at, &self.config.clone());
+            self.reconcile_groups(index, at, &self.config.clone());
         }
     }
 
     /// Reconciles the groups and their leases with `next`.
-    fn regroup(&mut self, index: u64, at: u64, next: &Config) {
+    fn reconcile_groups(&mut self, index: u64, at: u64, next: &Config) {
         let (groups, shares) = (self.groups_of(next), self.shares_of(next));
         self.retire_departing(index, next, &groups, &shares);
         (self.groups, self.shares) = (Arc::new(groups), Arc::new(shares));
@@ -213,7 +214,7 @@ impl State {
         }
     }
 
-    fn say(&mut self, name: &RealName, word: Option<Override>) -> Outcome {
+    fn set_override(&mut self, name: &RealName, word: Option<Override>) -> Outcome {
         if self.config.real_server(name).is_none() {
             return Outcome::Refused(format!("real server {name} was removed in the meantime"));
         }
@@ -246,7 +247,7 @@ impl State {
             cause,
             handover: None,
         };
-        self.end_of(group, replaces);
+        self.drop_retiring(group, replaces);
         if self.pins.get(&group).is_some_and(|node| *node != holder) {
             self.pins.remove(&group);
         }
@@ -264,7 +265,7 @@ impl State {
     ) -> Outcome {
         // Do this even if the group was removed: its retiring addresses may be waiting for this
         // release.
-        self.end_of(group, epoch);
+        self.drop_retiring(group, epoch);
         let next = next.filter(|node| self.may_hold(group, *node));
         let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };
         if lease.epoch != epoch || lease.holder.is_none() {
@@ -284,7 +285,7 @@ impl State {
         self.members.contains_key(&node) && self.owner(group).is_none_or(|owner| owner == node)
     }
 
-    fn end_of(&mut self, group: GroupId, epoch: Epoch) {
+    fn drop_retiring(&mut self, group: GroupId, epoch: Epoch) {
         self.retiring.retain(|item| (item.group, item.epoch) != (group, epoch));
     }
 
@@ -417,7 +418,7 @@ impl State {
             format: FIRST,
         };
         self.members.insert(node, member);
-        self.follow_members(index, at);
+        self.reconcile_shares(index, at);
         Outcome::Admitted { node, role }
     }
 
@@ -434,7 +435,7 @@ impl State {
                 lease.handover = None;
             }
         }
-        self.follow_members(index, at);
+        self.reconcile_shares(index, at);
         Outcome::Done
     }
 }

@@ -6,7 +6,7 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
-use super::{Cause, Choice, News, Note, Origin, Part, Retiring, Silence};
+use super::{Cause, JournalRecord, Note, Origin, Part, Retiring, Silence, TimingSource};
 use crate::lease::Timing;
 
 /// A [`Command`] with the proposer's wall-clock time. The time is used for display and for token
@@ -135,7 +135,7 @@ pub enum Command {
     },
     /// Add a member's observations to the journal. Since format 4.
     Record {
-        news: Vec<News>,
+        news: Vec<JournalRecord>,
     },
     /// Start muting alerts, or stop if `None`. Since format 4.
     Silence(Option<Silence>),
@@ -145,7 +145,7 @@ pub enum Command {
         /// the log.
         from: Box<Timing>,
         to: Box<Timing>,
-        choice: Choice,
+        choice: TimingSource,
     },
     /// Every holder has stopped using the longer ttl that the change at `index` replaced. Since
     /// format 5.

@@ -21,13 +21,13 @@ pub struct Part {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
     pub changes: Vec<Change>,
-    pub then: Then,
+    pub then: NextStep,
 }
 
 /// What follows the changes of a [`Part`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Then {
+pub enum NextStep {
     /// More parts. `percent` of the revision has been sent.
     More { percent: u8 },
     /// This is the last part: the draft becomes the current configuration.
@@ -62,11 +62,11 @@ impl State {
             return Outcome::Refused(format!("the changes do not apply to revision {}", part.base));
         };
         match &part.then {
-            &Then::More { percent } => {
+            &NextStep::More { percent } => {
                 self.draft = Some(Draft { index, percent, config });
                 Outcome::Done
             }
-            Then::Commit { note, unshared_bytes } => {
+            NextStep::Commit { note, unshared_bytes } => {
                 self.apply_config(index, at, &config, Some(note), Some(*unshared_bytes))
             }
         }
@@ -84,7 +84,7 @@ impl State {
         let old = self.config.virtual_servers.iter().next().map(|server| server.key());
         let keys: BTreeSet<_> = changed.chain(any).chain(old).collect();
         let unshared_bytes = json_length(&self.config.excerpt(&keys));
-        let known = self.in_force().origin.map(|origin| origin.note.bytes);
+        let known = self.current_revision().origin.map(|origin| origin.note.bytes);
         note.bytes = match known.and_then(|bytes| bytes.checked_sub(unshared_bytes)) {
             Some(shared) => shared + json_length(&next.excerpt(&keys)),
             None => json_length(next),
@@ -98,13 +98,13 @@ impl State {
             let length = json_length(&change) + 1;
             if bytes > 0 && bytes + length > limit {
                 let percent = u8::try_from(sent * 100 / count).unwrap_or(100);
-                parts.push(part(std::mem::take(&mut changes), Then::More { percent }));
+                parts.push(part(std::mem::take(&mut changes), NextStep::More { percent }));
                 bytes = 0;
             }
             bytes += length;
             changes.push(change);
         }
-        parts.push(part(changes, Then::Commit { note, unshared_bytes }));
+        parts.push(part(changes, NextStep::Commit { note, unshared_bytes }));
         parts
     }
 }
@@ -113,7 +113,7 @@ impl Command {
     /// A command that applies `config` in a single entry, which every version can read. Sets
     /// `note.bytes`.
     #[must_use]
-    pub fn whole(config: Config, if_revision: Option<Revision>, note: Note) -> Self {
+    pub fn apply_whole(config: Config, if_revision: Option<Revision>, note: Note) -> Self {
         let note = Some(Note { bytes: json_length(&config), ..note });
         Self::Apply { config: Arc::new(config), if_revision, note }
     }

@@ -9,15 +9,15 @@ pub struct Event {
     /// By the wall clock of the member that observed the event.
     pub at_unix_ms: u64,
     #[serde(flatten)]
-    pub what: What,
+    pub what: EventKind,
     /// Empty unless the event is a move.
     #[serde(flatten)]
-    pub account: Account,
+    pub account: MoveDetails,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum What {
+pub enum EventKind {
     Moved(Move),
     /// The leases of these instances expired, and their holder reopened them under the same epoch.
     Lapsed {
@@ -71,7 +71,7 @@ pub enum What {
     Asked {
         author: Option<String>,
         #[serde(flatten)]
-        act: Act,
+        act: OperatorAction,
     },
     /// A configuration change. It is derived from the [`History`](super::History), not stored in
     /// the journal.
@@ -106,7 +106,7 @@ pub struct Move {
 /// Details of a move that only the leader knows. The leader adds them once the new holder has
 /// renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
+pub struct MoveDetails {
     /// A detailed reason for the move of the first instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -118,7 +118,7 @@ pub struct Account {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "act", rename_all = "snake_case")]
-pub enum Act {
+pub enum OperatorAction {
     Move {
         instances: Vec<String>,
         to: String,
@@ -165,41 +165,44 @@ pub enum Act {
 /// A record that a member adds to the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum News {
+pub enum JournalRecord {
     Event(Event),
     /// The leader's details for the move of `instance` in `epoch`.
     Account {
         epoch: Epoch,
         instance: String,
-        account: Account,
+        account: MoveDetails,
     },
 }
 
-impl News {
+impl JournalRecord {
     /// Whether this reports a member as unreachable or back. `status` on followers depends on these
     /// records, so they are written even while a disk is full.
     #[must_use]
     pub fn is_presence(&self) -> bool {
         matches!(
             self,
-            Self::Event(Event { what: What::MemberLost { .. } | What::MemberBack { .. }, .. })
+            Self::Event(Event {
+                what: EventKind::MemberLost { .. } | EventKind::MemberBack { .. },
+                ..
+            })
         )
     }
 }
 
 impl Event {
     #[must_use]
-    pub fn new(at_unix_ms: u64, what: What) -> Self {
-        Self { at_unix_ms, what, account: Account::default() }
+    pub fn new(at_unix_ms: u64, what: EventKind) -> Self {
+        Self { at_unix_ms, what, account: MoveDetails::default() }
     }
 
     #[must_use]
     pub fn as_move(&self) -> Option<&Move> {
-        if let What::Moved(moved) = &self.what { Some(moved) } else { None }
+        if let EventKind::Moved(moved) = &self.what { Some(moved) } else { None }
     }
 }
 
-impl What {
+impl EventKind {
     /// The instances that the event concerns.
     #[must_use]
     pub fn instances(&self) -> &[String] {
@@ -207,9 +210,10 @@ impl What {
             Self::Moved(Move { instances, .. })
             | Self::Lapsed { instances, .. }
             | Self::Revised { instances, .. }
-            | Self::Asked { act: Act::Move { instances, .. } | Act::Unpin { instances }, .. } => {
-                instances
-            }
+            | Self::Asked {
+                act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },
+                ..
+            } => instances,
             Self::MemberLost { .. }
             | Self::MemberBack { .. }
             | Self::QuorumLost { .. }
@@ -232,7 +236,7 @@ impl What {
                 | Self::VirtualServer { .. }
                 | Self::Repaired { .. }
                 | Self::Omitted { .. }
-                | Self::Asked { act: Act::RealServer { .. }, .. }
+                | Self::Asked { act: OperatorAction::RealServer { .. }, .. }
         )
     }
 }

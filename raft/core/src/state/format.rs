@@ -116,7 +116,7 @@ fn breaks_earlier_rules(config: &Config) -> bool {
     };
     let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
     for server in &config.virtual_servers {
-        for service in config.entrances(server) {
+        for service in config.service_matches(server) {
             services += 1;
             destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
             let ServiceMatch::Address { address, .. } = service else { continue };
@@ -150,15 +150,15 @@ fn uses_routing(config: &Config) -> bool {
 impl State {
     /// The latest format that every member reads, ignoring members that never started.
     #[must_use]
-    pub fn format_read(&self) -> u8 {
-        self.ran().map(|member| member.format).min().unwrap_or(FIRST)
+    pub fn common_format(&self) -> u8 {
+        self.started_members().map(|member| member.format).min().unwrap_or(FIRST)
     }
 
     /// The reason to refuse `command`, if a member runs a version that cannot read it.
     #[must_use]
-    pub fn not_understood(&self, command: &Command) -> Option<String> {
+    pub fn unsupported_reason(&self, command: &Command) -> Option<String> {
         let format = command.format();
-        let old = self.ran().find(|member| member.format < format)?;
+        let old = self.started_members().find(|member| member.format < format)?;
         Some(format!(
             "{} runs an earlier version, which does not support this change; upgrade it first",
             old.name
@@ -167,14 +167,14 @@ impl State {
 
     /// Wraps `command` with its author, if every member can read such entries.
     #[must_use]
-    pub fn signed(&self, author: &str, command: Command) -> Command {
-        if self.format_read() < EVENTS {
+    pub fn with_author(&self, author: &str, command: Command) -> Command {
+        if self.common_format() < EVENTS {
             return command;
         }
         Command::Asked { author: author.to_owned(), command: Box::new(command) }
     }
 
-    fn ran(&self) -> impl Iterator<Item = &Member> {
+    fn started_members(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.incarnation > 0)
     }
 

@@ -47,7 +47,7 @@ pub struct Origin {
 
 /// A past revision of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Past {
+struct PastRevision {
     revision: Revision,
     /// Absent if the change was made by a version without notes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,7 +68,7 @@ pub struct History {
     latest: Option<Origin>,
     /// The oldest first.
     #[serde(default)]
-    past: VecDeque<Arc<Past>>,
+    past: VecDeque<Arc<PastRevision>>,
     /// Revisions up to and including this one are not kept.
     #[serde(default)]
     dropped: Revision,
@@ -76,7 +76,7 @@ pub struct History {
 
 /// A borrowed view of one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Revised<'a> {
+pub struct RevisionView<'a> {
     pub revision: Revision,
     pub origin: Option<&'a Origin>,
     pub config: &'a Arc<Config>,
@@ -84,7 +84,7 @@ pub struct Revised<'a> {
 
 /// Why a revision is not available, with the nearest available revisions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotKept {
+pub enum RevisionNotFound {
     /// No document was ever applied.
     Empty(Revision),
     /// The revision was dropped from the history, or never existed.
@@ -95,9 +95,9 @@ pub enum NotKept {
     Later { asked: Revision, latest: Revision },
 }
 
-impl std::error::Error for NotKept {}
+impl std::error::Error for RevisionNotFound {}
 
-impl fmt::Display for NotKept {
+impl fmt::Display for RevisionNotFound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty(asked) => {
@@ -160,23 +160,29 @@ impl History {
             self.dropped = Revision(revision.0 - 1);
         }
         if replaced.is_none() {
-            self.drop_to_uncounted();
+            self.drop_through_unsized();
         }
-        self.past.push_back(Arc::new(Past { revision, origin: replaced, config, unshared_bytes }));
+        self.past.push_back(Arc::new(PastRevision {
+            revision,
+            origin: replaced,
+            config,
+            unshared_bytes,
+        }));
         self.trim();
     }
 
     /// Drops the newest past document that has no note, and all older documents. The size of a
     /// document without a note is unknown, so at most one is kept.
-    fn drop_to_uncounted(&mut self) {
+    fn drop_through_unsized(&mut self) {
         let Some(at) = self.past.iter().rposition(|past| past.origin.is_none()) else { return };
         self.dropped = self.past[at].revision;
         self.past.drain(..=at);
     }
 
     fn trim(&mut self) {
-        let whole = |past: &Past| past.origin.as_ref().map_or(0, |origin| origin.note.bytes);
-        let bytes = |past: &Arc<Past>| past.unshared_bytes.unwrap_or_else(|| whole(past));
+        let whole =
+            |past: &PastRevision| past.origin.as_ref().map_or(0, |origin| origin.note.bytes);
+        let bytes = |past: &Arc<PastRevision>| past.unshared_bytes.unwrap_or_else(|| whole(past));
         let mut total = self.past.iter().map(bytes).fold(0, u64::saturating_add);
         while self.past.len() > REVISIONS_KEPT || total > BYTES_KEPT {
             let Some(oldest) = self.past.pop_front() else { return };
@@ -206,19 +212,19 @@ impl State {
     /// The current revision. If no document was ever applied, this is revision 0, the empty
     /// configuration.
     #[must_use]
-    pub fn in_force(&self) -> Revised<'_> {
+    pub fn current_revision(&self) -> RevisionView<'_> {
         let origin = self.history.latest.as_ref();
-        Revised { revision: self.revision, origin, config: &self.config }
+        RevisionView { revision: self.revision, origin, config: &self.config }
     }
 
     /// Every revision that is kept, from the oldest to the current one.
-    pub fn revisions(&self) -> impl DoubleEndedIterator<Item = Revised<'_>> {
-        let past = self.history.past.iter().map(|past| Revised {
+    pub fn revisions(&self) -> impl DoubleEndedIterator<Item = RevisionView<'_>> {
+        let past = self.history.past.iter().map(|past| RevisionView {
             revision: past.revision,
             origin: past.origin.as_ref(),
             config: &past.config,
         });
-        past.chain((self.revision > Revision(0)).then(|| self.in_force()))
+        past.chain((self.revision > Revision(0)).then(|| self.current_revision()))
     }
 
     /// The newest revision that is not kept, or 0 if none was dropped.
@@ -231,7 +237,7 @@ impl State {
         }
     }
 
-    pub fn revised(&self, asked: Revision) -> Result<Revised<'_>, NotKept> {
+    pub fn find_revision(&self, asked: Revision) -> Result<RevisionView<'_>, RevisionNotFound> {
         let (mut below, mut above) = (None, None);
         for kept in self.revisions() {
             if kept.revision == asked {
@@ -244,10 +250,10 @@ impl State {
             }
         }
         Err(match (below, above) {
-            (None, None) => NotKept::Empty(asked),
-            (Some(latest), None) => NotKept::Later { asked, latest },
-            (Some(below), Some(above)) => NotKept::Between { asked, below, above },
-            (None, Some(oldest)) => NotKept::Dropped { asked, oldest },
+            (None, None) => RevisionNotFound::Empty(asked),
+            (Some(latest), None) => RevisionNotFound::Later { asked, latest },
+            (Some(below), Some(above)) => RevisionNotFound::Between { asked, below, above },
+            (None, Some(oldest)) => RevisionNotFound::Dropped { asked, oldest },
         })
     }
 }

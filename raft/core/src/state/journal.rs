@@ -11,7 +11,10 @@ use std::sync::Arc;
 use leasehold_model::{Cause, Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Account, Act, Choice, Command, Event, Move, News, State, What};
+use super::{
+    Command, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, State,
+    TimingSource,
+};
 
 /// The most events kept, not counting [routine](EventKind::is_routine) events.
 pub const EVENTS_KEPT: usize = 1000;
@@ -22,7 +25,8 @@ const ROUTINE_KEPT: usize = 500;
 const NAMES_KEPT: usize = 20_000;
 
 /// The upper bounds of the buckets of [`Totals::silences`], in milliseconds.
-pub const SILENCES_MS: [u64; 11] = [10, 25, 50, 100, 250, 500, 1000, 1500, 3000, 10_000, 60_000];
+pub const OUTAGE_BUCKETS_MS: [u64; 11] =
+    [10, 25, 50, 100, 250, 500, 1000, 1500, 3000, 10_000, 60_000];
 
 /// The recent events. Each is in an `Arc`, because the journal is copied whenever it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +55,7 @@ pub struct Totals {
     pub moves: BTreeMap<Cause, u64>,
     /// A histogram of outages: one bucket for each of [`OUTAGE_BUCKETS_MS`], and one for longer
     /// outages.
-    pub silences: [u64; SILENCES_MS.len() + 1],
+    pub silences: [u64; OUTAGE_BUCKETS_MS.len() + 1],
     pub silent_ms: u64,
 }
 
@@ -65,10 +69,10 @@ pub struct Silence {
 
 /// What must be saved from the state before an entry is applied, to build the entry's events
 /// afterwards.
-pub(super) struct Before {
+pub(super) struct EventContext {
     /// The previous holder of each group that the entry may move.
     holders: BTreeMap<GroupId, Option<NodeId>>,
-    asked: Option<What>,
+    operator_event: Option<EventKind>,
 }
 
 impl Journal {
@@ -82,11 +86,13 @@ impl Journal {
         self.events.iter().rev().filter_map(|event| Some((event, event.as_move()?)))
     }
 
-    pub(super) fn record(&mut self, news: &News) {
+    pub(super) fn record(&mut self, news: &JournalRecord) {
         match news {
-            News::Event(event) if self.is_new(event) => self.push(event.clone()),
-            News::Event(_) => {}
-            News::Account { epoch, instance, account } => self.account(*epoch, instance, account),
+            JournalRecord::Event(event) if self.is_new(event) => self.push(event.clone()),
+            JournalRecord::Event(_) => {}
+            JournalRecord::Account { epoch, instance, account } => {
+                self.add_move_details(*epoch, instance, account)
+            }
         }
     }
 
@@ -94,31 +100,31 @@ impl Journal {
     /// successive leaders may report the same member as unreachable.
     fn is_new(&self, event: &Event) -> bool {
         let is_known = match &event.what {
-            What::MemberLost { node, .. } if self.absent.contains_key(node) => true,
-            What::MemberBack { node } if !self.absent.contains_key(node) => true,
-            What::Moved(_) | What::Asked { .. } | What::Revised { .. } => true,
-            What::MemberLost { .. }
-            | What::MemberBack { .. }
-            | What::Lapsed { .. }
-            | What::QuorumLost { .. }
-            | What::QuorumBack { .. }
-            | What::RealServer { .. }
-            | What::VirtualServer { .. }
-            | What::Repaired { .. }
-            | What::Omitted { .. } => self.events().any(|known| **known == *event),
+            EventKind::MemberLost { node, .. } if self.absent.contains_key(node) => true,
+            EventKind::MemberBack { node } if !self.absent.contains_key(node) => true,
+            EventKind::Moved(_) | EventKind::Asked { .. } | EventKind::Revised { .. } => true,
+            EventKind::MemberLost { .. }
+            | EventKind::MemberBack { .. }
+            | EventKind::Lapsed { .. }
+            | EventKind::QuorumLost { .. }
+            | EventKind::QuorumBack { .. }
+            | EventKind::RealServer { .. }
+            | EventKind::VirtualServer { .. }
+            | EventKind::Repaired { .. }
+            | EventKind::Omitted { .. } => self.events().any(|known| **known == *event),
         };
         !is_known
     }
 
     fn push(&mut self, event: Event) {
-        if let What::MemberLost { node, stopped } = &event.what {
+        if let EventKind::MemberLost { node, stopped } = &event.what {
             let absence = Absence { since_unix_ms: event.at_unix_ms, stopped: *stopped };
             self.absent.insert(node.clone(), absence);
-        } else if let What::MemberBack { node } | What::Asked { act: Act::Remove { node }, .. } =
-            &event.what
+        } else if let EventKind::MemberBack { node }
+        | EventKind::Asked { act: OperatorAction::Remove { node }, .. } = &event.what
         {
             self.absent.remove(node);
-        } else if let What::Moved(moved @ Move { shared: false, .. }) = &event.what {
+        } else if let EventKind::Moved(moved @ Move { shared: false, .. }) = &event.what {
             *self.totals.moves.entry(moved.cause).or_default() += moved.instances.len() as u64;
         }
         let (events, kept) = match event.what.is_routine() {
@@ -132,18 +138,21 @@ impl Journal {
         }
     }
 
-    fn account(&mut self, epoch: Epoch, instance: &String, account: &Account) {
+    fn add_move_details(&mut self, epoch: Epoch, instance: &String, account: &MoveDetails) {
         let is_target = |event: &&mut Arc<Event>| {
             event
                 .as_move()
                 .is_some_and(|moved| moved.epoch == epoch && moved.instances.contains(instance))
         };
         let found = self.events.iter_mut().rev().find(is_target);
-        let Some(event) = found.filter(|event| event.account == Account::default()) else { return };
+        let Some(event) = found.filter(|event| event.account == MoveDetails::default()) else {
+            return;
+        };
         Arc::make_mut(event).account = account.clone();
         if let Some(silent_ms) = account.silent_ms {
             let count = event.what.instances().len() as u64;
-            self.totals.silences[SILENCES_MS.partition_point(|end| *end < silent_ms)] += count;
+            self.totals.silences[OUTAGE_BUCKETS_MS.partition_point(|end| *end < silent_ms)] +=
+                count;
             let all = silent_ms.saturating_mul(count);
             self.totals.silent_ms = self.totals.silent_ms.saturating_add(all);
         }
@@ -151,13 +160,15 @@ impl Journal {
 
     /// The author of the `move` or `drain` command that caused `moved`.
     fn author_of(&self, moved: &Move) -> Option<String> {
-        let is_behind = |act: &Act| match (moved.cause, act) {
-            (Cause::Moved, Act::Move { instances, .. }) => moved.instances.contains(&instances[0]),
-            (Cause::Drained, Act::Drain { node }) => moved.from.as_ref() == Some(node),
+        let is_behind = |act: &OperatorAction| match (moved.cause, act) {
+            (Cause::Moved, OperatorAction::Move { instances, .. }) => {
+                moved.instances.contains(&instances[0])
+            }
+            (Cause::Drained, OperatorAction::Drain { node }) => moved.from.as_ref() == Some(node),
             _ => false,
         };
         self.events.iter().rev().find_map(|event| {
-            let What::Asked { author, act } = &event.what else { return None };
+            let EventKind::Asked { author, act } = &event.what else { return None };
             is_behind(act).then(|| author.clone())
         })?
     }
@@ -170,7 +181,7 @@ impl State {
         self.silence.as_ref().filter(|silence| unix_ms < silence.until_unix_ms)
     }
 
-    pub(super) fn before(&self, command: &Command) -> Before {
+    pub(super) fn event_context(&self, command: &Command) -> EventContext {
         let mut holders = BTreeMap::new();
         for change in command.changes() {
             if let Command::Grant { group, .. } | Command::Release { group, .. } = change {
@@ -185,13 +196,15 @@ impl State {
         } else {
             (None, command)
         };
-        let asked = self.act(command).map(|act| What::Asked { author: author.cloned(), act });
-        Before { holders, asked }
+        let asked = self
+            .operator_action(command)
+            .map(|act| EventKind::Asked { author: author.cloned(), act });
+        EventContext { holders, operator_event: asked }
     }
 
     /// Adds the events of the entry that was just applied.
-    pub(super) fn note(&mut self, at: u64, mut before: Before, is_done: bool) {
-        if let Some(asked) = before.asked.filter(|_| is_done) {
+    pub(super) fn record_events(&mut self, at: u64, mut before: EventContext, is_done: bool) {
+        if let Some(asked) = before.operator_event.filter(|_| is_done) {
             Arc::make_mut(&mut self.journal).push(Event::new(at, asked));
         }
         let epoch = Epoch(self.applied);
@@ -219,11 +232,11 @@ impl State {
             let [from, to] = [from, to].map(|node| node.map(|node| self.name_of(node)));
             let mut moved = Move { instances, epoch, from, to, cause, author: None, shared, last };
             moved.author = self.journal.author_of(&moved);
-            Arc::make_mut(&mut self.journal).push(Event::new(at, What::Moved(moved)));
+            Arc::make_mut(&mut self.journal).push(Event::new(at, EventKind::Moved(moved)));
         }
     }
 
-    fn act(&self, command: &Command) -> Option<Act> {
+    fn operator_action(&self, command: &Command) -> Option<OperatorAction> {
         let instances = |group: &GroupId| {
             let of_group = self.groups.iter().filter(|(_, id)| *id == group);
             let names: Vec<String> = of_group.map(|(name, _)| name.clone()).collect();
@@ -232,27 +245,28 @@ impl State {
         let name = |node: &NodeId| self.name_of(*node);
         Some(match command {
             Command::Pin { group, node } => {
-                Act::Move { instances: instances(group)?, to: name(node) }
+                OperatorAction::Move { instances: instances(group)?, to: name(node) }
             }
-            Command::Unpin { group } => Act::Unpin { instances: instances(group)? },
-            Command::Drain { node, drained: true } => Act::Drain { node: name(node) },
-            Command::Drain { node, drained: false } => Act::Undrain { node: name(node) },
-            Command::Vote { node, votes: true } => Act::Promote { node: name(node) },
-            Command::Vote { node, votes: false } => Act::Demote { node: name(node) },
-            Command::Admit { name, .. } => Act::Join { node: name.clone() },
-            Command::Remove { node } => Act::Remove { node: name(node) },
-            Command::Override { real_server, word } => Act::RealServer {
+            Command::Unpin { group } => OperatorAction::Unpin { instances: instances(group)? },
+            Command::Drain { node, drained: true } => OperatorAction::Drain { node: name(node) },
+            Command::Drain { node, drained: false } => OperatorAction::Undrain { node: name(node) },
+            Command::Vote { node, votes: true } => OperatorAction::Promote { node: name(node) },
+            Command::Vote { node, votes: false } => OperatorAction::Demote { node: name(node) },
+            Command::Admit { name, .. } => OperatorAction::Join { node: name.clone() },
+            Command::Remove { node } => OperatorAction::Remove { node: name(node) },
+            Command::Override { real_server, word } => OperatorAction::RealServer {
                 virtual_server: real_server.virtual_server(),
                 real_server: real_server.address.to_string(),
                 word: word.map_or_else(|| "enable".to_owned(), |word| word.to_string()),
             },
             Command::Silence(Some(Silence { until_unix_ms, message, .. })) => {
-                Act::Silence { until_unix_ms: *until_unix_ms, message: message.clone() }
+                OperatorAction::Silence { until_unix_ms: *until_unix_ms, message: message.clone() }
             }
-            Command::Silence(None) => Act::EndSilence,
-            Command::Retime { to, choice, .. } => {
-                Act::Timing { timing: to.to_string(), auto: *choice != Choice::Manual }
-            }
+            Command::Silence(None) => OperatorAction::EndSilence,
+            Command::Retime { to, choice, .. } => OperatorAction::Timing {
+                timing: to.to_string(),
+                auto: *choice != TimingSource::Manual,
+            },
             Command::Found { .. }
             | Command::Apply { .. }
             | Command::Revise(_)

@@ -28,19 +28,19 @@ use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs}
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
-pub use draft::{Draft, Part, Then, is_small};
-pub use event::{Account, Act, Event, Move, News, What};
+pub use draft::{Draft, NextStep, Part, is_small};
+pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use format::{CHANGES, EVENTS, FIRST, FORMAT};
 pub use history::{
-    BYTES_KEPT, History, MESSAGE_MAX, NotKept, Note, Origin, REVISIONS_KEPT, Revised,
+    BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
-pub use journal::{Absence, EVENTS_KEPT, Journal, SILENCES_MS, Silence, Totals};
+pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use recover::RECOVERY_GAP;
 pub use shares::Shares;
-pub use timing::{Choice, Retimed};
-pub use view::{Elsewhere, Held};
+pub use timing::{TimingChange, TimingSource};
+pub use view::{HeldInstance, RetiringVips};
 
 /// Everything that the members agree on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub struct State {
     pub config: Arc<Config>,
     /// Absent in snapshots of older versions. Omitted while empty, so that those versions can read
     /// this version's snapshots.
-    #[serde(default, skip_serializing_if = "nothing_noted")]
+    #[serde(default, skip_serializing_if = "has_no_history")]
     pub history: Arc<History>,
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ pub struct State {
     /// have the same group.
     pub groups: Arc<BTreeMap<String, GroupId>>,
     /// The groups of each shared instance in `config`, one for each director.
-    #[serde(default, skip_serializing_if = "nothing_shared")]
+    #[serde(default, skip_serializing_if = "has_no_shares")]
     pub shares: Arc<Shares>,
     /// The last group number assigned. Numbers are never reused, so a late packet of an old group
     /// cannot match a new group.
@@ -79,7 +79,7 @@ pub struct State {
     pub pins: BTreeMap<GroupId, NodeId>,
     /// Operators' overrides of real servers in `config`. Omitted from snapshots while empty, so
     /// that older versions can read them.
-    #[serde(default, with = "pairs", skip_serializing_if = "none_said")]
+    #[serde(default, with = "pairs", skip_serializing_if = "has_no_overrides")]
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
@@ -91,7 +91,7 @@ pub struct State {
     pub silence: Option<Silence>,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retimed: Option<Retimed>,
+    pub retimed: Option<TimingChange>,
 }
 
 /// A node that was admitted and not removed.
@@ -125,14 +125,14 @@ pub struct Token {
     pub expires_unix_ms: u64,
 }
 
-fn none_said(overrides: &Arc<Overrides>) -> bool {
+fn has_no_overrides(overrides: &Arc<Overrides>) -> bool {
     overrides.is_empty()
 }
 
-fn nothing_shared(shares: &Arc<Shares>) -> bool {
+fn has_no_shares(shares: &Arc<Shares>) -> bool {
     shares.is_empty()
 }
 
-fn nothing_noted(history: &Arc<History>) -> bool {
+fn has_no_history(history: &Arc<History>) -> bool {
     history.is_empty()
 }

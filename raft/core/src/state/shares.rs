@@ -37,7 +37,7 @@ impl State {
     /// added to `groups`, so a shared instance looks like any other. Never apply an entry to this
     /// view.
     #[must_use]
-    pub fn seen_by(self: Arc<Self>, node: NodeId) -> Arc<Self> {
+    pub fn view_for(self: Arc<Self>, node: NodeId) -> Arc<Self> {
         if self.shares.is_empty() {
             return self;
         }

@@ -7,7 +7,7 @@ use crate::lease::Timing;
 
 /// The result of the latest change of timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retimed {
+pub struct TimingChange {
     pub timing: Timing,
     /// The log index of the change.
     pub index: u64,
@@ -21,7 +21,7 @@ pub struct Retimed {
 /// Who chose a timing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Choice {
+pub enum TimingSource {
     /// An operator chose the timing, which turns automatic changes off.
     Manual,
     /// An operator turned automatic changes on.
@@ -49,16 +49,17 @@ impl State {
         &mut self,
         index: u64,
         (first, timing): (Timing, Timing),
-        choice: Choice,
+        choice: TimingSource,
     ) -> Outcome {
-        if choice == Choice::Measured && !self.retimed.is_some_and(|change| change.auto) {
+        if choice == TimingSource::Measured && !self.retimed.is_some_and(|change| change.auto) {
             return Outcome::Refused("automatic timing has been turned off".to_owned());
         }
         if let Some(broken) = timing.check().err().and_then(|all| all.into_iter().next()) {
             return Outcome::Refused(format!("this timing is unsafe: {broken}"));
         }
         let longer = Some(self.longest_timing(first)).filter(|longest| longest.ttl > timing.ttl);
-        self.retimed = Some(Retimed { timing, index, longer, auto: choice != Choice::Manual });
+        self.retimed =
+            Some(TimingChange { timing, index, longer, auto: choice != TimingSource::Manual });
         Outcome::Done
     }
 

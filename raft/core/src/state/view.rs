@@ -8,7 +8,7 @@ use super::{Lease, Member, State};
 
 /// An instance that a node holds, with the VIPs that the node may answer for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held<'a> {
+pub struct HeldInstance<'a> {
     pub group: GroupId,
     pub epoch: Epoch,
     pub name: &'a str,
@@ -21,16 +21,16 @@ pub struct Held<'a> {
 
 /// VIPs that another node may still answer for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Elsewhere {
+pub struct RetiringVips {
     exclusive: BTreeSet<Zoned>,
     shared: BTreeSet<Zoned>,
 }
 
-impl Elsewhere {
+impl RetiringVips {
     /// Whether `instance` must not answer for `vip` yet. A VIP that moves from one share to another
     /// never waits.
     #[must_use]
-    pub fn holds_back(&self, instance: &Instance, vip: &Vip) -> bool {
+    pub fn blocks(&self, instance: &Instance, vip: &Vip) -> bool {
         let vip = instance.zoned(vip);
         // Entries from the first release have no zone, so they match every zone.
         self.exclusive.contains(&vip)
@@ -83,28 +83,28 @@ impl State {
 
     /// The instances that the log has granted to `node`.
     #[must_use]
-    pub fn held_by(&self, node: NodeId) -> Vec<Held<'_>> {
+    pub fn held_by(&self, node: NodeId) -> Vec<HeldInstance<'_>> {
         let all = self.instances().chain(self.shared());
         let mine = all.filter(|(.., lease)| lease.holder == Some(node));
         let elsewhere = self.retiring_elsewhere(node);
         mine.map(|(name, group, instance, lease)| {
-            let open = |vip: &&Vip| !elsewhere.holds_back(instance, vip);
+            let open = |vip: &&Vip| !elsewhere.blocks(instance, vip);
             let vips = instance.vips().filter(open).collect();
             let (epoch, handover) = (lease.epoch, lease.handover);
-            Held { group, epoch, name, instance, vips, handover }
+            HeldInstance { group, epoch, name, instance, vips, handover }
         })
         .collect()
     }
 
     /// The VIPs that a node other than `node` may still answer for.
     #[must_use]
-    pub fn retiring_elsewhere(&self, node: NodeId) -> Elsewhere {
+    pub fn retiring_elsewhere(&self, node: NodeId) -> RetiringVips {
         let vips = |shared| {
             let all =
                 self.retiring.iter().filter(|item| item.holder != node && item.shared == shared);
             all.map(|item| item.vip).collect()
         };
-        Elsewhere { exclusive: vips(false), shared: vips(true) }
+        RetiringVips { exclusive: vips(false), shared: vips(true) }
     }
 
     /// Whether `node` is a member and holds `group` in exactly this epoch.

@@ -58,10 +58,10 @@ impl Lease for Service {
     }
 }
 
-struct Door(Arc<Identity>);
+struct JoinService(Arc<Identity>);
 
 #[tonic::async_trait]
-impl Admission for Door {
+impl Admission for JoinService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let csr = SigningRequest::parse(&request.get_ref().csr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -96,7 +96,7 @@ async fn serve(only_nodes: bool) -> Node {
         .tls_config(identity.server_config())
         .unwrap()
         .add_service(LeaseServer::with_interceptor(service, gate))
-        .add_service(AdmissionServer::new(Door(Arc::clone(&identity))));
+        .add_service(AdmissionServer::new(JoinService(Arc::clone(&identity))));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     Node { _temp: temp, identity, address, callers, removed }
 }
@@ -235,7 +235,7 @@ async fn presenting_the_right_ca_certificate_is_not_enough() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = Server::builder().tls_config(tls).unwrap();
-        let server = { server }.add_service(AdmissionServer::new(Door(Arc::clone(&wrong))));
+        let server = { server }.add_service(AdmissionServer::new(JoinService(Arc::clone(&wrong))));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         let why = refused(any_node_endpoint(&address, right.trusted(), None).unwrap()).await;
         assert!(why.contains("certificate"), "{why}");

@@ -5,7 +5,7 @@ use std::fs;
 use super::*;
 
 /// Whether the two nodes trust each other's certificates.
-fn meet(left: &Directory, right: &Directory) -> bool {
+fn trust_each_other(left: &Directory, right: &Directory) -> bool {
     let trusts = |this: &Identity, that: &Identity| {
         let key = rcgen::KeyPair::from_pem(&that.key_pem).unwrap();
         let shown = &that.certificate_pem;
@@ -35,18 +35,18 @@ fn members_trust_each_other_during_every_step() {
         assert!(early.contains("first run `leasehold ca adopt`"), "{early}");
     }
     witness.adopt_successor(&file).unwrap();
-    assert!(meet(&founder, &witness));
+    assert!(trust_each_other(&founder, &witness));
     founder.adopt_successor(&file).unwrap();
-    assert!(meet(&founder, &witness));
+    assert!(trust_each_other(&founder, &witness));
     assert_ne!(founder.identity().ca_fingerprint(), first.ca_fingerprint());
     assert_eq!(founder.forget_predecessor().unwrap(), 1);
-    assert!(meet(&founder, &witness));
+    assert!(trust_each_other(&founder, &witness));
     assert_eq!(witness.forget_predecessor().unwrap(), 1);
-    assert!(meet(&founder, &witness));
+    assert!(trust_each_other(&founder, &witness));
 
     let third = tempfile::tempdir().unwrap();
     let joined = join_in(third.path(), &founder.identity(), NodeId(3), Role::Director);
-    assert!(meet(&joined, &witness));
+    assert!(trust_each_other(&joined, &witness));
     let old = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let key = rcgen::KeyPair::from_pem(&old.key_pem).unwrap();
     let trusted = &founder.identity().ca_pem;

@@ -26,7 +26,7 @@ use crate::node::{RaftNode, RaftSettings};
 use crate::types::Peer;
 
 /// A timeout that is much longer than any step of these tests.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Node {
     pub(super) raft: RaftNode,
@@ -89,7 +89,7 @@ impl Cluster {
         let raft = RaftNode::start(settings, disk.open(), Arc::new(channels)).await.unwrap();
         let router = server_builder()
             .add_service(raft.raft_service(None))
-            .add_service(LeaseServer::new(Answers(raft.clone())));
+            .add_service(LeaseServer::new(TestLeaseService(raft.clone())));
         let server = tokio::spawn(async move {
             router.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         });
@@ -137,7 +137,7 @@ impl Cluster {
 }
 
 pub(super) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("done in time")
+    tokio::time::timeout(TIMEOUT, future).await.expect("done in time")
 }
 
 /// A command that changes the state visibly and is never refused.
@@ -154,10 +154,10 @@ pub(super) fn is_done(outcome: &Outcome) -> bool {
 }
 
 /// The part of the daemon's `Lease` service that the Raft node depends on.
-struct Answers(RaftNode);
+struct TestLeaseService(RaftNode);
 
 #[tonic::async_trait]
-impl Lease for Answers {
+impl Lease for TestLeaseService {
     async fn renew(&self, _: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }

@@ -145,8 +145,8 @@ async fn a_member_that_nobody_reaches_learns_who_leads() {
         }
     })
     .await;
-    assert!(!firewalled.is_told(term, Duration::from_secs(60)));
-    assert!(cluster.raft(2).is_told(term, Duration::from_secs(60)));
+    assert!(!firewalled.leader_sent_within(term, Duration::from_secs(60)));
+    assert!(cluster.raft(2).leader_sent_within(term, Duration::from_secs(60)));
     assert!(!cluster.raft(3).reaches(NodeId(1), Duration::from_secs(60)));
 }
 
@@ -199,7 +199,7 @@ async fn a_voter_reports_older_leaders_only_after_it_has_seen_the_new_term() {
     // Node 1 may learn of the new leader before node 3 has published its own leadership.
     within(cluster.raft(3).leadership().wait_for(|current| current.is_leader)).await.unwrap();
     let asked = within(cluster.raft(3).ask_last_acknowledged()).await.unwrap();
-    assert!(asked.is_enough());
+    assert!(asked.has_quorum());
     assert!(asked.answers.len() >= 2);
     // Every quorum includes a voter that acknowledged node 1 after the last confirmation round
     // began.
@@ -230,7 +230,7 @@ async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
     assert_eq!(answered, [1, 3].map(NodeId));
 
     within(leader.remove(NodeId(1))).await.unwrap();
-    assert!(!within(leader.ask_last_acknowledged()).await.unwrap().is_enough());
+    assert!(!within(leader.ask_last_acknowledged()).await.unwrap().has_quorum());
 }
 
 /// A lease that had expired in the earlier term may since have been renewed by another leader.

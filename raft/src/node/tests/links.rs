@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tonic::transport::{Endpoint, Uri};
 use tower::service_fn;
 
-use crate::network::{ChannelError, Channels, Transport, over};
+use crate::network::{ChannelError, Channels, Transport, into_transport};
 
 /// All links of one cluster.
 #[derive(Debug, Default)]
@@ -96,7 +96,7 @@ impl Channels for Plain {
                 Ok::<_, io::Error>(TokioIo::new(Wire { stream, link, wires }))
             }
         }));
-        over(channel)
+        into_transport(channel)
     }
 }
 

@@ -103,7 +103,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
         loop {
             let leader = cluster.raft(cluster.led_by_another(0).await.0);
             assert_eq!(leader.members().voter_sets.len(), 2, "nobody went on");
-            if leader.settle_members().await.is_ok() {
+            if leader.finish_membership_change().await.is_ok() {
                 let members = leader.members();
                 assert_eq!((members.voter_sets.len(), members.voters.len()), (1, 4));
                 return;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::lease::{Profile, Timing};
-use leasehold_raft_core::state::{Choice, Command};
+use leasehold_raft_core::state::{Command, TimingSource};
 
 use super::cluster::{Cluster, token, within};
 
@@ -16,7 +16,7 @@ async fn retime(voters: u64) {
         async move { raft.fatal().await }
     });
     within(first.propose(token(0))).await.unwrap();
-    let (from, choice) = (Box::new(first.timing()), Choice::Manual);
+    let (from, choice) = (Box::new(first.timing()), TimingSource::Manual);
     within(first.propose(Command::Retime { from, to: Box::new(to), choice })).await.unwrap();
     within(async {
         while cluster.nodes.values().any(|node| node.raft.timing() != to) {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::store::frame;
-use crate::store::log::{Known, LogStore};
+use crate::store::log::{LogCache, LogStore};
 use crate::store::mark::Mark;
 
 struct Batches(mpsc::Receiver<Vec<Op>>);
@@ -44,7 +44,7 @@ fn log(dir: &Path) -> (LogStore, impl Future<Output = ()> + Send + 'static, Batc
         sender.try_send(batch.to_vec()).map_err(|error| io::Error::other(error).into())
     });
     let (log, task) =
-        LogStore::with_task(Box::new(engine), dir.join("log"), mark, Known::default());
+        LogStore::with_task(Box::new(engine), dir.join("log"), mark, LogCache::default());
     (log, task, Batches(batches))
 }
 

@@ -8,7 +8,7 @@ use openraft::storage::RaftLogStorage;
 use super::*;
 use crate::store::engine::{Engine, Meta, Op};
 use crate::store::frame;
-use crate::store::log::{Known, LogStore};
+use crate::store::log::{LogCache, LogStore};
 use crate::store::mark::Mark;
 use crate::store::open::log_path;
 use crate::store::{RedbEngine, StoreError, exists, open_existing};
@@ -55,7 +55,7 @@ fn an_entry_that_is_damaged_after_the_start_is_reported_with_advice() {
         let path = dir.join("log.redb");
         let mut engine = RedbEngine::create(&path).unwrap();
         engine.write(&[Op::Append { index: 0, record: vec![1; 40] }]).unwrap();
-        let known = Known { last: Some(id(1, 0)), ..Known::default() };
+        let known = LogCache { last: Some(id(1, 0)), ..LogCache::default() };
         let (mark, _) = Mark::open(dir).unwrap();
         let mut log = LogStore::start(Box::new(engine), path, mark, known).unwrap();
         let error = log.get_log_reader().await.try_get_log_entries(..).await.unwrap_err();

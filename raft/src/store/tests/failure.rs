@@ -6,7 +6,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::*;
 use crate::store::StoreError;
-use crate::store::log::{Known, LogStore};
+use crate::store::log::{LogCache, LogStore};
 use crate::store::mark::Mark;
 
 #[tokio::test]
@@ -23,7 +23,7 @@ async fn after_a_failed_write_every_write_is_refused() {
     });
     let (mark, _) = Mark::open(dir.path()).unwrap();
     let path = dir.path().join("log");
-    let mut log = LogStore::start(Box::new(engine), path, mark, Known::default()).unwrap();
+    let mut log = LogStore::start(Box::new(engine), path, mark, LogCache::default()).unwrap();
     log.blocking_append([blank(1, 0)]).await.unwrap();
     log.blocking_append([blank(1, 1)]).await.unwrap();
     for index in 2..4 {

@@ -6,7 +6,7 @@ use leasehold_raft_core::model::NodeId;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use super::*;
-use crate::store::{last_state, survey, transplant};
+use crate::store::{create_recovered, inspect, last_state};
 use crate::{Peer, Vote};
 
 #[test]
@@ -20,7 +20,7 @@ fn inspecting_applies_the_snapshot_and_every_entry_after_it() {
         opened.log.purge(id(1, 1)).await.unwrap();
         drop(opened);
 
-        let survey = survey(dir).await.unwrap();
+        let survey = inspect(dir).await.unwrap();
         assert_eq!((survey.last, survey.committed), (id(1, 5), 4));
         assert_eq!(survey.state.applied, 5);
         assert_eq!(survey.state.tokens.len(), 5, "each entry made one");
@@ -32,7 +32,7 @@ fn a_member_that_no_leader_reached_has_an_empty_state_and_nothing_to_recover() {
     in_a_directory(async |dir| {
         drop(open(dir).unwrap());
         assert_eq!(last_state(dir).await.unwrap(), state::State::default());
-        let refused = survey(dir).await.unwrap_err().to_string();
+        let refused = inspect(dir).await.unwrap_err().to_string();
         assert!(refused.contains("the log is empty"), "{refused}");
     });
 }
@@ -43,7 +43,7 @@ fn the_log_of_a_recovered_store_continues_after_its_state() {
         let state = state::State { applied: 41, cluster: "new".to_owned(), ..Default::default() };
         let peer = Peer { name: "ds1".to_owned(), address: "ds1:7400".to_owned() };
         let at = (NodeId(1), peer.clone());
-        transplant(dir, at, id(7, 12), state.clone()).unwrap();
+        create_recovered(dir, at, id(7, 12), state.clone()).unwrap();
 
         let mut opened = open(dir).unwrap();
         assert_eq!(**opened.state.borrow(), state);

@@ -6,15 +6,15 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use super::*;
 use crate::store::{StoreError, last_state};
 
-const NOTE: &str = "raft/synced";
+const MARKER: &str = "raft/synced";
 const LOG: &str = "raft/log.redb";
 
 fn file_of(dir: &Path) -> u64 {
     fs::metadata(dir.join(LOG)).unwrap().ino()
 }
 
-fn note(dir: &Path) -> String {
-    fs::read_to_string(dir.join(NOTE)).unwrap()
+fn read_marker(dir: &Path) -> String {
+    fs::read_to_string(dir.join(MARKER)).unwrap()
 }
 
 const IN_USE: &str = "no!\n";
@@ -25,15 +25,15 @@ fn a_log_is_rewritten_only_if_it_was_not_closed_cleanly() {
         let entries: Vec<_> = (0..50).map(|index| long(1, index, 2000)).collect();
         let mut opened = open(dir).unwrap();
         append(&mut opened, entries.clone()).await;
-        assert_eq!(note(dir), IN_USE);
+        assert_eq!(read_marker(dir), IN_USE);
         let file = file_of(dir);
         let opened = reopen(opened, dir);
         assert_eq!(file_of(dir), file, "it was closed cleanly");
         drop(opened);
-        assert_eq!(note(dir), "yes\n");
+        assert_eq!(read_marker(dir), "yes\n");
 
         for marker in [IN_USE, "no", "ye", "yes\nand more", ""] {
-            fs::write(dir.join(NOTE), marker).unwrap();
+            fs::write(dir.join(MARKER), marker).unwrap();
             // Simulate the leftover of an interrupted rewrite.
             fs::write(dir.join("raft/log.redb.new"), b"half of a log").unwrap();
             let file = file_of(dir);
@@ -42,9 +42,9 @@ fn a_log_is_rewritten_only_if_it_was_not_closed_cleanly() {
             assert!(!dir.join("raft/log.redb.new").exists());
             assert_eq!(read_all(&mut opened).await, entries);
             drop(opened);
-            assert_eq!(note(dir), "yes\n");
+            assert_eq!(read_marker(dir), "yes\n");
         }
-        fs::remove_file(dir.join(NOTE)).unwrap();
+        fs::remove_file(dir.join(MARKER)).unwrap();
         let file = file_of(dir);
         drop(open(dir).unwrap());
         assert_ne!(file_of(dir), file);
@@ -59,7 +59,7 @@ fn a_rewritten_log_keeps_its_owner_and_mode() {
         fs::set_permissions(&log, fs::Permissions::from_mode(0o640)).unwrap();
         // Only root can change a file's owner.
         let given = chown(&log, Some(1234), Some(1234)).is_ok();
-        fs::remove_file(dir.join(NOTE)).unwrap();
+        fs::remove_file(dir.join(MARKER)).unwrap();
         drop(open(dir).unwrap());
         let copy = fs::metadata(&log).unwrap();
         assert_eq!(copy.mode() & 0o777, 0o640);
@@ -78,13 +78,13 @@ fn a_damaged_log_is_not_rewritten() {
         let end = bytes.len();
         bytes[4096..end].fill(0x5a);
         fs::write(&log, bytes).unwrap();
-        fs::write(dir.join(NOTE), IN_USE).unwrap();
+        fs::write(dir.join(MARKER), IN_USE).unwrap();
         let file = file_of(dir);
         let why = open_or_report(dir).err().unwrap().to_string();
         assert!(why.contains("damaged") && why.contains("reboot the machine"), "{why}");
         assert_eq!(file_of(dir), file);
         assert!(!dir.join("raft/log.redb.new").exists());
-        assert_eq!(note(dir), IN_USE);
+        assert_eq!(read_marker(dir), IN_USE);
     });
 }
 
@@ -100,14 +100,14 @@ fn an_outdated_log_is_not_rewritten() {
         append(&mut opened, [blank(1, 1)]).await;
         drop(opened);
         fs::write(dir.join(LOG), older).unwrap();
-        fs::write(dir.join(NOTE), IN_USE).unwrap();
+        fs::write(dir.join(MARKER), IN_USE).unwrap();
         let file = file_of(dir);
         let why = open(dir).err().unwrap().to_string();
         assert!(
             why.contains("the log ends at write") && why.contains("reboot the machine"),
             "{why}"
         );
-        assert_eq!((file_of(dir), note(dir).as_str()), (file, IN_USE));
+        assert_eq!((file_of(dir), read_marker(dir).as_str()), (file, IN_USE));
     });
 }
 
@@ -118,7 +118,7 @@ fn a_log_in_use_is_left_alone() {
         let file = file_of(dir);
         assert!(matches!(open(dir), Err(StoreError::InUse { .. })));
         assert!(matches!(last_state(dir).await, Err(StoreError::InUse { .. })));
-        assert_eq!((file_of(dir), note(dir).as_str()), (file, IN_USE));
+        assert_eq!((file_of(dir), read_marker(dir).as_str()), (file, IN_USE));
         drop(opened);
     });
 }
@@ -127,13 +127,13 @@ fn a_log_in_use_is_left_alone() {
 fn a_read_only_open_changes_nothing() {
     in_a_directory(async |dir| {
         drop(open(dir).unwrap());
-        fs::write(dir.join(NOTE), IN_USE).unwrap();
+        fs::write(dir.join(MARKER), IN_USE).unwrap();
         let before = (file_of(dir), fs::read(dir.join(LOG)).unwrap());
         last_state(dir).await.unwrap();
         assert_eq!((file_of(dir), fs::read(dir.join(LOG)).unwrap()), before);
-        assert_eq!(note(dir), IN_USE);
-        fs::remove_file(dir.join(NOTE)).unwrap();
+        assert_eq!(read_marker(dir), IN_USE);
+        fs::remove_file(dir.join(MARKER)).unwrap();
         last_state(dir).await.unwrap();
-        assert!(!dir.join(NOTE).exists());
+        assert!(!dir.join(MARKER).exists());
     });
 }

@@ -199,7 +199,7 @@ fn watchdog(site: &mut Site) -> Result<()> {
         site.guest.wait_for_boot()
     })?;
     let successor =
-        seen.reigns(VIP).into_iter().find(|reign| reign.mac != MAC).context("a successor")?;
+        seen.reply_runs(VIP).into_iter().find(|reign| reign.mac != MAC).context("a successor")?;
     let ahead =
         successor.first_ns.checked_sub(reset).context("the reset came after the takeover")?;
     println!("== the guest was reset {} ms before its successor answered", ahead / 1_000_000);
@@ -252,6 +252,6 @@ fn install_from_source(site: &mut Site) -> Result<()> {
 fn run_and_wait_for_takeover(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
     site.show(line)?;
     let moved =
-        || observer.snapshot().reigns(VIP).iter().any(|reign| reign.mac != MAC).then_some(());
+        || observer.snapshot().reply_runs(VIP).iter().any(|reign| reign.mac != MAC).then_some(());
     Ok(leasehold_lab::until("another director to answer", LONG, moved)?)
 }

@@ -72,7 +72,7 @@ impl Site {
         let own = [VIP, guest::ADDRESS.parse()?];
         let settings = Settings {
             interval: Duration::from_millis(20),
-            askers: self.peers.lan.unused(64, &own),
+            senders: self.peers.lan.unused(64, &own),
             ..Settings::new("eth0", &[VIP])
         };
         Ok(Observer::start(&self.peers.client, settings)?)

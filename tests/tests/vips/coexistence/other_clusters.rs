@@ -80,7 +80,7 @@ fn a_second_cluster_takes_the_vips_only_when_the_first_is_gone() -> Result<()> {
     }
     let seen = observer.stop()?;
     for vip in vips {
-        let answerers: Vec<Mac> = seen.reigns(vip).iter().map(|reign| reign.mac).collect();
+        let answerers: Vec<Mac> = seen.reply_runs(vip).iter().map(|reign| reign.mac).collect();
         assert_eq!(answerers, [holder, second.mac], "{vip}");
     }
     Ok(())

@@ -32,7 +32,7 @@ fn the_fence_blocks_a_vip_that_stays_on_lo() -> Result<()> {
     for vip in vips() {
         // Make the address permanent, so that only the fence can stop the replies.
         site.host(0).ip(&format!("address replace {vip} dev lo"))?;
-        observer.wait_for_silence(vip, Duration::from_secs(1), SOON)?;
+        observer.wait_for_outage(vip, Duration::from_secs(1), SOON)?;
         site.host(0).run("ping", &["-c", "1", &vip.to_string()])?;
     }
     Ok(())

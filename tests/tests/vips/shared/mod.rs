@@ -156,6 +156,6 @@ fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     wait_for_servers(&cluster, &ALL)?;
     let seen = observer.stop()?;
     assert!(!seen.records[&vip].sent_ns.is_empty());
-    assert_eq!(seen.reigns(vip), []);
+    assert_eq!(seen.reply_runs(vip), []);
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn weights_of_several_checks_add_up_as_differences() {
     let weigh =
-        |effects: &[Effect], configured| Adjustment::of(effects.iter().copied()).weigh(configured);
+        |effects: &[Effect], configured| Adjustment::of(effects.iter().copied()).apply(configured);
     assert_eq!(weigh(&[], 5), 5);
     assert_eq!(weigh(&[Effect::None, Effect::Set(20)], 5), 20, "as it asks");
     assert_eq!(weigh(&[Effect::Set(20), Effect::Set(10)], 5), 25, "15 and 5 more than 5");
@@ -18,9 +18,9 @@ fn weights_of_several_checks_add_up_as_differences() {
 
 #[test]
 fn verdicts_of_one_real_servers_checks_are_combined() {
-    let state = |verdict, alpha| Said { verdict, alpha, ..Said::default() };
+    let state = |verdict, alpha| CheckState { verdict, alpha, ..CheckState::default() };
     let (up, down) = (Some(Verdict::Up), Some(Verdict::Down));
-    let of = |all: &[Said]| Finding::of(all.iter().copied()).verdict;
+    let of = |all: &[CheckState]| Finding::of(all.iter().copied()).verdict;
     assert_eq!(of(&[state(up, false), state(down, false), state(None, false)]), down);
     assert_eq!(of(&[state(up, false), state(None, false)]), up);
     assert_eq!(of(&[state(up, true), state(None, true)]), None, "one has proven nothing yet");
@@ -30,6 +30,6 @@ fn verdicts_of_one_real_servers_checks_are_combined() {
     assert_eq!(of(&[state(None, true), state(down, true)]), down);
     assert_eq!(of(&[]), None);
     let effect = Effect::Add(2);
-    let check = Said { verdict: up, effect, ..Said::default() };
+    let check = CheckState { verdict: up, effect, ..CheckState::default() };
     assert_eq!(Finding::of([check, check]).adjustment, Adjustment::of([effect, effect]));
 }

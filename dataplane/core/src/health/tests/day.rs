@@ -27,34 +27,34 @@ struct Target {
     falls: Vec<u64>,
     held_until: u64,
     /// The expected events: the time and the new state of each change.
-    turned: Vec<(u64, bool)>,
-    told: Vec<(u64, bool)>,
+    expected: Vec<(u64, bool)>,
+    reported: Vec<(u64, bool)>,
 }
 
 impl Target {
-    fn answer(&mut self, now: u64, random: &mut Random) -> Answer {
+    fn answer(&mut self, now: u64, random: &mut Random) -> ProbeResult {
         while now >= self.turns_at {
             self.answers = !self.answers;
             let steadiness = if self.answers { self.steadiness } else { 10 * SECOND };
             self.turns_at += SECOND + random.in_range(0, 2 * steadiness);
         }
         if random.in_range(0, 200) == 0 {
-            return Answer::Unknown;
+            return ProbeResult::Unknown;
         }
         if !self.answers {
-            return Answer::Failed;
+            return ProbeResult::Failed;
         }
         let weight = u16::try_from(random.in_range(0, 3000) / 1000).expect("small");
         if self.steadiness > 300 * SECOND {
-            Answer::Passed(Effect::Set(weight))
+            ProbeResult::Passed(Effect::Set(weight))
         } else {
-            Answer::PASSED
+            ProbeResult::PASSED
         }
     }
 
     /// Updates the reference model. `check` and `damping` are as configured.
     fn account(&mut self, passed: bool, check: &Check, damping: Option<Damping>, now: u64) {
-        self.let_go(now);
+        self.end_hold(now);
         self.run = if passed == self.up { 0 } else { self.run + 1 };
         let needed = if self.up { check.retry + 1 } else { check.rise };
         if self.run < needed {
@@ -73,15 +73,15 @@ impl Target {
         self.turn(self.up && now >= self.held_until, now);
     }
 
-    fn let_go(&mut self, now: u64) {
+    fn end_hold(&mut self, now: u64) {
         if self.up && now >= self.held_until {
             self.turn(true, self.held_until);
         }
     }
 
     fn turn(&mut self, up: bool, now: u64) {
-        if self.turned.last().is_none_or(|(_, last)| *last) != up {
-            self.turned.push((now, up));
+        if self.expected.last().is_none_or(|(_, last)| *last) != up {
+            self.expected.push((now, up));
         }
     }
 }
@@ -138,22 +138,22 @@ impl Day {
             run: 0,
             falls: Vec::new(),
             held_until: 0,
-            turned: Vec::new(),
-            told: Vec::new(),
+            expected: Vec::new(),
+            reported: Vec::new(),
         });
         let targets = targets.collect();
         let quorums = vec![(Vec::new(), Vec::new()); SERVERS];
         let reporter = Reporter::default();
         let mut day = Self { config, health, reporter, overrides, targets, quorums };
         for number in 0..SERVERS {
-            day.look(number, None, 0);
+            day.report(number, None, 0);
         }
         day
     }
 
     /// Runs the reporter for a virtual server, or for one of its real servers, and records the
     /// events.
-    fn look(&mut self, number: usize, index: Option<usize>, now: u64) {
+    fn report(&mut self, number: usize, index: Option<usize>, now: u64) {
         let Self { config, health, overrides, reporter, targets, quorums } = self;
         let served = BTreeSet::new();
         let facts = Facts { config, health, overrides, served: &served };
@@ -173,7 +173,7 @@ impl Day {
                     let reals = &server.real_servers;
                     let index = reals.iter().position(|real| real.address == address);
                     let index = number * EACH + index.expect("configured");
-                    targets[index].told.push((now, event.up));
+                    targets[index].reported.push((now, event.up));
                 }
             }
         }
@@ -183,27 +183,27 @@ impl Day {
         }
     }
 
-    fn ask(&mut self, index: usize, random: &mut Random, now: u64) {
+    fn probe(&mut self, index: usize, random: &mut Random, now: u64) {
         let server = &self.config.virtual_servers[index / EACH];
         let real = &server.real_servers[index % EACH];
         let target = &mut self.targets[index];
         let answer = target.answer(now, random);
         match answer {
-            Answer::Passed(_) => target.account(true, &real.checks[0], server.damping, now),
-            Answer::Failed => target.account(false, &real.checks[0], server.damping, now),
-            Answer::Unknown => {}
+            ProbeResult::Passed(_) => target.account(true, &real.checks[0], server.damping, now),
+            ProbeResult::Failed => target.account(false, &real.checks[0], server.damping, now),
+            ProbeResult::Unknown => {}
         }
-        if !target.checker.handle_answer(answer, BootNanos(now)) {
+        if !target.checker.handle_result(answer, BootNanos(now)) {
             return;
         }
-        let finding = Finding::of([Said::from(&target.checker)]);
+        let finding = Finding::of([CheckState::from(&target.checker)]);
         let (health, overrides) = (&mut self.health, &self.overrides);
         if health.handle_finding(server, real, finding, overrides, BootNanos(now)) {
-            self.look(index / EACH, Some(index % EACH), now);
+            self.report(index / EACH, Some(index % EACH), now);
         }
     }
 
-    fn let_go(&mut self, now: u64) {
+    fn end_holds(&mut self, now: u64) {
         let Self { config, health, overrides, .. } = self;
         let names = health.handle_timeout(config, overrides, BootNanos(now));
         let of =
@@ -211,15 +211,15 @@ impl Day {
         let numbers: Vec<usize> = names.iter().filter_map(of).collect();
         assert_eq!(numbers.len(), names.len());
         for number in numbers {
-            self.look(number, None, now);
+            self.report(number, None, now);
         }
     }
 
     /// Asserts that no collection is larger than the configuration requires.
     fn is_bounded(&self) {
         assert!(self.reporter.queue.is_empty());
-        assert_eq!(self.reporter.told.len(), SERVERS);
-        assert!(self.reporter.told.values().all(|page| page.real.len() == EACH));
+        assert_eq!(self.reporter.reported.len(), SERVERS);
+        assert!(self.reporter.reported.values().all(|page| page.real.len() == EACH));
         assert_eq!(self.health.servers.len(), SERVERS);
         assert!(self.health.holds.len() <= SERVERS * EACH / 2);
         for (view, server) in self.health.servers.iter().zip(&self.config.virtual_servers) {
@@ -249,13 +249,13 @@ fn a_day_of_flapping_is_fully_reported_in_bounded_memory() {
             if until.0 >= DAY {
                 break;
             }
-            day.let_go(until.0);
+            day.end_holds(until.0);
             continue;
         }
         if at.0 >= DAY {
             break;
         }
-        day.ask(index, &mut random, at.0);
+        day.probe(index, &mut random, at.0);
         *first = Reverse((next(&day.targets[index]), index));
         asked += 1;
         if at.0 / (3600 * SECOND) > hours {
@@ -271,10 +271,10 @@ fn a_day_of_flapping_is_fully_reported_in_bounded_memory() {
     let mut held = 0;
     for target in &mut day.targets {
         if target.held_until < DAY {
-            target.let_go(DAY);
+            target.end_hold(DAY);
         }
-        assert_eq!(target.told, target.turned);
-        turns += target.turned.len();
+        assert_eq!(target.reported, target.expected);
+        turns += target.expected.len();
         held += usize::from(target.held_until > 0);
     }
     assert!(turns > 20_000, "it was a quiet day: {turns}");

@@ -78,7 +78,7 @@ impl World {
         self.find(index, Finding { adjustment, ..Verdict::Up.into() })
     }
 
-    fn say(&mut self, index: usize, overridden: Option<Override>) {
+    fn set_override(&mut self, index: usize, overridden: Option<Override>) {
         let server = &self.config.virtual_servers[0];
         let name = RealName::new(server, server.real_servers[index].address);
         match overridden {
@@ -88,8 +88,8 @@ impl World {
         self.health.handle_overrides(&self.config, &self.overrides);
     }
 
-    fn stands(&self, index: usize) -> Standing {
-        self.effective(index).standing
+    fn state(&self, index: usize) -> RealServerState {
+        self.effective(index).state
     }
 
     fn effective(&self, index: usize) -> Effective {

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A virtual server with a single real server, which has a check.
-fn one() -> Config {
+fn single_server() -> Config {
     let mut config = four();
     let real = &mut config.virtual_servers[0].real_servers;
     real.iter_mut().for_each(|server| server.checks.push(tcp()));
@@ -15,7 +15,7 @@ impl World {
     /// Reconfigures the virtual server with the first `count` of four real servers, each with a
     /// check.
     fn add(&mut self, count: usize) {
-        let mut four = one();
+        let mut four = single_server();
         let all = super::four().virtual_servers[0].clone().real_servers.into_iter();
         let checked = all.map(|real| RealServer { checks: vec![tcp()], ..real });
         four.virtual_servers[0].real_servers = checked.take(count).collect();
@@ -31,8 +31,8 @@ impl World {
     fn follow(&mut self) {
         let server = self.server();
         let known = |real: &RealServer| match self.health.effective(server, real, &self.overrides) {
-            Effective { standing: Standing::Up, .. } => Some(Verdict::Up),
-            Effective { standing: Standing::Failed, .. } => Some(Verdict::Down),
+            Effective { state: RealServerState::Up, .. } => Some(Verdict::Up),
+            Effective { state: RealServerState::Failed, .. } => Some(Verdict::Down),
             Effective { .. } => None,
         };
         let checked = server.real_servers.iter().filter_map(|real| {
@@ -47,23 +47,23 @@ impl World {
 
 #[test]
 fn existing_servers_serve_alone_until_a_new_server_has_passed() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.add(3);
     assert_eq!(
-        [0, 1, 2].map(|index| world.stands(index)),
-        [Standing::Up, Standing::Unproven, Standing::Unproven]
+        [0, 1, 2].map(|index| world.state(index)),
+        [RealServerState::Up, RealServerState::Unproven, RealServerState::Unproven]
     );
     assert_eq!(world.table(), [(1, 1)]);
     assert!(world.up(1), "the kernel has to hear of it");
     assert!(world.down(2));
-    assert_eq!((world.stands(1), world.stands(2)), (Standing::Up, Standing::Failed));
+    assert_eq!((world.state(1), world.state(2)), (RealServerState::Up, RealServerState::Failed));
     assert_eq!(world.table(), [(1, 1), (2, 1)]);
 }
 
 #[test]
 fn the_sorry_server_serves_until_a_new_server_has_passed() {
-    let mut config = one();
+    let mut config = single_server();
     config.virtual_servers[0].sorry_server = sorry(false);
     let mut world = World::new(config);
     world.down(0);
@@ -79,14 +79,14 @@ fn the_sorry_server_serves_until_a_new_server_has_passed() {
 /// As in keepalived. This happens at the first start, and when all serving real servers are gone.
 #[test]
 fn new_servers_start_up_if_no_server_is_serving() {
-    let mut config = one();
+    let mut config = single_server();
     config.virtual_servers[0].sorry_server = sorry(false);
     let mut world = World::new(config);
     assert_eq!(world.table(), [(1, 1)], "the first start");
     world.config.virtual_servers[0].real_servers[0].address = at("10.1.0.3:80");
     world.follow();
     assert_eq!(world.table(), [(3, 1)], "another in its place");
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.down(0);
     world.add(2);
     assert_eq!(world.table(), [(2, 1)], "nobody else is up");
@@ -94,15 +94,15 @@ fn new_servers_start_up_if_no_server_is_serving() {
 
 #[test]
 fn pending_servers_start_serving_when_the_last_serving_server_goes() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.add(3);
-    world.say(0, Some(Override::Disable));
+    world.set_override(0, Some(Override::Disable));
     assert_eq!(world.table(), [(2, 1), (3, 1)]);
-    world.say(0, None);
+    world.set_override(0, None);
     assert_eq!(world.table(), [(1, 1), (2, 1), (3, 1)], "what began to serve goes on");
 
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.add(2);
     assert!(world.down(0));
@@ -112,7 +112,7 @@ fn pending_servers_start_serving_when_the_last_serving_server_goes() {
 
 #[test]
 fn pending_servers_do_not_affect_the_quorum() {
-    let mut config = one();
+    let mut config = single_server();
     let server = &mut config.virtual_servers[0];
     (server.quorum, server.sorry_server) = (3, sorry(false));
     let mut world = World::new(config);
@@ -128,23 +128,23 @@ fn pending_servers_do_not_affect_the_quorum() {
 
 #[test]
 fn a_new_server_waits_for_each_of_its_checks() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.add(2);
-    let passed = Said { verdict: Some(Verdict::Up), asked: true, ..Said::default() };
-    assert!(!world.find(1, Finding::of([passed, Said::default()])), "one is under way");
-    assert_eq!(world.stands(1), Standing::Unproven);
-    let unknown = Said { asked: true, ..Said::default() };
+    let passed = CheckState { verdict: Some(Verdict::Up), probed: true, ..CheckState::default() };
+    assert!(!world.find(1, Finding::of([passed, CheckState::default()])), "one is under way");
+    assert_eq!(world.state(1), RealServerState::Unproven);
+    let unknown = CheckState { probed: true, ..CheckState::default() };
     assert!(
         world.find(1, Finding::of([passed, unknown])),
         "one can't be made: it counts for nothing"
     );
-    assert_eq!(world.stands(1), Standing::Up);
+    assert_eq!(world.state(1), RealServerState::Up);
 }
 
 #[test]
 fn a_new_server_without_checks_serves_at_once() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.config.virtual_servers[0].real_servers.push(RealServer::new(at("10.1.0.2:80")));
     world.follow();
@@ -154,7 +154,7 @@ fn a_new_server_without_checks_serves_at_once() {
 /// The kernel's table may be built from a configuration that `Health` has not received yet.
 #[test]
 fn a_server_unknown_to_the_view_is_pending_too() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     let health = world.health.clone();
     world.add(3);
@@ -167,7 +167,7 @@ fn a_server_unknown_to_the_view_is_pending_too() {
 /// A re-added real server may still have connections, which must not be cut.
 #[test]
 fn a_pending_server_does_not_count_as_failed() {
-    let mut world = World::new(one());
+    let mut world = World::new(single_server());
     world.up(0);
     world.add(2);
     let failed = |world: &World| {

@@ -76,7 +76,7 @@ impl World {
                 self.find(*index, *finding);
                 return Some(*index);
             }
-            Step::Say(index, overridden) => self.say(*index, *overridden),
+            Step::Say(index, overridden) => self.set_override(*index, *overridden),
             Step::Wait(count) => {
                 self.now = self.now.after(Duration::from_secs(*count));
                 let Self { config, health, overrides, now } = self;
@@ -95,7 +95,7 @@ impl World {
     }
 
     fn ups(&self) -> Vec<bool> {
-        (0..REAL.len()).map(|index| self.stands(index).is_up()).collect()
+        (0..REAL.len()).map(|index| self.state(index).is_up()).collect()
     }
 }
 
@@ -108,7 +108,7 @@ fn band(server: &VirtualServer) -> (u64, u64) {
     (quorum - hysteresis, (quorum + hysteresis).min(total.max(1)))
 }
 
-fn looked(reporter: &mut Reporter, world: &World) -> Vec<Event> {
+fn poll_events(reporter: &mut Reporter, world: &World) -> Vec<Event> {
     let served = BTreeSet::new();
     let World { config, health, overrides, .. } = world;
     reporter.handle_facts(&Facts { config, health, overrides, served: &served });
@@ -139,13 +139,13 @@ proptest! {
             let sorry_serves = server.sorry_server.is_some() && !world.quorum();
             for (index, real) in server.real_servers.iter().enumerate() {
                 let entry = table.iter().find(|entry| entry.address == real.address);
-                let Effective { standing: state, weight } = world.effective(index);
+                let Effective { state, weight } = world.effective(index);
                 let inhibited = server.inhibit_on_failure || real.inhibit_on_failure;
                 let entry = entry.map(|entry| entry.weight);
                 let wanted = if state.is_up() && !sorry_serves {
                     Some(u32::from(weight))
                 } else {
-                    (inhibited || state == Standing::Drained).then_some(0)
+                    (inhibited || state == RealServerState::Drained).then_some(0)
                 };
                 prop_assert_eq!(entry, wanted, "{:?} {:?}", state, step);
             }
@@ -186,19 +186,19 @@ proptest! {
     ) {
         let mut world = World::new(config);
         let (mut all, mut one_by_one) = (Reporter::default(), Reporter::default());
-        let began = looked(&mut all, &world);
-        prop_assert_eq!(&began, &looked(&mut one_by_one, &world));
+        let began = poll_events(&mut all, &world);
+        prop_assert_eq!(&began, &poll_events(&mut one_by_one, &world));
         let mut known: Vec<bool> = (0..REAL.len())
-            .map(|index| world.stands(index) != Standing::Unproven)
+            .map(|index| world.state(index) != RealServerState::Unproven)
             .collect();
         for step in &steps {
             let (ups, quorum) = (world.ups(), world.quorum());
             let alone = world.step(step);
-            let events = looked(&mut all, &world);
+            let events = poll_events(&mut all, &world);
 
             let mut wanted = Vec::new();
             for (index, (before, now)) in ups.into_iter().zip(world.ups()).enumerate() {
-                let proven = world.stands(index) != Standing::Unproven;
+                let proven = world.state(index) != RealServerState::Unproven;
                 let first = proven && !known[index];
                 known[index] |= proven;
                 if first || before != now {
@@ -222,7 +222,7 @@ proptest! {
                 let alone: Vec<_> = std::iter::from_fn(|| one_by_one.poll_event()).collect();
                 prop_assert_eq!(alone, events);
             } else {
-                prop_assert_eq!(looked(&mut one_by_one, &world), events);
+                prop_assert_eq!(poll_events(&mut one_by_one, &world), events);
             }
         }
     }
@@ -241,7 +241,7 @@ proptest! {
             if !reports {
                 continue;
             }
-            for event in looked(&mut reporter, &world) {
+            for event in poll_events(&mut reporter, &world) {
                 prop_assert_ne!(last.insert(event.subject, event.up), Some(event.up));
             }
             let quorum = last.get(&Subject::VirtualServer).copied().unwrap_or(false);

@@ -88,11 +88,11 @@ fn alpha_is_down_until_a_check_has_passed() {
     config.virtual_servers[0].alpha = true;
     config.virtual_servers[0].real_servers[0].checks.push(tcp());
     let mut world = World::new(config);
-    assert_eq!(world.stands(0), Standing::Unproven);
-    assert_eq!(world.stands(1), Standing::Up, "never checked");
+    assert_eq!(world.state(0), RealServerState::Unproven);
+    assert_eq!(world.state(1), RealServerState::Up, "never checked");
     assert!(world.up(0));
     assert!(!world.up(0), "nothing new");
-    assert_eq!(world.stands(0), Standing::Up);
+    assert_eq!(world.state(0), RealServerState::Up);
 }
 
 #[test]
@@ -101,13 +101,13 @@ fn alpha_of_one_check_is_enough() {
     let real = &mut config.virtual_servers[0].real_servers[0];
     real.checks = vec![tcp(), Check { alpha: true, ..tcp() }];
     let mut world = World::new(config);
-    assert_eq!(world.stands(0), Standing::Unproven);
+    assert_eq!(world.state(0), RealServerState::Unproven);
     let server = &world.config.virtual_servers[0];
     let real = &server.real_servers[0];
     assert!(!is_alpha(server, real, &real.checks[0]));
     assert!(is_alpha(server, real, &real.checks[1]));
     world.up(0);
-    assert_eq!(world.stands(0), Standing::Up);
+    assert_eq!(world.state(0), RealServerState::Up);
 }
 
 /// This happens when a passing check is replaced, or when `alpha` is configured later.
@@ -120,9 +120,9 @@ fn a_server_that_was_up_stays_up_when_its_checks_change() {
     config.virtual_servers[0].real_servers[..2].iter_mut().for_each(|real| real.checks.push(tcp()));
     world.config = config.clone();
     world.health.handle_config(&config, &Findings::new(), &world.overrides, seconds(1));
-    assert_eq!((world.stands(0), world.stands(1)), (Standing::Up, Standing::Unproven));
+    assert_eq!((world.state(0), world.state(1)), (RealServerState::Up, RealServerState::Unproven));
     world.down(0);
-    assert_eq!(world.stands(0), Standing::Failed);
+    assert_eq!(world.state(0), RealServerState::Failed);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn without_its_check_a_real_server_is_up_again() {
     world.down(0);
     let config = world.config.clone();
     world.health.handle_config(&config, &Findings::new(), &world.overrides, seconds(1));
-    assert_eq!(world.stands(0), Standing::Up);
+    assert_eq!(world.state(0), RealServerState::Up);
     assert_eq!(world.table().len(), 4);
 }
 
@@ -168,7 +168,7 @@ fn a_quorum_counts_the_weights_that_checks_ask_for() {
     let mut world = World::new(config);
     assert!(world.weigh(0, &[Effect::Set(0)]), "another weight is something new");
     assert!(!world.quorum());
-    assert_eq!(world.effective(0), Effective { standing: Standing::Up, weight: 0 });
+    assert_eq!(world.effective(0), Effective { state: RealServerState::Up, weight: 0 });
     assert!(world.weigh(0, &[Effect::Set(1)]));
     assert!(world.quorum());
     world.weigh(0, &[Effect::Add(2)]);
@@ -253,14 +253,14 @@ fn a_flapping_server_is_held_down_and_later_released() {
         world.down(index);
         world.up(index);
     }
-    assert_eq!((world.stands(0), world.stands(1)), (Standing::Held, Standing::Up));
+    assert_eq!((world.state(0), world.state(1)), (RealServerState::Held, RealServerState::Up));
     assert_eq!(world.table(), [(2, 1), (3, 1), (4, 1)]);
     assert_eq!(world.health.poll_timeout(), Some(seconds(35)));
     let World { config, health, overrides, .. } = &mut world;
     assert_eq!(health.handle_timeout(config, overrides, seconds(34)), BTreeSet::new());
     let name = config.virtual_servers[0].key();
     assert_eq!(health.handle_timeout(config, overrides, seconds(35)), [name].into());
-    assert_eq!(world.stands(0), Standing::Up);
+    assert_eq!(world.state(0), RealServerState::Up);
     assert_eq!(world.health.poll_timeout(), None);
     assert!(world.health.holds.is_empty());
 }
@@ -293,10 +293,10 @@ fn a_hold_survives_a_reload_and_ends_when_damping_is_removed() {
     }
     let overrides = Overrides::new();
     world.health.handle_config(&config, &Findings::new(), &overrides, seconds(3));
-    assert_eq!(world.stands(0), Standing::Held);
+    assert_eq!(world.state(0), RealServerState::Held);
     assert_eq!(world.health.poll_timeout(), Some(seconds(32)));
     config.virtual_servers[0].damping = None;
     world.health.handle_config(&config, &Findings::new(), &overrides, seconds(4));
-    assert_eq!(world.stands(0), Standing::Up);
+    assert_eq!(world.state(0), RealServerState::Up);
     assert_eq!(world.health.poll_timeout(), None);
 }

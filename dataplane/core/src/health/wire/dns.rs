@@ -35,7 +35,7 @@ pub enum NameError {
 
 /// How a received message relates to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Message {
     /// The message is the response, with this code. Code 0 means no error.
     Answer(Code),
     /// The message is not the response, which may still arrive.
@@ -106,25 +106,25 @@ impl Query {
     ///
     /// A response repeats the question, ignoring case. An error response may omit it.
     #[must_use]
-    pub fn judge(&self, id: u16, message: &[u8]) -> Heard {
+    pub fn classify(&self, id: u16, message: &[u8]) -> Message {
         let Some((header, rest)) = message.split_at_checked(HEADER) else {
-            return Heard::Unrelated;
+            return Message::Unrelated;
         };
         let (words, _) = header.as_chunks::<2>();
         let words: Vec<u16> = words.iter().map(|word| u16::from_be_bytes(*word)).collect();
         let &[response_id, flags, questions, ..] = words.as_slice() else {
-            return Heard::Unrelated;
+            return Message::Unrelated;
         };
         if response_id != id || flags & RESPONSE == 0 || flags & OPCODE != 0 {
-            return Heard::Unrelated;
+            return Message::Unrelated;
         }
         let code = Code(u8::try_from(flags & RCODE).unwrap_or(u8::MAX));
         let asked = rest.get(..self.0.len());
         let ours = questions == 1 && asked.is_some_and(|asked| asked.eq_ignore_ascii_case(&self.0));
         if ours || (questions == 0 && !code.is_good()) {
-            Heard::Answer(code)
+            Message::Answer(code)
         } else {
-            Heard::Unrelated
+            Message::Unrelated
         }
     }
 }
@@ -208,33 +208,33 @@ mod tests {
 
     #[test]
     fn the_response_is_distinguished_from_unrelated_messages() {
-        let judge = |message: &[u8]| question().judge(ID, message);
-        let good = Heard::Answer(Code(0));
+        let judge = |message: &[u8]| question().classify(ID, message);
+        let good = Message::Answer(Code(0));
         for flags in [0x8180, 0x8580, 0x8000] {
             assert_eq!(judge(&reply(flags)), good, "{flags:x}");
         }
         assert_eq!(judge(&reply(0x8380)), good, "cut off (TC): it answers all the same");
         for code in 1..16 {
             let refused = reply(0x8180 | code);
-            assert_eq!(judge(&refused), Heard::Answer(Code(u8::try_from(code).unwrap())));
+            assert_eq!(judge(&refused), Message::Answer(Code(u8::try_from(code).unwrap())));
         }
-        assert_eq!(judge(&question().message(ID)), Heard::Unrelated, "our question itself");
-        assert_eq!(judge(&reply(0xa180)), Heard::Unrelated, "another opcode");
-        assert_eq!(question().judge(ID + 1, &reply(0x8180)), Heard::Unrelated, "another id");
+        assert_eq!(judge(&question().message(ID)), Message::Unrelated, "our question itself");
+        assert_eq!(judge(&reply(0xa180)), Message::Unrelated, "another opcode");
+        assert_eq!(question().classify(ID + 1, &reply(0x8180)), Message::Unrelated, "another id");
         let other = Query::new("www.example.org", RecordType::A).expect("a name");
-        assert_eq!(other.judge(ID, &reply(0x8180)), Heard::Unrelated, "another name");
+        assert_eq!(other.classify(ID, &reply(0x8180)), Message::Unrelated, "another name");
         let other = Query::new("www.example.com", RecordType::Aaaa).expect("a name");
-        assert_eq!(other.judge(ID, &reply(0x8180)), Heard::Unrelated, "another type");
+        assert_eq!(other.classify(ID, &reply(0x8180)), Message::Unrelated, "another type");
         let mut upper = reply(0x8180);
         upper[HEADER + 1..HEADER + 4].copy_from_slice(b"WwW");
         assert_eq!(judge(&upper), good);
         let mut bare = reply(0x8181)[..HEADER].to_vec();
         bare[5] = 0;
-        assert_eq!(judge(&bare), Heard::Answer(Code(1)), "not understood, so not repeated");
+        assert_eq!(judge(&bare), Message::Answer(Code(1)), "not understood, so not repeated");
         bare[3] = 0x80;
-        assert_eq!(judge(&bare), Heard::Unrelated, "well, but to which question?");
+        assert_eq!(judge(&bare), Message::Unrelated, "well, but to which question?");
         for length in 0..reply(0x8180).len() {
-            assert_eq!(judge(&reply(0x8180)[..length]), Heard::Unrelated, "cut at {length}");
+            assert_eq!(judge(&reply(0x8180)[..length]), Message::Unrelated, "cut at {length}");
         }
     }
 
@@ -258,15 +258,15 @@ mod tests {
             answer[2] |= 0x84;
             answer[3] |= code;
             answer.extend(&records);
-            prop_assert_eq!(question.judge(id, &answer), Heard::Answer(Code(code)));
-            prop_assert_eq!(question.judge(id.wrapping_add(1), &answer), Heard::Unrelated);
+            prop_assert_eq!(question.classify(id, &answer), Message::Answer(Code(code)));
+            prop_assert_eq!(question.classify(id.wrapping_add(1), &answer), Message::Unrelated);
         }
 
         #[test]
         fn random_bytes_are_not_a_response(bytes in prop::collection::vec(any::<u8>(), 0..600), id: u16) {
             // An error response without a question is valid, so skip noise of that shape.
             prop_assume!(bytes.get(4..6) != Some(&[0, 0]));
-            prop_assert_eq!(question().judge(id, &bytes), Heard::Unrelated);
+            prop_assert_eq!(question().classify(id, &bytes), Message::Unrelated);
         }
     }
 }

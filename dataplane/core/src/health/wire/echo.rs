@@ -62,17 +62,17 @@ impl Echo {
     /// Whether `message` is this echo's reply.
     #[must_use]
     pub fn is_answered_by(&self, message: &[u8]) -> bool {
-        self.is_headed(self.family.types().1, message)
+        self.has_header(self.family.types().1, message)
             && message.get(HEADER..) == Some(self.nonce.as_slice())
     }
 
     /// Whether `message` is the beginning of this echo's request, as an ICMP error quotes it.
     #[must_use]
     pub fn is_quoted_by(&self, message: &[u8]) -> bool {
-        self.is_headed(self.family.types().0, message)
+        self.has_header(self.family.types().0, message)
     }
 
-    fn is_headed(&self, kind: u8, message: &[u8]) -> bool {
+    fn has_header(&self, kind: u8, message: &[u8]) -> bool {
         let Some(&[message_type, 0, _, _, id0, id1, seq0, seq1]) = message.get(..HEADER) else {
             return false;
         };

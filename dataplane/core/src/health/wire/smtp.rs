@@ -7,7 +7,7 @@ pub const LINES_MAX: usize = 100;
 
 /// The parser of one reply. It buffers at most one line.
 #[derive(Clone, Debug, Default)]
-pub struct Reply {
+pub struct ReplyParser {
     line: Vec<u8>,
     /// The status of the lines so far.
     status: Option<u16>,
@@ -18,7 +18,7 @@ pub struct Reply {
 
 /// A complete reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct CompleteReply {
     pub status: u16,
     /// The first line, without its line ending.
     pub text: String,
@@ -36,13 +36,13 @@ pub enum Malformed {
     Statuses(u16, u16),
 }
 
-impl Reply {
+impl ReplyParser {
     /// Parses received bytes. `None`: the reply is incomplete. Bytes after a complete reply are
     /// ignored, since no further command has been sent.
     ///
     /// # Errors
     /// If the bytes cannot be part of a valid reply.
-    pub fn handle_bytes(&mut self, bytes: &[u8]) -> Result<Option<Answer>, Malformed> {
+    pub fn handle_bytes(&mut self, bytes: &[u8]) -> Result<Option<CompleteReply>, Malformed> {
         for byte in bytes {
             if *byte == b'\n' {
                 if let Some(answer) = self.handle_line()? {
@@ -64,7 +64,7 @@ impl Reply {
         (!self.line.is_empty()).then(|| shown(&self.line))
     }
 
-    fn handle_line(&mut self) -> Result<Option<Answer>, Malformed> {
+    fn handle_line(&mut self) -> Result<Option<CompleteReply>, Malformed> {
         let line = std::mem::take(&mut self.line);
         let line = line.strip_suffix(b"\r").unwrap_or(&line);
         let Some((status, last)) = head(line) else {
@@ -80,7 +80,7 @@ impl Reply {
         if last {
             let text = std::mem::take(&mut self.text);
             *self = Self::default();
-            return Ok(Some(Answer { status, text }));
+            return Ok(Some(CompleteReply { status, text }));
         }
         if self.lines >= LINES_MAX {
             return Err(Malformed::ManyLines(self.text.clone()));
@@ -115,12 +115,12 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> Result<Option<Answer>, Malformed> {
-        Reply::default().handle_bytes(text.as_bytes())
+    fn read(text: &str) -> Result<Option<CompleteReply>, Malformed> {
+        ReplyParser::default().handle_bytes(text.as_bytes())
     }
 
-    fn answer(status: u16, text: &str) -> Result<Option<Answer>, Malformed> {
-        Ok(Some(Answer { status, text: text.to_owned() }))
+    fn answer(status: u16, text: &str) -> Result<Option<CompleteReply>, Malformed> {
+        Ok(Some(CompleteReply { status, text: text.to_owned() }))
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
             };
             let whole: String = texts.iter().enumerate().map(line).collect();
             let mut left = whole.as_bytes();
-            let mut reply = Reply::default();
+            let mut reply = ReplyParser::default();
             let mut cuts = cuts.iter().cycle();
             while !left.is_empty() {
                 let cut = cuts.next().copied().unwrap_or(1).min(left.len());
@@ -195,7 +195,7 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
-            let mut reply = Reply::default();
+            let mut reply = ReplyParser::default();
             let _ = reply.handle_bytes(&bytes);
             prop_assert!(reply.line.len() <= LINE_MAX);
         }

@@ -14,7 +14,7 @@ fn the_setting_is_changed_for_services_of_ours_alone() {
         (&plain, false, false, false, Returning::Leave),
         (&plain, true, false, false, Returning::Leave),
         // One of our services is persistent.
-        (&sticky, false, false, false, Returning::Choose),
+        (&sticky, false, false, false, Returning::SwitchOn),
         (&sticky, false, true, true, Returning::Leave),
         (&sticky, false, true, false, Returning::Leave),
         // We switched the sysctl on, and another program switched it off.
@@ -22,10 +22,10 @@ fn the_setting_is_changed_for_services_of_ours_alone() {
         // Another program has persistent services too.
         (&sticky, true, false, false, Returning::Shared),
         (&sticky, true, true, false, Returning::Leave),
-        (&sticky, true, true, true, Returning::GiveBack),
+        (&sticky, true, true, true, Returning::Restore),
         // Our persistent services are gone.
-        (&plain, false, true, true, Returning::GiveBack),
-        (&plain, true, true, true, Returning::GiveBack),
+        (&plain, false, true, true, Returning::Restore),
+        (&plain, true, true, true, Returning::Restore),
     ];
     for (table, others, is_on, ours, wanted) in cases {
         let persistent = table == &sticky;

@@ -6,7 +6,7 @@ use super::*;
 use crate::service::Verdict;
 
 /// Reports `verdict` for the first real server of `server`.
-fn say(health: &mut Health, server: &VirtualServer, verdict: Verdict) {
+fn report(health: &mut Health, server: &VirtualServer, verdict: Verdict) {
     let real = &server.real_servers[0];
     health.handle_finding(server, real, verdict.into(), &Overrides::new(), seconds(1));
 }
@@ -58,7 +58,7 @@ fn a_real_server_that_is_down_is_removed_or_gets_weight_0() {
         let mut health = Health::default();
         health.handle_config(config, &Findings::new(), &Overrides::new(), seconds(0));
         let server = &config.virtual_servers[0];
-        say(&mut health, server, Verdict::Down);
+        report(&mut health, server, Verdict::Down);
         let table = desired(config, &groups(), &open(&[1]), &health, &Overrides::new());
         let service = &table[&key("-t 10.0.0.1:80")];
         let weights: Vec<_> = service.servers.iter().map(|real| real.weight).collect();
@@ -79,7 +79,7 @@ fn the_sorry_server_serves_alone_when_nobody_else_can() {
         let mut health = Health::default();
         health.handle_config(config, &Findings::new(), &Overrides::new(), seconds(0));
         let server = &config.virtual_servers[0];
-        say(&mut health, server, verdict);
+        report(&mut health, server, verdict);
         let table = desired(config, &groups(), &open(&[1]), &health, &Overrides::new());
         let servers = &table[&key("-t 10.0.0.1:80")].servers;
         servers.iter().map(|real| (real.address.to_string(), real.weight)).collect::<Vec<_>>()

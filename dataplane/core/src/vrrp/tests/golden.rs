@@ -1,7 +1,7 @@
 //! Golden packets: some computed from the RFCs, and some captured from Debian's keepalived 2.2.7.
 
 use super::super::VrrpVersion::{V2, V3};
-use super::super::{Advert, Auth, EncodeError, Envelope, Reading, decode, encode};
+use super::super::{Advert, Auth, DecodeOptions, EncodeError, Envelope, decode, encode};
 use super::{advert, envelope, ip, sent};
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -18,7 +18,7 @@ fn check(name: &str, advert: &Advert, envelope: &Envelope, hex: &str) {
         Auth::Ah { key, .. } => Some(key),
         Auth::None | Auth::Pass(_) => None,
     };
-    let reading = Reading { key, checksum_as_v2: envelope.checksum_as_v2 };
+    let reading = DecodeOptions { key, checksum_as_v2: envelope.checksum_as_v2 };
     let read = decode(&super::arrived(golden, envelope), reading);
     assert_eq!(read.as_ref(), Ok(advert), "{name}");
 }
@@ -117,7 +117,7 @@ fn headers_of_the_datagram() {
 fn no_address_in_version_two() {
     let excluded = advert(V2, Auth::None, &[]);
     let packet = sent(&excluded, &envelope("10.0.0.2", "224.0.0.18"));
-    assert_eq!(decode(&packet, Reading::default()), Ok(excluded));
+    assert_eq!(decode(&packet, DecodeOptions::default()), Ok(excluded));
 }
 
 #[test]

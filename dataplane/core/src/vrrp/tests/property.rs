@@ -5,10 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use proptest::prelude::*;
 
-use super::super::{Advert, Auth, Envelope, Malformed, Reading, Received, VrrpVersion, decode};
+use super::super::{
+    Advert, Auth, DecodeOptions, Envelope, Malformed, Received, VrrpVersion, decode,
+};
 use super::super::{GROUP4, GROUP6, encode};
 use super::{expected, sent};
-use crate::vrrp::{Heard, Reason, judge};
+use crate::vrrp::{Reason, Validation, validate};
 
 fn auth() -> impl Strategy<Value = Auth> {
     prop_oneof![
@@ -40,7 +42,7 @@ fn v4_source() -> impl Strategy<Value = IpAddr> {
 
 type Ends = (IpAddr, IpAddr, bool);
 
-fn said() -> impl Strategy<Value = (Advert, Envelope)> {
+fn any_advert() -> impl Strategy<Value = (Advert, Envelope)> {
     let two = (
         addresses(any::<Ipv4Addr>(), 0),
         (v4_source(), v4_end(), any::<bool>()),
@@ -76,12 +78,12 @@ fn said() -> impl Strategy<Value = (Advert, Envelope)> {
     )
 }
 
-fn reading(advert: &Advert, envelope: &Envelope) -> Reading {
+fn reading(advert: &Advert, envelope: &Envelope) -> DecodeOptions {
     let key = match advert.auth {
         Auth::Ah { key, .. } => Some(key),
         Auth::None | Auth::Pass(_) => None,
     };
-    Reading { key, checksum_as_v2: envelope.checksum_as_v2 }
+    DecodeOptions { key, checksum_as_v2: envelope.checksum_as_v2 }
 }
 
 /// Decodes `bytes` as if a socket had received them.
@@ -97,18 +99,18 @@ fn read(bytes: Vec<u8>, advert: &Advert, envelope: &Envelope) -> Result<Advert, 
 
 proptest! {
     #[test]
-    fn an_advert_round_trips((advert, envelope) in said()) {
+    fn an_advert_round_trips((advert, envelope) in any_advert()) {
         let received = sent(&advert, &envelope);
         prop_assert_eq!(received.vrid(), Some(advert.vrid));
         prop_assert_eq!(received.source(), envelope.source);
         prop_assert_eq!(received.destination(), envelope.destination);
         prop_assert_eq!(decode(&received, reading(&advert, &envelope)), Ok(advert.clone()));
-        let result = judge(&expected(&advert, &envelope), &received);
-        prop_assert_eq!(result, Heard::Advert { advert, source: envelope.source, note: None });
+        let result = validate(&expected(&advert, &envelope), &received);
+        prop_assert_eq!(result, Validation::Advert { advert, source: envelope.source, note: None });
     }
 
     #[test]
-    fn a_truncated_or_extended_advert_is_rejected((advert, envelope) in said()) {
+    fn a_truncated_or_extended_advert_is_rejected((advert, envelope) in any_advert()) {
         let whole = encode(&advert, &envelope).unwrap();
         for length in 0..whole.len() {
             let read = read(whole[..length].to_vec(), &advert, &envelope);
@@ -129,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn one_flipped_bit_is_rejected_or_harmless((advert, envelope) in said()) {
+    fn one_flipped_bit_is_rejected_or_harmless((advert, envelope) in any_advert()) {
         let whole = encode(&advert, &envelope).unwrap();
         // In the IP header, VRRP reads the version, the lengths, the TTL, the protocol and both
         // addresses. If the checksum omits the pseudo-header, only the receiving instance checks
@@ -156,7 +158,7 @@ proptest! {
 
     #[test]
     fn an_authenticated_packet_protects_its_header(
-        (advert, envelope) in said().prop_filter("AH", |(advert, _)| matches!(advert.auth, Auth::Ah { .. }))
+        (advert, envelope) in any_advert().prop_filter("AH", |(advert, _)| matches!(advert.auth, Auth::Ah { .. }))
     ) {
         let whole = encode(&advert, &envelope).unwrap();
         let group = envelope.destination.is_multicast();
@@ -178,7 +180,7 @@ proptest! {
             Received::ipv4(bytes)
         };
         if let Ok(received) = received {
-            prop_assert!(decode(&received, Reading::default()).is_err());
+            prop_assert!(decode(&received, DecodeOptions::default()).is_err());
         }
     }
 }

@@ -70,31 +70,31 @@ fn beats(router: &mut Router, end: u64) -> Vec<u128> {
 #[test]
 fn a_router_advertises_while_its_lease_is_open_and_resigns_when_it_ends() {
     let mut router = router(ForeignMaster::Warn);
-    router.handle_standing(Standing::Granted, at(0));
+    router.handle_lease_state(LeaseState::Granted, at(0));
     assert_eq!(commands(&mut router), [], "a grant alone says nothing");
-    router.handle_standing(Standing::Open, at(5));
+    router.handle_lease_state(LeaseState::Open, at(5));
     assert_eq!(commands(&mut router), [Command::Advertise(100)]);
     assert_eq!(beats(&mut router, 3500), [1005, 2005, 3005]);
-    router.handle_standing(Standing::Nobody, at(3600));
+    router.handle_lease_state(LeaseState::Nobody, at(3600));
     assert_eq!(commands(&mut router), [Command::Advertise(0)]);
     assert_eq!(beats(&mut router, 60_000), [0; 0]);
-    router.handle_standing(Standing::Another, at(3700));
+    router.handle_lease_state(LeaseState::Another, at(3700));
     assert_eq!(commands(&mut router), [], "once");
 }
 
 #[test]
 fn an_expired_lease_sends_priority_0() {
     let mut router = router(ForeignMaster::Warn);
-    router.handle_standing(Standing::Open, at(0));
+    router.handle_lease_state(LeaseState::Open, at(0));
     commands(&mut router);
-    router.handle_standing(Standing::Granted, at(10));
+    router.handle_lease_state(LeaseState::Granted, at(10));
     assert_eq!(commands(&mut router), [Command::Advertise(0)]);
 }
 
 #[test]
 fn a_late_wake_up_makes_no_burst() {
     let mut router = router(ForeignMaster::Warn);
-    router.handle_standing(Standing::Open, at(0));
+    router.handle_lease_state(LeaseState::Open, at(0));
     commands(&mut router);
     router.handle_timeout(at(5300));
     assert_eq!(commands(&mut router), [Command::Advertise(100)]);
@@ -104,7 +104,7 @@ fn a_late_wake_up_makes_no_burst() {
 #[test]
 fn a_lower_master_triggers_an_advert_and_announcements() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Open, at(0));
+    router.handle_lease_state(LeaseState::Open, at(0));
     commands(&mut router);
     router.handle_packet(&advert(OTHER, 99), at(400));
     assert_eq!(commands(&mut router), [Command::Advertise(100), Command::Announce]);
@@ -121,7 +121,7 @@ fn a_lower_master_triggers_an_advert_and_announcements() {
 #[test]
 fn a_master_that_stops_is_answered_at_once_and_not_packet_by_packet() {
     let mut router = router(ForeignMaster::Warn);
-    router.handle_standing(Standing::Open, at(0));
+    router.handle_lease_state(LeaseState::Open, at(0));
     commands(&mut router);
     router.handle_packet(&advert(OTHER, 99), at(400));
     commands(&mut router);
@@ -131,7 +131,7 @@ fn a_master_that_stops_is_answered_at_once_and_not_packet_by_packet() {
     router.handle_packet(&advert(OTHER, 0), at(1900));
     router.handle_packet(&advert(LOW, 0), at(1910));
     assert_eq!(commands(&mut router), [Command::Advertise(100)]);
-    router.handle_standing(Standing::Nobody, at(2000));
+    router.handle_lease_state(LeaseState::Nobody, at(2000));
     commands(&mut router);
     router.handle_packet(&advert(OTHER, 0), at(3000));
     assert_eq!(commands(&mut router), [], "only the master answers");
@@ -141,7 +141,7 @@ fn a_master_that_stops_is_answered_at_once_and_not_packet_by_packet() {
 fn a_router_yields_to_a_higher_master_only_with_the_yield_policy() {
     for (policy, yields) in [(ForeignMaster::Warn, false), (ForeignMaster::Yield, true)] {
         let mut router = router(policy);
-        router.handle_standing(Standing::Open, at(0));
+        router.handle_lease_state(LeaseState::Open, at(0));
         commands(&mut router);
         router.handle_packet(&advert(OTHER, 100), at(400));
         assert_eq!(commands(&mut router).contains(&Command::Yield), yields, "{policy:?}");
@@ -152,8 +152,8 @@ fn a_router_yields_to_a_higher_master_only_with_the_yield_policy() {
 #[test]
 fn a_master_counts_until_it_is_down() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Another, at(0));
-    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_lease_state(LeaseState::Another, at(0));
+    router.handle_lease_state(LeaseState::Nobody, at(10));
     router.handle_packet(&advert(OTHER, 150), at(1000));
     // The master down interval: three advert intervals, plus a skew of (256 - 100) / 256 s.
     assert!(router.foreign_master(at(1000 + 3609)).is_some());
@@ -165,8 +165,8 @@ fn a_master_counts_until_it_is_down() {
 #[test]
 fn a_master_that_stops_is_followed_after_the_skew() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Another, at(0));
-    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_lease_state(LeaseState::Another, at(0));
+    router.handle_lease_state(LeaseState::Nobody, at(10));
     router.handle_packet(&advert(OTHER, 150), at(1000));
     router.handle_packet(&advert(OTHER, 0), at(1500));
     assert!(router.foreign_master(at(1500 + 609)).is_some());
@@ -176,22 +176,22 @@ fn a_master_that_stops_is_followed_after_the_skew() {
 #[test]
 fn without_a_leader_only_known_foreign_masters_are_tracked() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Another, at(0));
-    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_lease_state(LeaseState::Another, at(0));
+    router.handle_lease_state(LeaseState::Nobody, at(10));
     assert!(!router.listens(at(10)));
     router.handle_packet(&advert(OTHER, 150), at(1000));
-    router.handle_standing(Standing::Unknown, at(1100));
+    router.handle_lease_state(LeaseState::Unknown, at(1100));
     router.handle_packet(&advert(LOW, 200), at(2000));
     router.handle_packet(&advert(OTHER, 150), at(2000));
     assert_eq!(router.foreign_master(at(5000)).map(|foreign| foreign.priority), Some(150));
-    router.handle_standing(Standing::Nobody, at(5000));
+    router.handle_lease_state(LeaseState::Nobody, at(5000));
     assert!(router.listens(at(5000)), "what it missed it has to hear first");
 }
 
 #[test]
 fn the_number_of_tracked_sources_is_bounded() {
     let mut router = router(ForeignMaster::Warn);
-    router.handle_standing(Standing::Nobody, at(0));
+    router.handle_lease_state(LeaseState::Nobody, at(0));
     for last in 1..=255 {
         router.handle_packet(&advert(Ipv4Addr::new(192, 0, 3, last), 50), at(1));
     }
@@ -209,11 +209,11 @@ fn with_the_yield_policy_a_router_listens_first() {
 #[test]
 fn a_program_of_this_machine_that_serves_the_addresses_is_yielded_to() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_lease_state(LeaseState::Nobody, at(10));
     router.handle_claimed(true, at(5000));
     assert!(router.listens(at(5000)), "what it sends is not heard here");
     // This director and the other program took over at the same time.
-    router.handle_standing(Standing::Open, at(5100));
+    router.handle_lease_state(LeaseState::Open, at(5100));
     commands(&mut router);
     router.handle_timeout(at(6100));
     assert_eq!(commands(&mut router), [Command::Advertise(100), Command::Yield]);
@@ -224,19 +224,19 @@ fn a_program_of_this_machine_that_serves_the_addresses_is_yielded_to() {
 #[test]
 fn a_grant_is_advertised_to_a_foreign_master_before_traffic_passes() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Nobody, at(10));
+    router.handle_lease_state(LeaseState::Nobody, at(10));
     router.handle_packet(&advert(OTHER, 50), at(5000));
-    router.handle_standing(Standing::Granted, at(5100));
+    router.handle_lease_state(LeaseState::Granted, at(5100));
     assert_eq!(commands(&mut router), [Command::Advertise(100)]);
 }
 
 #[test]
 fn the_previous_holders_last_advert_is_not_a_foreign_master() {
     let mut router = router(ForeignMaster::Yield);
-    router.handle_standing(Standing::Another, at(0));
+    router.handle_lease_state(LeaseState::Another, at(0));
     router.handle_packet(&advert(OTHER, 150), at(100));
     assert_eq!(router.foreign_master(at(100)), None, "its holder judges");
-    router.handle_standing(Standing::Open, at(200));
+    router.handle_lease_state(LeaseState::Open, at(200));
     commands(&mut router);
     router.handle_packet(&advert(OTHER, 150), at(201));
     assert_eq!(commands(&mut router), []);
@@ -250,7 +250,7 @@ fn dropped_packets_are_counted_by_reason() {
     let mut settings = settings(ForeignMaster::Yield);
     settings.expected.auth = Auth::Pass(Auth::padded("secret"));
     router.handle_settings(settings, at(0));
-    router.handle_standing(Standing::Open, at(0));
+    router.handle_lease_state(LeaseState::Open, at(0));
     commands(&mut router);
     router.handle_packet(&advert(OTHER, 255), at(100));
     assert_eq!(commands(&mut router), []);

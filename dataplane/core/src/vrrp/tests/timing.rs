@@ -29,13 +29,13 @@ fn a_sequence_number_follows_the_clock_and_exceeds_received_numbers() {
     assert_eq!(sequence.next(1_000), Some(1_000));
     assert_eq!(sequence.next(1_000), Some(1_001), "two in one second");
     assert_eq!(sequence.next(10), Some(1_002), "a clock that was set back");
-    sequence.hear(5_000);
+    sequence.observe(5_000);
     assert_eq!(sequence.next(1_003), Some(5_001), "after another's adverts");
-    sequence.hear(7);
+    sequence.observe(7);
     assert_eq!(sequence.next(1_003), Some(5_002), "an old number changes nothing");
     assert_eq!(sequence.highest(), 5_002);
     assert_eq!(sequence.next(u64::MAX), Some(5_003), "a clock beyond the field's range");
-    sequence.hear(u32::MAX);
+    sequence.observe(u32::MAX);
     assert_eq!(sequence.next(9_000), None, "no number is sent twice");
 }
 
@@ -56,7 +56,7 @@ proptest! {
             }
             let number = sender.next(clock).unwrap();
             prop_assert!(number > last);
-            other.hear(number);
+            other.observe(number);
             last = number;
         }
     }

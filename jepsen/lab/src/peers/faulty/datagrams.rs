@@ -40,9 +40,12 @@ pub(super) fn serve(socket: &UdpSocket, protocol: Protocol, shared: &Shared) {
 /// The reply to a datagram, or `None` if the selected fault sends no reply.
 fn answer(question: &[u8], protocol: Protocol, behaviour: Behaviour) -> Option<Vec<u8>> {
     let is_bad = match behaviour {
-        Behaviour::Well => false,
-        Behaviour::Refusing | Behaviour::Other => true,
-        Behaviour::Deaf | Behaviour::Stalling | Behaviour::Trickling | Behaviour::Resetting => {
+        Behaviour::Healthy => false,
+        Behaviour::Refusing | Behaviour::WrongContent => true,
+        Behaviour::NotAccepting
+        | Behaviour::Stalling
+        | Behaviour::Trickling
+        | Behaviour::Resetting => {
             return None;
         }
     };

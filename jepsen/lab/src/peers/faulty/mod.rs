@@ -3,7 +3,7 @@
 //! The server implements just enough of its protocol to pass a health check. It is healthy until a
 //! test selects a fault.
 
-mod conversation;
+mod connection;
 mod datagrams;
 
 use std::net::{SocketAddrV4, TcpListener, TcpStream};
@@ -51,9 +51,9 @@ impl Protocol {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Behaviour {
     #[default]
-    Well,
+    Healthy,
     /// Accepts no connections, and its accept queue is full.
-    Deaf,
+    NotAccepting,
     /// Stops in the middle of a reply, and keeps the connection open.
     Stalling,
     /// Sends the reply at one byte every half second.
@@ -61,7 +61,7 @@ pub enum Behaviour {
     /// Replies with an error: 500, 421, SERVFAIL.
     Refusing,
     /// Sends a well-formed reply with unexpected content.
-    Other,
+    WrongContent,
     /// Resets the connection in the middle of a reply.
     Resetting,
 }
@@ -120,7 +120,7 @@ impl Shared {
 
     /// Waits while the server is `NotAccepting`. Returns false if the server is stopped.
     fn wait_to_listen(&self) -> bool {
-        let deaf = |state: &mut State| state.behaviour == Behaviour::Deaf && !state.ending;
+        let deaf = |state: &mut State| state.behaviour == Behaviour::NotAccepting && !state.ending;
         let waited = self.changed.wait_while(self.state(), deaf);
         !waited.unwrap_or_else(PoisonError::into_inner).ending
     }
@@ -181,14 +181,14 @@ impl Faulty {
     }
 
     /// Sets the behaviour for new requests. Requests in progress are not affected.
-    pub fn behave(&mut self, behaviour: Behaviour) -> Result<()> {
+    pub fn set_behaviour(&mut self, behaviour: Behaviour) -> Result<()> {
         self.shared.change(|state| state.behaviour = behaviour);
         let Some(Running::Stream { listener, .. }) = &self.running else { return Ok(()) };
         let queue = |length| {
             let listened = SockRef::from(listener).listen(length);
             listened.map_err(LabError::system(self.address.to_string()))
         };
-        if behaviour != Behaviour::Deaf {
+        if behaviour != Behaviour::NotAccepting {
             queue(BACKLOG)?;
             self.fillers.clear();
             return Ok(());
@@ -233,7 +233,7 @@ fn accept(listener: &TcpListener, protocol: Protocol, shared: &Arc<Shared>) {
             // Connection errors, such as a checker that disconnects, are ignored.
             let (shared, behaviour) = (shared.clone(), state.behaviour);
             std::thread::spawn(move || {
-                let _ = conversation::hold(stream, protocol, behaviour, &shared);
+                let _ = connection::serve(stream, protocol, behaviour, &shared);
             });
         }
         if !shared.wait_to_listen() {

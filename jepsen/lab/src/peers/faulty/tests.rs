@@ -31,29 +31,31 @@ fn each_http_fault_is_visible_until_it_is_healed() -> Result<()> {
     let kind = |answer: std::io::Result<String>| answer.map_err(|error| error.kind());
     for behaviour in [
         Behaviour::Refusing,
-        Behaviour::Other,
+        Behaviour::WrongContent,
         Behaviour::Stalling,
         Behaviour::Trickling,
         Behaviour::Resetting,
-        Behaviour::Deaf,
+        Behaviour::NotAccepting,
     ] {
         assert!(is_healthy(&ask(&host, address)), "before {behaviour:?}");
-        server.behave(behaviour)?;
+        server.set_behaviour(behaviour)?;
         let seen = ask(&host, address);
         assert!(!is_healthy(&seen), "{behaviour:?}");
         match behaviour {
             Behaviour::Refusing => assert!(seen.is_ok_and(|text| text.starts_with("HTTP/1.1 500"))),
-            Behaviour::Other => assert!(seen.is_ok_and(|text| text.starts_with("HTTP/1.1 200"))),
+            Behaviour::WrongContent => {
+                assert!(seen.is_ok_and(|text| text.starts_with("HTTP/1.1 200")))
+            }
             Behaviour::Resetting => {
                 assert_eq!(kind(seen), Err(std::io::ErrorKind::ConnectionReset));
             }
-            Behaviour::Well => {}
-            Behaviour::Stalling | Behaviour::Trickling | Behaviour::Deaf => {
+            Behaviour::Healthy => {}
+            Behaviour::Stalling | Behaviour::Trickling | Behaviour::NotAccepting => {
                 let waited = [std::io::ErrorKind::WouldBlock, std::io::ErrorKind::TimedOut];
                 assert!(seen.is_err_and(|error| waited.contains(&error.kind())), "{behaviour:?}");
             }
         }
-        server.behave(Behaviour::Well)?;
+        server.set_behaviour(Behaviour::Healthy)?;
     }
     server.stop()?;
     assert_eq!(kind(ask(&host, address)), Err(std::io::ErrorKind::ConnectionRefused));
@@ -66,6 +68,6 @@ fn each_http_fault_is_visible_until_it_is_healed() -> Result<()> {
 fn a_server_that_is_not_accepting_can_be_stopped() -> Result<()> {
     let (host, address) = site()?;
     let mut server = Faulty::start(&host, address, Protocol::Tcp)?;
-    server.behave(Behaviour::Deaf)?;
+    server.set_behaviour(Behaviour::NotAccepting)?;
     server.stop()
 }

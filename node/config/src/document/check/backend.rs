@@ -5,7 +5,7 @@ use leasehold_model::{Config, Dataplane, Forward, GroupEntry, Scheduler, Service
 
 use super::service::field;
 use super::{Check, Syntax};
-use crate::diagnostic::{Diagnostic, Found, Places};
+use crate::diagnostic::{Diagnostic, DiagnosticSet, Places};
 
 /// Reports the settings that `dataplane` does not support or handles differently, regardless of
 /// `global.dataplane`. IPVS supports everything that [`validate`](super::validate) accepts.
@@ -16,7 +16,7 @@ pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
         Dataplane::Auto | Dataplane::Ipvs => {}
         Dataplane::Nftables => check.nftables(config),
     }
-    check.faults.into_iter().map(|finding| finding.of(config)).collect()
+    check.findings.into_iter().map(|finding| finding.into_diagnostic(config)).collect()
 }
 
 pub(crate) fn located_nftables_errors(
@@ -24,9 +24,9 @@ pub(crate) fn located_nftables_errors(
     places: &Places,
     syntax: Syntax,
 ) -> Vec<Diagnostic> {
-    let (mut check, mut found) = (Check { syntax, ..Check::default() }, Found::default());
+    let (mut check, mut found) = (Check { syntax, ..Check::default() }, DiagnosticSet::default());
     check.nftables(config);
-    let located = check.faults.into_iter().map(|finding| finding.locate(places));
+    let located = check.findings.into_iter().map(|finding| finding.locate(places));
     found.extend(located.filter(Diagnostic::is_error));
     found.sorted()
 }
@@ -56,7 +56,7 @@ impl Check {
 
     fn refuse(&mut self, setting: &str, what: String) {
         let message = format!("not supported with nftables: {what}");
-        let hint = self.worded(
+        let hint = self.by_syntax(
             "set dataplane = \"ipvs\" and use a kernel with IPVS on every director",
             match setting {
                 "lb_algo" => "set lb_algo wrr (the default is wlc), or load the ip_vs module",

@@ -20,8 +20,8 @@ impl Check {
         for (index, checker) in real.checks.iter().enumerate() {
             self.at_path(&["check", &index.to_string()], |check| {
                 check.check_times(checker);
-                if Kind::of(&checker.kind).is_of_network() {
-                    check.way(real.address, checker);
+                if Kind::of(&checker.kind).uses_network() {
+                    check.endpoints(real.address, checker);
                 }
                 match &checker.kind {
                     CheckKind::Tcp | CheckKind::Ping => {}
@@ -68,16 +68,16 @@ impl Check {
     }
 
     /// Validates the destination and source addresses of a health check.
-    fn way(&mut self, real: SocketAddr, checker: &Checker) {
+    fn endpoints(&mut self, real: SocketAddr, checker: &Checker) {
         if matches!(&checker.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
             return;
         }
         if Kind::of(&checker.kind).has_port() && checker.connect.unwrap_or(real).port() == 0 {
-            let is_own = self.worded(checker.connect.is_some(), false);
+            let is_own = self.by_syntax(checker.connect.is_some(), false);
             let what = if is_own { "connect has" } else { "the real server has" };
             self.at("connect", |check| {
                 let message = format!("the check has no port to connect to: {what} port 0");
-                let hint = check.worded("connect = \"10.0.0.9:80\"", "connect_port 80");
+                let hint = check.by_syntax("connect = \"10.0.0.9:80\"", "connect_port 80");
                 check.error(message, &format!("give the check a port, for example {hint}"));
             });
         }
@@ -122,7 +122,7 @@ impl Check {
                 if let Some(address) = bindto.iter().chain([&target]).find(|ip| local(ip)) {
                     let message = format!("{address} is link-local, but bind_if is not set");
                     let name = if *bindto == Some(*address) { "bindto" } else { "connect" };
-                    let hint = self.worded(
+                    let hint = self.by_syntax(
                         "name the interface, for example bind_if = \"eth1\"",
                         "name the interface, for example bind_if eth1",
                     );
@@ -153,8 +153,8 @@ impl Check {
                 Sni::Virtualhost => {
                     if urls.iter().any(|url| url.virtualhost.is_none()) && host.is_none() {
                         let message = "no TLS server name is sent for a url without a virtualhost";
-                        let own =
-                            check.worded("sni = \"www.example.org\"", "sni_name www.example.org");
+                        let own = check
+                            .by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
                         let hint = &format!("set virtualhost, or give the name itself: {own}");
                         check.at("sni", |check| check.warn(message, hint));
                     }
@@ -274,7 +274,7 @@ impl Check {
                             "no reply can match: the minimum length {min} is above the maximum \
                              length {max}"
                         ),
-                        check.worded(
+                        check.by_syntax(
                             "raise max_length, which is 255 by default",
                             "raise max_reply_length, which is 255 by default",
                         ),

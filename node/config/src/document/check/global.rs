@@ -3,7 +3,7 @@
 use leasehold_model::{Config, LvsTimeouts, SyncDaemon};
 
 use super::Check;
-use crate::diagnostic::some_of;
+use crate::diagnostic::join_names;
 use crate::document::MAX_LVS_TIMEOUT_S;
 
 /// The largest UDP payload over IPv4.
@@ -100,7 +100,7 @@ impl Check {
     pub(super) fn unknown_instance(&mut self, config: &Config, name: &str) {
         let hint = match config.instances.is_empty() {
             true => "none is defined".to_owned(),
-            false => format!("known instances: {}", some_of(config.instances.keys())),
+            false => format!("known instances: {}", join_names(config.instances.keys())),
         };
         self.error(format!("no instance is called {name}"), &hint);
     }

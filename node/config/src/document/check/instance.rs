@@ -227,7 +227,7 @@ impl Check {
         if let Some(label) = &vip.label {
             self.at("label", |check| {
                 check.label(label, address);
-                check.label_elsewhere(instance, vip, label);
+                check.label_on_directors(instance, vip, label);
             });
         }
         if vip.broadcast.is_some() && address.is_ipv6() {
@@ -268,7 +268,7 @@ impl Check {
     }
 
     /// Checks the label's length on each director, where the interface may have a longer name.
-    fn label_elsewhere(&mut self, instance: &Instance, vip: &Vip, label: &str) {
+    fn label_on_directors(&mut self, instance: &Instance, vip: &Vip, label: &str) {
         for director in instance.directors.keys() {
             let there = instance.label_of(vip, director).unwrap_or_default();
             if there != label && there.len() > MAX_INTERFACE_NAME {
@@ -285,7 +285,7 @@ impl Check {
     /// Refuses duplicate VIPs: an address in two leases would have two holders. A link-local
     /// address such as `fe80::1` may occur once per link, so those are compared per director and
     /// interface.
-    pub(super) fn addresses_once(&mut self, config: &Config) {
+    pub(super) fn unique_addresses(&mut self, config: &Config) {
         let directors = config.instances.values().flat_map(|instance| instance.directors.keys());
         let directors: BTreeSet<&str> = directors.map(String::as_str).chain([""]).collect();
         let mut seen: BTreeMap<(&str, Zoned), &str> = BTreeMap::new();

@@ -19,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{Config, Dataplane};
 
 use crate::diagnostic::{
-    Diagnostic, MAX_DIAGNOSTICS, Path, Places, Severity, cut, some_of, too_many,
+    Diagnostic, MAX_DIAGNOSTICS, Path, Places, Severity, join_names, too_many_message,
+    truncate_name,
 };
 
 pub use backend::check_backend;
 pub(crate) use backend::located_nftables_errors;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
-pub(crate) use service::{entrances, has_room};
+pub(crate) use service::{is_within_service_limits, service_matches};
 
 /// Each lease takes one slot in the fence's map and one entry in every renewal.
 pub const MAX_INSTANCES: usize = 4096;
@@ -51,17 +52,17 @@ pub(crate) enum Syntax {
 
 /// An error or warning with the path of the offending value, but without a file position yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct Finding {
     pub(crate) severity: Severity,
     pub(crate) path: Path,
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
 }
 
-impl Fault {
+impl Finding {
     /// Converts to a diagnostic for a configuration that has no file. The message names a virtual
     /// server by its service, not by its index.
-    pub(crate) fn of(mut self, config: &Config) -> Diagnostic {
+    pub(crate) fn into_diagnostic(mut self, config: &Config) -> Diagnostic {
         if let [list, index, rest @ ..] = self.path.as_slice()
             && list == "virtual_server"
             && let Some(server) =
@@ -81,7 +82,7 @@ impl Fault {
         let place = places.of(&path);
         let message = match &place {
             None if !path.is_empty() => {
-                let steps: Vec<String> = path.iter().map(|step| cut(step)).collect();
+                let steps: Vec<String> = path.iter().map(|step| truncate_name(step)).collect();
                 format!("{}: {message}", steps.join("."))
             }
             Some(_) | None => message,
@@ -93,7 +94,7 @@ impl Fault {
 /// Returns all errors and warnings for a configuration that did not come from a file.
 #[must_use]
 pub fn validate(config: &Config) -> Vec<Diagnostic> {
-    faults(config).into_iter().map(|finding| finding.of(config)).collect()
+    findings(config).into_iter().map(|finding| finding.into_diagnostic(config)).collect()
 }
 
 /// Warns about directors that the configuration names but that are not cluster members. This is not
@@ -125,27 +126,27 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
 }
 
 fn listed(names: &BTreeSet<String>) -> String {
-    if names.is_empty() { "none".to_owned() } else { some_of(names.iter()) }
+    if names.is_empty() { "none".to_owned() } else { join_names(names.iter()) }
 }
 
-pub(crate) fn faults(config: &Config) -> Vec<Fault> {
-    faults_in(config, Syntax::Toml)
+pub(crate) fn findings(config: &Config) -> Vec<Finding> {
+    findings_in(config, Syntax::Toml)
 }
 
-pub(super) fn faults_in(config: &Config, syntax: Syntax) -> Vec<Fault> {
+pub(super) fn findings_in(config: &Config, syntax: Syntax) -> Vec<Finding> {
     let mut check = Check { syntax, ..Check::default() };
     if !check.limits(config) {
         // An oversized configuration is not checked in detail.
-        return check.faults;
+        return check.findings;
     }
     check.at("global", |check| check.global(config));
     check.at("instance", |check| {
         for (name, instance) in &config.instances {
             check.at(name, |check| check.instance(config, name, instance));
         }
-        check.addresses_once(config);
-        check.routers_once(config);
-        check.routes_once(config);
+        check.unique_addresses(config);
+        check.unique_routers(config);
+        check.unique_routes(config);
     });
     check.at("sync_group", |check| check.sync_groups(config));
     check.tracked(config);
@@ -154,13 +155,13 @@ pub(super) fn faults_in(config: &Config, syntax: Syntax) -> Vec<Fault> {
     if config.global.dataplane == Dataplane::Nftables {
         check.nftables(config);
     }
-    check.faults
+    check.findings
 }
 
 #[derive(Default)]
 struct Check {
     syntax: Syntax,
-    faults: Vec<Fault>,
+    findings: Vec<Finding>,
     errors: usize,
     warnings: usize,
     /// Regular expressions that compiled. Compiling is slow, and many checks share a pattern.
@@ -170,7 +171,7 @@ struct Check {
 
 impl Check {
     /// Picks the wording for the format of the file being validated.
-    fn worded<T>(&self, toml: T, keepalived: T) -> T {
+    fn by_syntax<T>(&self, toml: T, keepalived: T) -> T {
         match self.syntax {
             Syntax::Toml => toml,
             Syntax::Keepalived => keepalived,
@@ -200,9 +201,9 @@ impl Check {
             return;
         }
         let over = *count > MAX_DIAGNOSTICS;
-        let message = if over { too_many(severity) } else { message };
+        let message = if over { too_many_message(severity) } else { message };
         let hint = (!hint.is_empty() && !over).then(|| hint.to_owned());
-        self.faults.push(Fault { severity, path: self.path.clone(), message, hint });
+        self.findings.push(Finding { severity, path: self.path.clone(), message, hint });
     }
 
     fn error(&mut self, message: impl Into<String>, hint: &str) {
@@ -243,7 +244,7 @@ impl Check {
             }
         }
         self.names(config);
-        self.faults.is_empty()
+        self.findings.is_empty()
     }
 
     fn printable(&mut self, name: &str) {

@@ -18,7 +18,7 @@ impl Check {
     pub(super) fn no_mail(&mut self, what: &str) {
         self.warn(
             format!("{what}: no mail is sent without notification_email and smtp_server"),
-            self.worded("set both in [global.alerts]", "set both in global_defs"),
+            self.by_syntax("set both in [global.alerts]", "set both in global_defs"),
         );
     }
 
@@ -45,7 +45,7 @@ impl Check {
         for url in &alerts.webhook {
             self.at_path(&["webhook", url], |check| check.webhook(url));
         }
-        self.pipes(alerts);
+        self.fifos(alerts);
         for (name, user) in
             [("script_user", &alerts.script_user), ("script_group", &alerts.script_group)]
         {
@@ -55,7 +55,7 @@ impl Check {
         }
     }
 
-    fn pipes(&mut self, alerts: &Alerts) {
+    fn fifos(&mut self, alerts: &Alerts) {
         let pipes = [
             (("notify_fifo", &alerts.notify_fifo), &alerts.notify_fifo_script),
             (("vrrp_notify_fifo", &alerts.vrrp_notify_fifo), &alerts.vrrp_notify_fifo_script),

@@ -103,7 +103,7 @@ impl Check {
     }
 
     /// Reports duplicate routes. The kernel keeps one route per destination, table and metric.
-    pub(super) fn routes_once(&mut self, config: &Config) {
+    pub(super) fn unique_routes(&mut self, config: &Config) {
         let mut seen: BTreeMap<_, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
             for (index, route) in instance.virtual_routes.iter().enumerate() {

@@ -11,7 +11,7 @@ use leasehold_model::{
 
 use super::Check;
 use super::instance::MAX_VIPS_PER_INSTANCE;
-use crate::diagnostic::some_of;
+use crate::diagnostic::join_names;
 
 /// The limit on kernel services. Each address in a group counts as one service.
 pub const MAX_SERVICES: usize = 65_536;
@@ -38,16 +38,16 @@ impl Check {
                 return;
             }
             check.missing_instance(config);
-            let vip_index = config.homes();
+            let vip_index = config.vip_index();
             let mut seen = BTreeMap::new();
             for (index, server) in config.virtual_servers.iter().enumerate() {
                 check.at(&index.to_string(), |check| {
-                    let matches = entrances(config, server);
+                    let matches = service_matches(config, server);
                     check.at(field(server), |check| {
                         check.service(config, server);
-                        check.once(server, &matches, &mut seen);
+                        check.unique_service(server, &matches, &mut seen);
                     });
-                    check.home(config, server, &matches, &vip_index);
+                    check.owning_instance(config, server, &matches, &vip_index);
                     check.virtual_server(config, server, &matches);
                 });
             }
@@ -155,7 +155,7 @@ impl Check {
                 None => {
                     let hint = match config.groups.is_empty() {
                         true => "none is defined".to_owned(),
-                        false => format!("known groups: {}", some_of(config.groups.keys())),
+                        false => format!("known groups: {}", join_names(config.groups.keys())),
                     };
                     self.error(format!("no virtual_server_group is called {name}"), &hint);
                 }
@@ -177,7 +177,7 @@ impl Check {
         );
     }
 
-    fn once(
+    fn unique_service(
         &mut self,
         server: &VirtualServer,
         matches: &[ServiceMatch],
@@ -213,7 +213,7 @@ impl Check {
     fn missing_instance(&mut self, config: &Config) {
         let first = config.virtual_servers.iter().next().filter(|_| config.instances.is_empty());
         let Some(first) = first else { return };
-        let all = config.virtual_servers.iter().flat_map(|server| entrances(config, server));
+        let all = config.virtual_servers.iter().flat_map(|server| service_matches(config, server));
         let addresses = all.filter_map(|service| match service {
             ServiceMatch::Address { address, .. } => Some(address),
             ServiceMatch::Fwmark { .. } => None,
@@ -224,7 +224,7 @@ impl Check {
              VRID:\n{instance}"
         );
         self.at_path(&["0", field(first)], |check| {
-            let noun = check.worded("instance", "vrrp_instance");
+            let noun = check.by_syntax("instance", "vrrp_instance");
             check.warn(
                 format!("no director will serve the virtual servers, because no {noun} is defined"),
                 &hint,
@@ -237,7 +237,7 @@ impl Check {
         let is_v4 = addresses.first().is_some_and(IpAddr::is_ipv4);
         let shown = addresses.iter().take(MAX_VIPS_PER_INSTANCE);
         let (listed, excluded): (Vec<&IpAddr>, _) = shown.partition(|ip| ip.is_ipv4() == is_v4);
-        let mut text = String::from(self.worded(
+        let mut text = String::from(self.by_syntax(
             "    [instance.lb]\n    interface = \"eth0\"\n    virtual_router_id = 51",
             "    vrrp_instance lb {\n      interface eth0\n      virtual_router_id 51",
         ));
@@ -245,20 +245,20 @@ impl Check {
         {
             let vips: Vec<String> = vips.iter().map(ToString::to_string).collect();
             if !vips.is_empty() {
-                text += &self.worded(
+                text += &self.by_syntax(
                     format!("\n    {key} = {vips:?}"),
                     format!("\n      {key} {{\n        {}\n      }}", vips.join("\n        ")),
                 );
             }
         }
         if addresses.is_empty() {
-            text += self.worded("\n    virtual_ipaddress = []", "\n      no_virtual_ipaddress");
+            text += self.by_syntax("\n    virtual_ipaddress = []", "\n      no_virtual_ipaddress");
         }
-        text + self.worded("", "\n    }")
+        text + self.by_syntax("", "\n    }")
     }
 
     /// Checks that the virtual server belongs to an instance; otherwise no director serves it.
-    fn home(
+    fn owning_instance(
         &mut self,
         config: &Config,
         server: &VirtualServer,
@@ -315,13 +315,13 @@ impl Check {
                 format!(
                     "{} of any instance: the holder of {name} serves this virtual server, but \
                      sends no ARP replies for it",
-                    are(*first, unowned.len())
+                    not_vips_text(*first, unowned.len())
                 ),
                 "add the address to virtual_ipaddress, unless it is routed to the directors",
             ),
             (None, Some(first)) => check.error(
-                format!("{} of any instance", are(*first, unowned.len())),
-                check.worded(
+                format!("{} of any instance", not_vips_text(*first, unowned.len())),
+                check.by_syntax(
                     "add the address to virtual_ipaddress, or choose the instance that serves it: \
                      instance = \"NAME\"",
                     "add the address to virtual_ipaddress",
@@ -338,7 +338,7 @@ impl Check {
 }
 
 /// Whether the numbers of services and real servers are within their limits.
-pub(crate) fn has_room(config: &Config) -> bool {
+pub(crate) fn is_within_service_limits(config: &Config) -> bool {
     Check::default().count(config)
 }
 
@@ -348,7 +348,7 @@ fn is_shared(config: &Config, address: IpAddr) -> bool {
     Zoned::new(address, "").zone != 0 && config.instances.values().filter(has).count() > 1
 }
 
-fn are(first: IpAddr, count: usize) -> String {
+fn not_vips_text(first: IpAddr, count: usize) -> String {
     match count {
         1 => format!("{first} is not a VIP"),
         _ => format!("{first} and {} more are not VIPs", count - 1),
@@ -366,7 +366,7 @@ pub(super) fn field(server: &VirtualServer) -> &'static str {
 
 /// The addresses and marks of a virtual server. An invalid group yields none, since it may be too
 /// large to expand.
-pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<ServiceMatch> {
+pub(crate) fn service_matches(config: &Config, server: &VirtualServer) -> Vec<ServiceMatch> {
     let sound = |group: &VirtualServerGroup| {
         group.entries.iter().all(|entry| match entry {
             GroupEntry::Fwmark(_) => true,
@@ -377,7 +377,9 @@ pub(crate) fn entrances(config: &Config, server: &VirtualServer) -> Vec<ServiceM
     };
     match &server.service {
         Service::Group(name) if !config.groups.get(name).is_some_and(sound) => Vec::new(),
-        Service::Address(_) | Service::Fwmark(_) | Service::Group(_) => config.entrances(server),
+        Service::Address(_) | Service::Fwmark(_) | Service::Group(_) => {
+            config.service_matches(server)
+        }
     }
 }
 

@@ -15,7 +15,7 @@ impl Check {
                 check.shared_instance(config, name, instance);
             });
         }
-        let vip_index = config.homes();
+        let vip_index = config.vip_index();
         for (index, server) in config.virtual_servers.iter().enumerate() {
             let mut names = vip_index.of_server(server).into_iter().filter_map(|(_, name)| name);
             if let Some(name) = names.find(|name| config.instances[*name].shared) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{Config, Notify, TrackFile, TrackProcess, TrackScript, Tracking};
 
 use super::Check;
-use crate::diagnostic::some_of;
+use crate::diagnostic::join_names;
 use crate::document::tracks::Tracked;
 use crate::words;
 
@@ -67,7 +67,7 @@ impl Check {
                 for (name, weight) in kind.of(tracking) {
                     check.at(name, |check| {
                         check.tracked_name(config, kind, name);
-                        let most = kind.most();
+                        let most = kind.max_weight();
                         if weight.weight.is_some_and(|weight| !(-most..=most).contains(&weight)) {
                             let hint = format!("expected -{most} to {most}");
                             check.error(format!("the weight of {name} is out of range"), &hint);
@@ -82,7 +82,7 @@ impl Check {
     /// valid.
     pub(super) fn tracked_name(&mut self, config: &Config, kind: Tracked, name: &str) {
         fn others<T>(all: &BTreeMap<String, T>, name: &str) -> Option<String> {
-            (!all.contains_key(name)).then(|| some_of(all.keys()))
+            (!all.contains_key(name)).then(|| join_names(all.keys()))
         }
         let others = match kind {
             Tracked::Interface => return self.interface_name(name),
@@ -91,8 +91,8 @@ impl Check {
             Tracked::File => others(&config.files, name),
         };
         let Some(others) = others else { return };
-        let noun = self.worded(kind.noun(), kind.keyword());
-        let block = self.worded(format!("[{noun}.{name}]"), format!("{noun} {name} {{ ... }}"));
+        let noun = self.by_syntax(kind.noun(), kind.keyword());
+        let block = self.by_syntax(format!("[{noun}.{name}]"), format!("{noun} {name} {{ ... }}"));
         let hint = match others.is_empty() {
             true => format!("none is defined; add {block}"),
             false => format!("known names: {others}"),

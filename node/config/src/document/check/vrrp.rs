@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use leasehold_model::{Config, Family, Global, Instance, VrrpVersion};
 
 use super::Check;
-use crate::diagnostic::some_of;
+use crate::diagnostic::join_names;
 
 /// VRRPv3 encodes the interval as 12 bits of centiseconds (RFC 9568, 5.2.7).
 const ADVERT_INT_V3_MS: std::ops::RangeInclusive<u32> = 10..=40_950;
@@ -59,19 +59,20 @@ impl Check {
     fn advert_int(&mut self, instance: &Instance, version: VrrpVersion) {
         let every = instance.advert_int_ms;
         let seconds = f64::from(every) / 1000.0;
-        let given = self.worded(format!("advert_int_ms {every}"), format!("advert_int {seconds}"));
+        let given =
+            self.by_syntax(format!("advert_int_ms {every}"), format!("advert_int {seconds}"));
         match version {
             VrrpVersion::V3 => {
                 if !every.is_multiple_of(10) {
                     self.error(
-                        format!("{given} is not a multiple of {}", self.worded("10", "0.01")),
+                        format!("{given} is not a multiple of {}", self.by_syntax("10", "0.01")),
                         "VRRPv3 measures the interval in hundredths of a second (RFC 9568, 5.2.7)",
                     );
                 }
                 if !ADVERT_INT_V3_MS.contains(&every) {
                     self.error(
                         format!("{given} is out of range for VRRPv3"),
-                        self.worded(
+                        self.by_syntax(
                             "expected 10 to 40950 (RFC 9568, 5.2.7)",
                             "expected 0.01 to 40.95 seconds",
                         ),
@@ -171,14 +172,14 @@ impl Check {
                 && instance.family() == Family::Inet6
                 && (!without.is_empty() || instance.directors.is_empty())
             {
-                let key = check.worded("src_ip", "unicast_src_ip");
+                let key = check.by_syntax("src_ip", "unicast_src_ip");
                 let whose = match without.as_slice() {
                     [] => "no director has one".to_owned(),
-                    names => format!("it is missing for {}", some_of(names.iter())),
+                    names => format!("it is missing for {}", join_names(names.iter())),
                 };
                 check.error(
                     format!("IPv6 unicast needs the {key} of every director: {whose}"),
-                    check.worded(
+                    check.by_syntax(
                         "set director.NAME.src_ip, or use link-local peers (fe80::/10)",
                         "set unicast_src_ip in each file, and import all files with leasehold \
                          import NODE=FILE ...",
@@ -196,8 +197,12 @@ impl Check {
             let Some(source) = own.src_ip else { continue };
             self.at_path(&["director", director, "src_ip"], |check| {
                 check.family_of_vips(instance, source);
-                check.own_address(instance, source, check.worded("src_ip", "the source address"));
-                let key = check.worded("src_ip", "source address");
+                check.own_address(
+                    instance,
+                    source,
+                    check.by_syntax("src_ip", "the source address"),
+                );
+                let key = check.by_syntax("src_ip", "source address");
                 if let Some(first) = seen.insert(source, director) {
                     let message = format!("{source} is already the {key} of {first}");
                     check.error(message, "use an address that only this director has");
@@ -242,7 +247,7 @@ impl Check {
 
     /// Refuses two instances with the same VRID on one link: they would receive each other's
     /// adverts.
-    pub(super) fn routers_once(&mut self, config: &Config) {
+    pub(super) fn unique_routers(&mut self, config: &Config) {
         let mut seen: BTreeMap<Router<'_>, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
             let own =
@@ -252,7 +257,7 @@ impl Check {
             let vrid = instance.virtual_router_id;
             let clash = wires.iter().find_map(|wire| {
                 let router = Router {
-                    wire,
+                    interface: wire,
                     v6: instance.family() == Family::Inet6,
                     vrid,
                     to: destinations(instance, &config.global),
@@ -269,10 +274,10 @@ impl Check {
                 });
             }
         }
-        self.vmacs_once(config);
+        self.unique_vmacs(config);
     }
 
-    fn vmacs_once(&mut self, config: &Config) {
+    fn unique_vmacs(&mut self, config: &Config) {
         let mut seen: BTreeMap<String, &str> = BTreeMap::new();
         for (name, instance) in &config.instances {
             let Some(vmac) = &instance.use_vmac else { continue };
@@ -282,7 +287,7 @@ impl Check {
                     let message = format!("{first} has a macvlan called {interface} already");
                     check.error(
                         message,
-                        check.worded(
+                        check.by_syntax(
                             "choose another name: use_vmac = { name = \"NAME\" }",
                             "choose another name: use_vmac NAME",
                         ),
@@ -296,7 +301,7 @@ impl Check {
 /// The identity of a virtual router on the wire.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Router<'a> {
-    wire: &'a str,
+    interface: &'a str,
     v6: bool,
     vrid: u8,
     to: Vec<IpAddr>,

@@ -96,7 +96,7 @@ impl<T: Value> Settings<T> {
     pub(crate) fn short_table(self, noun: &'static str, short: Short) -> Codec<T> {
         let shape = Shape::Table(Table { noun, keys: self.keys.clone(), short });
         let names = self.names();
-        let (reader, writer) = twice(self);
+        let (reader, writer) = two_handles(self);
         let read = move |at: &At<'_>| {
             at.refuse_unknown_keys(at.table()?, noun, &names);
             for key in reader.keys.iter().filter(|key| key.is_required()) {
@@ -137,7 +137,7 @@ impl<T: Value> Settings<T> {
         write: impl Fn(&T, &Settings<V>, &mut Entries<'_, 'static>) + Shared,
     ) {
         self.keys.extend(inner.keys.clone());
-        let (reader, writer) = twice(inner);
+        let (reader, writer) = two_handles(inner);
         self.readers.push(Box::new(move |table, at| store(table, reader.read(at))));
         self.writers.push(Box::new(move |table, entries| write(table, &writer, entries)));
     }
@@ -165,7 +165,7 @@ impl<T: Value> Settings<T> {
 
         // Most keys are absent, and an absent optional key needs no codec.
         let can_skip = presence == Presence::Optional && codec.default.is_none();
-        let (reader, writer) = twice(codec);
+        let (reader, writer) = two_handles(codec);
         let make = dependent.map(|Dependent(make)| make);
         self.readers.push(Box::new(move |table, at| {
             let given = at.get(key);
@@ -278,7 +278,7 @@ pub(crate) fn variants<T: Value>(
         codecs.push((word, settings.table(noun)));
     }
     let index = choice(each.iter().map(|(word, _)| *word).zip(0_usize..));
-    let (readers, writers) = twice(codecs);
+    let (readers, writers) = two_handles(codecs);
     let read = move |at: &At<'_>| {
         at.table()?;
         at.require(tag);
@@ -293,7 +293,7 @@ pub(crate) fn variants<T: Value>(
 }
 
 /// Returns two handles to `value`: one for the reading closure and one for the writing closure.
-fn twice<T>(value: T) -> (Arc<T>, Arc<T>) {
+fn two_handles<T>(value: T) -> (Arc<T>, Arc<T>) {
     let shared = Arc::new(value);
     (Arc::clone(&shared), shared)
 }

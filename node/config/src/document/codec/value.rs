@@ -126,7 +126,7 @@ fn read_list<V>(at: &At<'_>, read: &super::Read<V>) -> Option<Vec<V>> {
     let values = at.array()?;
     // Most lists are short, and a growing vector would reserve space for four large items.
     let mut items = Vec::with_capacity(values.len().min(4));
-    for (index, value) in values.iter().enumerate().take_while(|_| at.goes_on()) {
+    for (index, value) in values.iter().enumerate().take_while(|_| at.can_report_more()) {
         match read(&at.child(&index.to_string(), value)) {
             Some(item) => items.push(item),
             // Later items shift down by one, so their errors would be reported at wrong positions.
@@ -154,7 +154,7 @@ pub(crate) fn sorted<V: Value + Keyed>(item: Codec<V>) -> Codec<Sorted<V>> {
 pub(crate) fn set<V: Value + Ord>(item: Codec<V>) -> Codec<Vec<V>> {
     sequence(item, |at, read| {
         let mut items = Vec::new();
-        for value in at.array()?.iter().take_while(|_| at.goes_on()) {
+        for value in at.array()?.iter().take_while(|_| at.can_report_more()) {
             items.extend(read(&at.child(value.get_ref().as_str().unwrap_or("0"), value)));
         }
         items.sort();
@@ -177,7 +177,7 @@ fn sequence<V: Value>(
 /// A table of values under names that the user chooses.
 pub(crate) fn named<V: Value>(item: Codec<V>) -> Codec<BTreeMap<String, V>> {
     let read = move |at: &At<'_>| {
-        let items = at.table()?.iter().take_while(|_| at.goes_on());
+        let items = at.table()?.iter().take_while(|_| at.can_report_more());
         let items = items.map(|(name, value)| at.child(name.get_ref(), value));
         Some(items.filter_map(|at| Some((at.name.to_owned(), (item.read)(&at)?))).collect())
     };

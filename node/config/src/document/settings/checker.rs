@@ -59,7 +59,7 @@ pub(super) fn check() -> Codec<Check> {
 
 /// The settings of one kind of check, followed by the settings that all kinds share.
 fn common(kind: Kind, own: Settings<CheckKind>) -> Settings<Check> {
-    let sends_packets = kind.is_of_network();
+    let sends_packets = kind.uses_network();
     let target = match kind.has_port() {
         true => socket(),
         false => from_str("an address").map(|ip| SocketAddr::new(ip, 0), |to| Some(to.ip())),
@@ -194,7 +194,7 @@ fn pattern() -> Settings<Option<Pattern>> {
     .guard(|at, keys| {
         if !at.has("regex") {
             for key in keys {
-                at.warn_of(key.name, "has no effect without regex", "remove it");
+                at.warn_if_set(key.name, "has no effect without regex", "remove it");
             }
         }
         at.has("regex")
@@ -219,7 +219,11 @@ fn smtp() -> Settings<SmtpCheck> {
     .finish(move |smtp, at| {
         if !smtp.hosts.is_empty() {
             for key in &host_keys {
-                at.warn_of(key, "has no effect together with host", "set it in each host instead");
+                at.warn_if_set(
+                    key,
+                    "has no effect together with host",
+                    "set it in each host instead",
+                );
             }
         }
     })

@@ -47,7 +47,7 @@ compared! {
 
 fn written<T: Value>(settings: &Settings<T>, except: &[&str], value: &T) -> Vec<Setting> {
     let mut all = Vec::new();
-    settings.write(value, &mut Entries::Apart(&mut all));
+    settings.write(value, &mut Entries::Pairs(&mut all));
     all.retain(|(key, _)| !except.contains(key));
     all
 }

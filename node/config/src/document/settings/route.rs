@@ -84,8 +84,8 @@ fn line<T: Value>(parse: impl Fn(&[&str]) -> (Option<T>, Vec<Problem>) + Shared)
         let (value, problems) = parse(&words);
         for problem in problems {
             match problem {
-                Problem::Wrong { message, hint, .. } => at.error(&message, hint),
-                Problem::Unserved { word, .. } => {
+                Problem::Invalid { message, hint, .. } => at.error(&message, hint),
+                Problem::Unsupported { word, .. } => {
                     let word = words.get(word).copied().unwrap_or_default();
                     at.error(&format!("`{word}` is not supported yet"), "remove it");
                 }

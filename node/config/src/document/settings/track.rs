@@ -89,7 +89,7 @@ pub(super) fn file() -> Settings<TrackFile> {
 
 /// A reference to a tracked object: `-20`, `{ weight = -20, reverse = true }` or `{}`.
 fn reference(kind: Tracked) -> Codec<Weight> {
-    let short = number(-kind.most()..=kind.most())
+    let short = number(-kind.max_weight()..=kind.max_weight())
         .expecting("a weight, or a table of weight and reverse")
         .optional()
         .short_for(|weight| Weight { weight, reverse: false }, |long| long.weight);
@@ -101,7 +101,7 @@ fn weight(kind: Tracked, default: &'static str) -> Settings<Weight> {
     settings! { Weight::default();
         /// The change to the priority. With 0, a failure puts the instance in the FAULT state
         /// instead.
-        weight: number(-kind.most()..=kind.most()).or(default),
+        weight: number(-kind.max_weight()..=kind.max_weight()).or(default),
         /// Inverts the effect of the weight.
         reverse: boolean(),
     }

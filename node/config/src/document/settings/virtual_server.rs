@@ -66,7 +66,7 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
     .finish(|server, at| {
         if matches!(server.service, Service::Fwmark(_)) {
             let complaint = "has no effect: a firewall mark matches every protocol";
-            at.warn_of("protocol", complaint, "remove it");
+            at.warn_if_set("protocol", complaint, "remove it");
         }
         canonical::virtual_server(server);
     })
@@ -131,7 +131,7 @@ fn service() -> Settings<Service> {
         if let Some(key) = ["address", "group"].into_iter().find(|key| at.has(key))
             && keys.family.is_some()
         {
-            at.warn_of(
+            at.warn_if_set(
                 "family",
                 &format!("has no effect: the {key} determines the family"),
                 "remove it; family applies only to fwmark",
@@ -224,7 +224,7 @@ fn tunnel() -> Codec<Forward> {
     }
     .finish(|keys, at| {
         if keys.tunnel != GUE && keys.port.is_some() {
-            at.warn_of("port", "has no effect: only a gue tunnel has a port", "remove it");
+            at.warn_if_set("port", "has no effect: only a gue tunnel has a port", "remove it");
         }
     })
     .short_table("a tunnel", Short::Forward)
@@ -273,7 +273,7 @@ fn persistence() -> Settings<Option<Persistence>> {
         {
             let complaint = "has no effect without persistence_timeout";
             for key in ["persistence_granularity", "persistence_engine"] {
-                at.warn_of(key, complaint, "set it, for example persistence_timeout = 360");
+                at.warn_if_set(key, complaint, "set it, for example persistence_timeout = 360");
             }
         }
     })

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Commands that are invalid with any configuration.
-const NO_COMMAND: &[(&str, &str)] = &[
+const INVALID_COMMANDS: &[(&str, &str)] = &[
     ("vs add", "give the virtual server: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME"),
     ("vs set 192.168.1.100:80", "nothing to set; give at least one KEY=VALUE"),
     (
@@ -63,7 +63,7 @@ const NO_COMMAND: &[(&str, &str)] = &[
 ];
 
 /// Commands that are refused when they are applied to [`BASE`].
-const NO_CONFIGURATION: &[(&str, &str)] = &[
+const REFUSED_EDITS: &[(&str, &str)] = &[
     (
         "vs set 192.168.1.100:80 lb_kind.port=7000",
         "lb_kind.port=7000: NAT does not use a tunnel; set lb_kind.tunnel=... first",
@@ -192,7 +192,7 @@ const NO_CONFIGURATION: &[(&str, &str)] = &[
 ];
 
 /// The cases whose error message differs from the expected one.
-fn otherwise(all: &[(&str, &str)], prefix: &str) -> Vec<(String, String)> {
+fn mismatches(all: &[(&str, &str)], prefix: &str) -> Vec<(String, String)> {
     let base = config(BASE);
     let pairs = all.iter().map(|(line, message)| {
         (format!("{line}: {prefix}{message}"), format!("{line}: {}", refused(&base, line)))
@@ -202,12 +202,12 @@ fn otherwise(all: &[(&str, &str)], prefix: &str) -> Vec<(String, String)> {
 
 #[test]
 fn invalid_arguments_are_refused() {
-    assert_eq!(otherwise(NO_COMMAND, "usage: "), []);
+    assert_eq!(mismatches(INVALID_COMMANDS, "usage: "), []);
 }
 
 #[test]
 fn edits_that_give_an_invalid_configuration_are_refused() {
-    assert_eq!(otherwise(NO_CONFIGURATION, ""), []);
+    assert_eq!(mismatches(REFUSED_EDITS, ""), []);
 }
 
 #[test]

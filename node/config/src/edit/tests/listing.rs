@@ -14,18 +14,18 @@ fn documents() -> Vec<Config> {
 
 fn line(command: &str, listed: &Listed, name: &str) -> String {
     let words: Vec<String> =
-        listed.words.iter().map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
+        listed.arguments.iter().map(|word| format!("'{}'", word.replace('\'', "'\\''"))).collect();
     format!("{command} {name} {}", words.join(" "))
 }
 
 /// Removes a virtual server and recreates it from its listing. Returns the number of commands used.
-fn server_again(whole: &Config, nth: usize, listed: &Listed) -> usize {
+fn recreate_server(whole: &Config, nth: usize, listed: &Listed) -> usize {
     let mut now = whole.clone();
     now.virtual_servers.remove(&now.virtual_servers[nth].key());
     let add = line("vs add", listed, &listed.name);
     let bare = edited(&now, &add);
     now = bare.config;
-    for real in &listed.below {
+    for real in &listed.real_servers {
         now = edited(&now, &line(&format!("rs add {}", listed.name), real, &real.name)).config;
     }
     assert_eq!(now, *whole, "{}", listed.to_text());
@@ -35,7 +35,7 @@ fn server_again(whole: &Config, nth: usize, listed: &Listed) -> usize {
         let (noun, verb, words) = read(&add);
         Edit::of(noun, verb, &words)
     });
-    1 + listed.below.len()
+    1 + listed.real_servers.len()
 }
 
 /// Every document can be expressed as command arguments, and the listing can be pasted into a
@@ -45,7 +45,7 @@ fn listed_arguments_recreate_the_configuration() {
     let mut count = 0;
     for whole in documents() {
         for (nth, server) in list(&whole, Noun::VirtualServer).iter().enumerate() {
-            count += server_again(&whole, nth, server);
+            count += recreate_server(&whole, nth, server);
         }
         for instance in list(&whole, Noun::Instance) {
             let mut without = whole.clone();
@@ -55,7 +55,7 @@ fn listed_arguments_recreate_the_configuration() {
             count += 1;
         }
         let global = &list(&whole, Noun::Global)[0];
-        if !global.words.is_empty() {
+        if !global.arguments.is_empty() {
             let without = Config { global: leasehold_model::Global::default(), ..whole.clone() };
             assert_eq!(edited(&without, &line("global set", global, "")).config, whole);
             count += 1;

@@ -33,7 +33,7 @@ fn config(text: &str) -> Config {
 }
 
 /// Splits a command line as a shell and clap would.
-fn read(line: &str) -> (Noun, Verb, Vec<Word>) {
+fn read(line: &str) -> (Noun, Verb, Vec<Argument>) {
     let mut words = crate::words::split(line).unwrap().into_iter();
     let noun = match words.next().unwrap().as_str() {
         "vs" => Noun::VirtualServer,
@@ -56,16 +56,16 @@ fn read(line: &str) -> (Noun, Verb, Vec<Word>) {
             short || word == format!("--{}", flag.long)
         };
         let Some(flag) = flags(noun, verb).find(is) else {
-            all.push(Word::Plain(word));
+            all.push(Argument::Plain(word));
             continue;
         };
         let follows = words.peek().is_some_and(|next| !next.starts_with('-'));
-        let value = match (flag.value, flag.otherwise) {
+        let value = match (flag.value, flag.default) {
             (None, _) => None,
             (Some(_), Some(otherwise)) if !follows => Some(otherwise.to_owned()),
             (Some(_), _) => Some(words.next().unwrap()),
         };
-        all.push(Word::Flag { long: flag.long.to_owned(), value });
+        all.push(Argument::Flag { long: flag.long.to_owned(), value });
     }
     (noun, verb, all)
 }
@@ -74,7 +74,7 @@ fn read(line: &str) -> (Noun, Verb, Vec<Word>) {
 fn edited(before: &Config, line: &str) -> Edited {
     let (noun, verb, words) = read(line);
     let edit = Edit::of(noun, verb, &words).unwrap_or_else(|why| panic!("{line}: {why}"));
-    edit.of_config(before).unwrap_or_else(|why| panic!("{line}: {why}"))
+    edit.apply(before).unwrap_or_else(|why| panic!("{line}: {why}"))
 }
 
 /// The error message for `line`. It starts with "usage: " if `line` is invalid with any
@@ -83,7 +83,7 @@ fn refused(before: &Config, line: &str) -> String {
     let (noun, verb, words) = read(line);
     match Edit::of(noun, verb, &words) {
         Err(usage) => format!("usage: {usage}"),
-        Ok(edit) => match edit.of_config(before) {
+        Ok(edit) => match edit.apply(before) {
             Err(refused) => refused.to_string(),
             Ok(edited) => format!("{}, and warned of {:?}", edited.done, edited.warnings),
         },

@@ -1,7 +1,7 @@
 //! Keywords outside any block and in `global_defs`.
 
 use super::Block::{GarpGroup, GlobalDefs, Root, Ssl, TrackGroup};
-use super::Status::{NoMeaning, NotYet, Served};
+use super::Status::{NotApplicable, NotYet, Supported};
 use super::{Row, Table};
 
 pub(super) const TABLE: Table = &[
@@ -11,39 +11,39 @@ pub(super) const TABLE: Table = &[
     (Ssl, SSL),
     (GlobalDefs, IDENTITY_AND_SCRIPTS),
     (GlobalDefs, VRRP_DEFAULTS),
-    (GlobalDefs, MACHINERY),
+    (GlobalDefs, DAEMON_SETTINGS),
 ];
 
 const ROOT: &[Row] = &[
-    ("global_defs", Served, "see the table for this block"),
-    ("vrrp_instance", Served, "defines an instance; see the table for this block"),
-    ("include", Served, "the path is relative to the directory of the including file"),
+    ("global_defs", Supported, "see the table for this block"),
+    ("vrrp_instance", Supported, "defines an instance; see the table for this block"),
+    ("include", Supported, "the path is relative to the directory of the including file"),
     (
         "includer includem includew includeb includea",
-        Served,
+        Supported,
         "like include; with any of them, a missing or unreadable file is an error",
     ),
     (
         "vrrp_sync_group",
-        Served,
+        Supported,
         "instances that share one lease; the members must be the same in every file",
     ),
     (
         "vrrp_script",
-        Served,
+        Supported,
         "each director keeps its own command; the other settings come from the first file",
     ),
-    ("vrrp_track_process", Served, "if the files differ, the first file is used"),
-    ("track_file vrrp_track_file", Served, "if the files differ, the first file is used"),
+    ("vrrp_track_process", Supported, "if the files differ, the first file is used"),
+    ("track_file vrrp_track_file", Supported, "if the files differ, the first file is used"),
     (
         "virtual_server",
-        Served,
+        Supported,
         "served by the holder of its address; the real servers must be the same in every file",
     ),
-    ("virtual_server_group", Served, "the entries must be the same in every file"),
+    ("virtual_server_group", Supported, "the entries must be the same in every file"),
     (
         "bfd_instance",
-        Served,
+        Supported,
         "BIRD or FRR runs the session: see [routing](routing.md#tracking-a-bfd-session)",
     ),
     ("static_ipaddress", NotYet, "add the addresses to the system's network configuration"),
@@ -59,15 +59,19 @@ const ROOT: &[Row] = &[
     ),
     ("net_namespace net_namespace_ipvs", NotYet, "start the daemon inside the namespace"),
     ("interface_up_down_delays", NotYet, "a link state change takes effect immediately"),
-    ("linkbeat_use_polling linkbeat_interfaces", NoMeaning, "the kernel reports every link change"),
-    ("namespace_with_ipsets", NoMeaning, "no ipsets are used"),
+    (
+        "linkbeat_use_polling linkbeat_interfaces",
+        NotApplicable,
+        "the kernel reports every link change",
+    ),
+    ("namespace_with_ipsets", NotApplicable, "no ipsets are used"),
     (
         "use_pid_dir",
-        NoMeaning,
+        NotApplicable,
         "each daemon has its own data directory, and there are no pid files",
     ),
-    ("instance", NoMeaning, "daemons are distinguished by their data directories"),
-    ("child_wait_time", NoMeaning, "there are no child processes to wait for"),
+    ("instance", NotApplicable, "daemons are distinguished by their data directories"),
+    ("child_wait_time", NotApplicable, "there are no child processes to wait for"),
 ];
 
 const GARP_GROUP: &[Row] = &[(
@@ -82,7 +86,7 @@ const TRACK_GROUP: &[Row] =
 const SSL: &[Row] = &[
     (
         "ca",
-        NoMeaning,
+        NotApplicable,
         "keepalived accepts any certificate even with this setting; to verify certificates, set \
          tls.trust in TOML",
     ),
@@ -90,125 +94,129 @@ const SSL: &[Row] = &[
 ];
 
 const IDENTITY_AND_SCRIPTS: &[Row] = &[
-    ("router_id", Served, "the node's display name, kept per director"),
-    ("vrrp_mcast_group4", Served, "the multicast group of IPv4 adverts"),
-    ("vrrp_version", Served, "2 or 3; the default for instances"),
+    ("router_id", Supported, "the node's display name, kept per director"),
+    ("vrrp_mcast_group4", Supported, "the multicast group of IPv4 adverts"),
+    ("vrrp_version", Supported, "2 or 3; the default for instances"),
     (
         "notification_email notification_email_from smtp_server smtp_helo_name",
-        Served,
+        Supported,
         "if the files differ, the first file is used",
     ),
-    ("smtp_connect_timeout", Served, "0.001 to 3600 seconds"),
+    ("smtp_connect_timeout", Supported, "0.001 to 3600 seconds"),
     (
         "smtp_alert",
-        Served,
+        Supported,
         "the default for instances, sync groups, virtual servers and real servers",
     ),
     (
         "smtp_alert_vrrp",
-        Served,
+        Supported,
         "the default for instances and sync groups; overrides the global smtp_alert",
     ),
-    ("no_email_faults", Served, "sends no mail on entering the FAULT state"),
+    ("no_email_faults", Supported, "sends no mail on entering the FAULT state"),
     (
         "smtp_alert_checker",
-        Served,
+        Supported,
         "the default for virtual servers and real servers; overrides the global smtp_alert",
     ),
     (
         "no_checker_emails",
-        NoMeaning,
+        NotApplicable,
         "mail is sent when a real server goes up or down, not for each check",
     ),
-    ("checker_log_all_failures", Served, "the default for all checks"),
+    ("checker_log_all_failures", Supported, "the default for all checks"),
     ("rs_init_notifies", NotYet, "no notify script is run for the initial state of a real server"),
     (
         "startup_script shutdown_script startup_script_timeout shutdown_script_timeout",
         NotYet,
         "use ExecStartPre= and ExecStopPost= in the systemd unit",
     ),
-    ("script_user", Served, "a user and a group; see [Scripts](#scripts) for the default"),
-    ("enable_script_security", Served, "always on; if given, the default user is never root"),
+    ("script_user", Supported, "a user and a group; see [Scripts](#scripts) for the default"),
+    ("enable_script_security", Supported, "always on; if given, the default user is never root"),
     (
         "use_symlink_paths",
-        NoMeaning,
+        NotApplicable,
         "symbolic links are always followed, and their targets are checked",
     ),
     ("set_supplementary_groups", NotYet, "scripts run without supplementary groups"),
-    ("notify_fifo", Served, "a FIFO that all changes are written to"),
-    ("vrrp_notify_fifo", Served, "a FIFO for changes of instances and sync groups"),
+    ("notify_fifo", Supported, "a FIFO that all changes are written to"),
+    ("vrrp_notify_fifo", Supported, "a FIFO for changes of instances and sync groups"),
     (
         "lvs_notify_fifo",
-        Served,
+        Supported,
         "a FIFO for changes of real servers and quorums; lines end with a newline, without the \
          NUL that keepalived adds",
     ),
     (
         "notify_fifo_script vrrp_notify_fifo_script lvs_notify_fifo_script",
-        Served,
+        Supported,
         "gets the FIFO's path as its last argument; if the VRRP and LVS FIFOs have the same path, \
          only the VRRP script is run",
     ),
-    ("vrrp_notify_priority_changes", Served, "the default for instances and sync groups"),
+    ("vrrp_notify_priority_changes", Supported, "the default for instances and sync groups"),
     (
         "fifo_write_vrrp_states_on_reload",
-        NoMeaning,
+        NotApplicable,
         "a configuration change restarts nothing, so states need not be written again",
     ),
     (
         "process_names process_name vrrp_process_name checker_process_name lvs_process_name \
          bfd_process_name",
-        NoMeaning,
+        NotApplicable,
         "the process is always called leasehold",
     ),
 ];
 
 const VRRP_DEFAULTS: &[Row] = &[
-    ("vrrp_mcast_group6", Served, "the multicast group of IPv6 adverts; the default is ff02::12"),
+    (
+        "vrrp_mcast_group6",
+        Supported,
+        "the multicast group of IPv6 adverts; the default is ff02::12",
+    ),
     (
         "vrrp_garp_master_delay vrrp_garp_master_refresh vrrp_garp_lower_prio_delay",
-        Served,
+        Supported,
         "0 to 86400 seconds; the default for instances",
     ),
     (
         "vrrp_garp_master_repeat vrrp_garp_master_refresh_repeat vrrp_garp_lower_prio_repeat",
-        Served,
+        Supported,
         "up to 1000; the default for instances",
     ),
-    ("vrrp_min_garp", Served, "sends one announcement and no second burst"),
+    ("vrrp_min_garp", Supported, "sends one announcement and no second burst"),
     (
         "vrrp_garp_extra_if vrrp_vmac_garp_intvl",
         NotYet,
         "announcements are sent only on the VIP's interface",
     ),
-    ("vrrp_garp_interval vrrp_gna_interval", Served, "0 to 1 second; 0 means no pause"),
+    ("vrrp_garp_interval vrrp_gna_interval", Supported, "0 to 1 second; 0 means no pause"),
     (
         "vrrp_down_timer_adverts",
-        NoMeaning,
+        NotApplicable,
         "a holder is replaced when its lease expires, not after missed adverts",
     ),
     (
         "vrrp_lower_prio_no_advert vrrp_higher_prio_send_advert vrrp_owner_ignore_adverts",
-        NoMeaning,
+        NotApplicable,
         "adverts are only informational; the lease decides who holds the VIP",
     ),
     (
         "vrrp_strict",
-        NoMeaning,
+        NotApplicable,
         "unlike in keepalived, packets to the VIP are not dropped, and authentication, \
          unicast_peer and preempt_delay are not refused",
     ),
     (
         "vrrp_skip_check_adv_addr",
-        NoMeaning,
+        NotApplicable,
         "an advert with different addresses is always accepted, and is counted as address_list",
     ),
     (
         "vrrp_check_unicast_src",
-        NoMeaning,
+        NotApplicable,
         "always on: with unicast_peer, only adverts from listed peers are accepted",
     ),
-    ("v3_checksum_as_v2", Served, "the default for instances that use VRRPv3 over IPv4"),
+    ("v3_checksum_as_v2", Supported, "the default for instances that use VRRPv3 over IPv4"),
     (
         "vrrp_startup_delay vrrp_delay_after_boot",
         NotYet,
@@ -217,30 +225,30 @@ const VRRP_DEFAULTS: &[Row] = &[
     ("log_unknown_vrids", NotYet, "adverts of other routers are not logged"),
     (
         "default_interface",
-        NoMeaning,
+        NotApplicable,
         "every address uses its own dev or the interface of its instance",
     ),
-    ("dynamic_interfaces", NoMeaning, "interfaces can always be added and removed at run time"),
-    ("disable_local_igmp", NoMeaning, "no system-wide setting is changed"),
+    ("dynamic_interfaces", NotApplicable, "interfaces can always be added and removed at run time"),
+    ("disable_local_igmp", NotApplicable, "no system-wide setting is changed"),
     ("vmac_prefix vmac_addr_prefix", NotYet, "set the name with use_vmac NAME"),
     (
         "lvs_sync_daemon",
-        Served,
+        Supported,
         "id defaults to the virtual_router_id of the instance; must be the same in every file",
     ),
-    ("lvs_timeouts", Served, "0 leaves a timeout unchanged"),
+    ("lvs_timeouts", Supported, "0 leaves a timeout unchanged"),
     (
         "lvs_flush lvs_flush_on_stop lvs_flush_onstop",
-        NoMeaning,
+        NotApplicable,
         "Leasehold never touches services that other programs created, and updates its own \
          individually",
     ),
 ];
 
-const MACHINERY: &[Row] = &[
+const DAEMON_SETTINGS: &[Row] = &[
     (
         "nftables nftables_priority nftables_counters nftables_ifindex vrrp_iptables vrrp_ipsets",
-        NoMeaning,
+        NotApplicable,
         "the fence is a BPF program; no packet filter rules are created",
     ),
     (
@@ -248,27 +256,27 @@ const MACHINERY: &[Row] = &[
         NotYet,
         "each address of a group becomes a separate service",
     ),
-    ("vrrp_priority checker_priority bfd_priority", NoMeaning, "use Nice= in the systemd unit"),
+    ("vrrp_priority checker_priority bfd_priority", NotApplicable, "use Nice= in the systemd unit"),
     (
         "vrrp_no_swap checker_no_swap bfd_no_swap",
-        NoMeaning,
+        NotApplicable,
         "the daemon is always locked in memory",
     ),
     (
         "vrrp_rt_priority checker_rt_priority bfd_rt_priority max_auto_priority \
          min_auto_priority_delay",
-        NoMeaning,
+        NotApplicable,
         "use leasehold run --real-time",
     ),
     (
         "vrrp_cpu_affinity checker_cpu_affinity bfd_cpu_affinity",
-        NoMeaning,
+        NotApplicable,
         "use CPUAffinity= in the systemd unit",
     ),
     (
         "vrrp_rlimit_rttime checker_rlimit_rttime bfd_rlimit_rttime vrrp_rlimit_rtime \
          checker_rlimit_rtime bfd_rlimit_rtime",
-        NoMeaning,
+        NotApplicable,
         "no such limit is set, because killing a busy daemon would take its VIPs down",
     ),
     (
@@ -278,7 +286,7 @@ const MACHINERY: &[Row] = &[
          lvs_netlink_monitor_rcv_bufs lvs_netlink_monitor_rcv_bufs_force \
          process_monitor_rcv_bufs process_monitor_rcv_bufs_force vrrp_rx_bufs_policy \
          vrrp_rx_bufs_multiplier",
-        NoMeaning,
+        NotApplicable,
         "after a buffer overrun the kernel's state is read again, so the buffer size does not \
          matter",
     ),
@@ -286,32 +294,32 @@ const MACHINERY: &[Row] = &[
         "snmp_socket enable_snmp_vrrp enable_snmp_keepalived enable_snmp_checker \
          enable_snmp_rfc enable_snmp_rfcv2 enable_snmp_rfcv3 enable_traps \
          snmp_vs_stats_update_interval snmp_rs_stats_update_interval",
-        NoMeaning,
+        NotApplicable,
         "there is no SNMP agent",
     ),
     (
         "enable_dbus dbus_service_name dbus_no_interface_name",
-        NoMeaning,
+        NotApplicable,
         "there is no D-Bus interface; use gRPC or the command line",
     ),
-    ("umask", NoMeaning, "use UMask= in the systemd unit"),
-    ("random_seed", NoMeaning, "a configuration with random values is refused"),
+    ("umask", NotApplicable, "use UMask= in the systemd unit"),
+    ("random_seed", NotApplicable, "a configuration with random values is refused"),
     (
         "reload_check_config reload_time_file reload_repeat reload_file",
-        NoMeaning,
+        NotApplicable,
         "`leasehold apply` validates the configuration first, and changes every node in one step",
     ),
-    ("include_check", NoMeaning, "a missing or unreadable include file is always an error"),
+    ("include_check", NotApplicable, "a missing or unreadable include file is always an error"),
     (
         "config_save_dir tmp_config_directory",
-        NoMeaning,
+        NotApplicable,
         "every revision is kept; see `leasehold history`",
     ),
     (
         "data_use_instance json_version state_dump_file stats_dump_file json_dump_file \
          state_dump_file_location stats_dump_file_location json_dump_file_location",
-        NoMeaning,
+        NotApplicable,
         "no dump files are written; use `leasehold status --json`",
     ),
-    ("iproute_usr_dir iproute_etc_dir", NoMeaning, "names of routing tables are not used"),
+    ("iproute_usr_dir iproute_etc_dir", NotApplicable, "names of routing tables are not used"),
 ];

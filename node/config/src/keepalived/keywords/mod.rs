@@ -17,11 +17,11 @@ use crate::document::spelling::distance;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// Supported, with the same meaning as in keepalived.
-    Served,
+    Supported,
     /// Not implemented yet: ignored with a warning.
     NotYet,
     /// Does not apply to Leasehold: ignored with a warning.
-    NoMeaning,
+    NotApplicable,
 }
 
 /// The block in which a keyword is valid.
@@ -71,8 +71,8 @@ impl Keyword {
     /// The warning that this keyword is ignored.
     pub(super) fn warning(&self) -> String {
         let what = match self.status {
-            Status::Served | Status::NotYet => "is not supported yet",
-            Status::NoMeaning => "does not apply to Leasehold",
+            Status::Supported | Status::NotYet => "is not supported yet",
+            Status::NotApplicable => "does not apply to Leasehold",
         };
         format!("`{}` {what}: {}", self.name, self.note)
     }
@@ -100,8 +100,8 @@ pub(super) fn find(block: Block, name: &str) -> Option<Keyword> {
 }
 
 /// Whether a keyword of this name is supported in any block.
-pub(super) fn is_served(name: &str) -> bool {
-    SERVED.contains(name)
+pub(super) fn is_supported(name: &str) -> bool {
+    SUPPORTED.contains(name)
 }
 
 /// The TOML key of the setting that `keyword` sets; most have the same name. The import uses the
@@ -147,13 +147,13 @@ pub(super) fn of_toml_key(key: &str) -> &str {
         "script_group" => "script_user",
         "group" => "user",
         "overwrite" => "init_file",
-        key if is_served(key) => key,
-        key => SERVED.iter().copied().find(|keyword| toml_key(keyword) == key).unwrap_or(key),
+        key if is_supported(key) => key,
+        key => SUPPORTED.iter().copied().find(|keyword| toml_key(keyword) == key).unwrap_or(key),
     }
 }
 
 /// Whether keepalived uses the first line if this keyword is repeated. Usually it uses the last.
-pub(super) fn first_counts(block: Block, name: &str) -> bool {
+pub(super) fn keeps_first(block: Block, name: &str) -> bool {
     match name {
         "notify_priority_changes" => false,
         "weight" => matches!(block, Block::TrackProcess | Block::TrackFile),
@@ -171,8 +171,8 @@ static KNOWN: LazyLock<BTreeMap<(Block, &str), Keyword>> = LazyLock::new(|| {
     known
 });
 
-static SERVED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
-    let served = all().filter(|keyword| keyword.status == Status::Served);
+static SUPPORTED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    let served = all().filter(|keyword| keyword.status == Status::Supported);
     served.map(|keyword| keyword.name).collect()
 });
 
@@ -200,9 +200,9 @@ pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Served => "supported",
+            Self::Supported => "supported",
             Self::NotYet => "not supported yet",
-            Self::NoMeaning => "not applicable",
+            Self::NotApplicable => "not applicable",
         })
     }
 }

@@ -4,7 +4,7 @@ use super::Block::{
     AuthHmac, Authentication, Instance, Script, SyncGroup, TrackFile, TrackProcess, VirtualAddress,
     VirtualRoute, VirtualRule,
 };
-use super::Status::{NoMeaning, NotYet, Served};
+use super::Status::{NotApplicable, NotYet, Supported};
 use super::{Row, Table};
 
 pub(super) const TABLE: Table = &[
@@ -24,88 +24,88 @@ pub(super) const TABLE: Table = &[
 const INSTANCE: &[Row] = &[
     (
         "state",
-        Served,
+        Supported,
         "only decides whether nopreempt applies (it needs BACKUP) and the default priority (255 \
          with MASTER)",
     ),
-    ("interface", Served, "may differ between directors"),
-    ("virtual_router_id", Served, "1 to 255; must be the same on every director"),
-    ("priority", Served, "1 to 255; the default is 100"),
+    ("interface", Supported, "may differ between directors"),
+    ("virtual_router_id", Supported, "1 to 255; must be the same on every director"),
+    ("priority", Supported, "1 to 255; the default is 100"),
     (
         "advert_int",
-        Served,
+        Supported,
         "0.01 to 40.95 seconds with VRRPv3, whole seconds up to 255 with VRRPv2; a fraction \
          implies VRRPv3",
     ),
     (
         "version",
-        Served,
+        Supported,
         "2 or 3; IPv6 always uses 3; with version 2, a fraction in advert_int is rounded",
     ),
-    ("authentication", Served, "VRRPv2 only; must be the same on every director"),
-    ("virtual_ipaddress", Served, "must be the same on every director"),
-    ("preempt", Served, "the default"),
-    ("nopreempt", Served, "only with state BACKUP, as in keepalived"),
-    ("preempt_delay", Served, "0 to 1000 seconds"),
+    ("authentication", Supported, "VRRPv2 only; must be the same on every director"),
+    ("virtual_ipaddress", Supported, "must be the same on every director"),
+    ("preempt", Supported, "the default"),
+    ("nopreempt", Supported, "only with state BACKUP, as in keepalived"),
+    ("preempt_delay", Supported, "0 to 1000 seconds"),
     (
         "virtual_ipaddress_excluded",
-        Served,
+        Supported,
         "addresses of either family that are not listed in adverts; must be the same on every \
          director",
     ),
     (
         "no_virtual_ipaddress",
-        Served,
+        Supported,
         "suppresses the warning about missing VIPs; without VIPs, VRRPv3 sends no adverts",
     ),
     (
         "virtual_routes",
-        Served,
+        Supported,
         "see the table of options for this block; must be the same on every director",
     ),
     (
         "virtual_rules",
-        Served,
+        Supported,
         "see the table of options for this block; must be the same on every director",
     ),
     ("promote_secondaries", NotYet, "set net.ipv4.conf.IF.promote_secondaries=1 yourself"),
-    ("accept", NoMeaning, "the holder always accepts packets for its VIPs"),
+    ("accept", NotApplicable, "the holder always accepts packets for its VIPs"),
     ("no_accept", NotYet, "the holder always accepts packets for its VIPs"),
     ("vrf", NotYet, "adverts are sent on the instance's interface"),
     (
         "down_timer_adverts",
-        NoMeaning,
+        NotApplicable,
         "a holder is replaced when its lease expires, not after missed adverts",
     ),
     (
         "mcast_src_ip unicast_src_ip",
-        Served,
+        Supported,
         "becomes the src_ip of the file's director; ignored in a file that applies to all \
          directors",
     ),
-    ("mcast_dst_ip", Served, "must be the same on every director"),
+    ("mcast_dst_ip", Supported, "must be the same on every director"),
     (
         "unicast_peer",
-        Served,
+        Supported,
         "the peers and unicast_src_ip of all files are merged into one list; a director sends to \
          all addresses except its own",
     ),
-    ("unicast_ttl", Served, "1 to 255"),
-    ("unicast_fault_no_peer", NoMeaning, "without a peer, adverts are sent by multicast"),
+    ("unicast_ttl", Supported, "1 to 255"),
+    ("unicast_fault_no_peer", NotApplicable, "without a peer, adverts are sent by multicast"),
     (
         "check_unicast_src",
-        NoMeaning,
+        NotApplicable,
         "always on: with unicast_peer, only adverts from listed peers are accepted",
     ),
     (
         "use_vmac",
-        Served,
+        Supported,
         "creates a macvlan with the address 00:00:5e:00:01:VRID, or :02: for IPv6; its default \
          name is vrrp.VRID or vrrp6.VRID",
     ),
     (
         "vmac_xmit_base",
-        Served,
+        Supported,
         "adverts are sent from the underlying interface; implied by unicast",
     ),
     ("use_vmac_addr", NotYet, "a VIP on another interface uses the MAC address of that interface"),
@@ -117,67 +117,71 @@ const INSTANCE: &[Row] = &[
     ),
     (
         "skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert owner_ignore_adverts",
-        NoMeaning,
+        NotApplicable,
         "adverts are only informational; the lease decides who holds the VIP",
     ),
     (
         "strict_mode",
-        NoMeaning,
+        NotApplicable,
         "unlike in keepalived, packets to the VIP are not dropped, and no setting is refused",
     ),
-    ("v3_checksum_as_v2", Served, "applies to VRRPv3 over IPv4"),
-    ("old_unicast_checksum", NoMeaning, "it is only needed for peers older than keepalived 1.3"),
-    ("native_ipv6", NoMeaning, "keepalived ignores it too"),
+    ("v3_checksum_as_v2", Supported, "applies to VRRPv3 over IPv4"),
+    (
+        "old_unicast_checksum",
+        NotApplicable,
+        "it is only needed for peers older than keepalived 1.3",
+    ),
+    ("native_ipv6", NotApplicable, "keepalived ignores it too"),
     (
         "garp_master_delay garp_master_refresh garp_lower_prio_delay",
-        Served,
+        Supported,
         "0 to 86400 seconds; the default comes from global_defs",
     ),
     (
         "garp_master_repeat garp_master_refresh_repeat garp_lower_prio_repeat",
-        Served,
+        Supported,
         "up to 1000; the default comes from global_defs",
     ),
     ("garp_extra_if vmac_garp_intvl", NotYet, "announcements are sent only on the VIP's interface"),
     (
         "timer_expired_backup thread_timer_expired",
-        NoMeaning,
+        NotApplicable,
         "always on: a director that was stalled for too long finds that its lease has expired",
     ),
     (
         "notify_master notify_backup notify_fault notify_stop notify_deleted notify \
          notify_master_rx_lower_pri",
-        Served,
+        Supported,
         "a command, in quotes if it has arguments, followed by an optional user and group; each \
          director runs the command from its own file",
     ),
-    ("notify_priority_changes", Served, "also sends notifications when the priority changes"),
-    ("smtp_alert", Served, "the default comes from global_defs"),
+    ("notify_priority_changes", Supported, "also sends notifications when the priority changes"),
+    ("smtp_alert", Supported, "the default comes from global_defs"),
     ("lvs_sync_daemon_interface", NotYet, "write lvs_sync_daemon in global_defs"),
-    ("linkbeat_use_polling", NoMeaning, "the kernel reports every link change"),
-    ("kernel_rx_buf_size", NoMeaning, "buffers are sized by the kernel"),
-    ("debug", NoMeaning, "keepalived ignores it too"),
+    ("linkbeat_use_polling", NotApplicable, "the kernel reports every link change"),
+    ("kernel_rx_buf_size", NotApplicable, "buffers are sized by the kernel"),
+    ("debug", NotApplicable, "keepalived ignores it too"),
 ];
 
 const INSTANCE_TRACKING: &[Row] = &[
     (
         "track_interface track_script",
-        Served,
+        Supported,
         "NAME [weight -253 to 253 [reverse]]; without a weight, or with 0, a failure is a fault",
     ),
     (
         "track_file track_process",
-        Served,
+        Supported,
         "NAME [weight -254 to 254 [reverse]]; the weight defaults to the one in the definition",
     ),
-    ("track_bfd", Served, "becomes a tracked script that queries BIRD or FRR"),
-    ("dont_track_primary", Served, "it is not a fault if the instance's own interface is down"),
+    ("track_bfd", Supported, "becomes a tracked script that queries BIRD or FRR"),
+    ("dont_track_primary", Supported, "it is not a fault if the instance's own interface is down"),
     ("track_src_ip", NotYet, "the source address of adverts is not tracked"),
 ];
 
 const AUTHENTICATION: &[Row] = &[
-    ("auth_type", Served, "PASS or AH"),
-    ("auth_pass", Served, "only the first 8 bytes are used"),
+    ("auth_type", Supported, "PASS or AH"),
+    ("auth_pass", Supported, "only the first 8 bytes are used"),
 ];
 
 const AUTH_HMAC: &[Row] = &[(
@@ -187,7 +191,7 @@ const AUTH_HMAC: &[Row] = &[(
 )];
 
 const VIRTUAL_ADDRESS: &[Row] = &[
-    ("brd dev label scope", Served, "as in `ip address add`"),
+    ("brd dev label scope", Supported, "as in `ip address add`"),
     ("use_vmac", NotYet, "the VIP has the MAC address of the holder's interface"),
     ("peer", NotYet, "no point-to-point address is set up"),
     (
@@ -203,7 +207,7 @@ const VIRTUAL_ROUTE: &[Row] = &[
     (
         "to inet inet6 via gw dev oif src table metric priority preference scope type mtu onlink unicast blackhole \
          unreachable prohibit",
-        Served,
+        Supported,
         "as in `ip route`; a table is a number, or main, local or default",
     ),
     (
@@ -224,7 +228,7 @@ const VIRTUAL_ROUTE: &[Row] = &[
 const VIRTUAL_RULE: &[Row] = &[
     (
         "inet inet6 from to iif dev oif fwmark priority order preference pref table lookup",
-        Served,
+        Supported,
         "as in `ip rule`; a table is a number, or main, local or default",
     ),
     (
@@ -237,80 +241,84 @@ const VIRTUAL_RULE: &[Row] = &[
 ];
 
 const SYNC_GROUP: &[Row] = &[
-    ("group", Served, "the names of the member instances, which share one lease and move together"),
+    (
+        "group",
+        Supported,
+        "the names of the member instances, which share one lease and move together",
+    ),
     (
         "sync_group_tracking_weight",
-        Served,
+        Supported,
         "always on: weights apply in a sync group even without this keyword",
     ),
     (
         "track_interface track_script track_file track_process",
-        Served,
+        Supported,
         "applies to every instance in the group; otherwise as in vrrp_instance",
     ),
-    ("track_bfd", Served, "becomes a tracked script that queries BIRD or FRR"),
+    ("track_bfd", Supported, "becomes a tracked script that queries BIRD or FRR"),
     (
         "notify_master notify_backup notify_fault notify_stop notify notify_priority_changes",
-        Served,
+        Supported,
         "applies once to the whole group; if the files differ, the first file is used",
     ),
-    ("smtp_alert", Served, "the default comes from global_defs"),
-    ("global_tracking", NoMeaning, "keepalived ignores it too"),
+    ("smtp_alert", Supported, "the default comes from global_defs"),
+    ("global_tracking", NotApplicable, "keepalived ignores it too"),
 ];
 
 const SCRIPT: &[Row] = &[
     (
         "script",
-        Served,
+        Supported,
         "healthy while it exits with status 0; use an absolute path, and quotes if it has \
          arguments",
     ),
-    ("interval timeout", Served, "0.001 to 86400 seconds; the timeout defaults to the interval"),
+    ("interval timeout", Supported, "0.001 to 86400 seconds; the timeout defaults to the interval"),
     (
         "weight",
-        Served,
+        Supported,
         "-253 to 253 [reverse]; the default for track_script; with 0, a failure is a fault",
     ),
     (
         "rise fall",
-        Served,
+        Supported,
         "the number of consecutive results that changes the state; the default is 1",
     ),
-    ("user", Served, "a user and an optional group; defaults to script_user"),
-    ("init_fail", Served, "the script counts as failed until its first result"),
+    ("user", Supported, "a user and an optional group; defaults to script_user"),
+    ("init_fail", Supported, "the script counts as failed until its first result"),
 ];
 
 const TRACK_PROCESS: &[Row] = &[
-    ("process", Served, "a name or a path, and its parameters"),
-    ("param_match", Served, "initial or partial; by default every parameter must match exactly"),
+    ("process", Supported, "a name or a path, and its parameters"),
+    ("param_match", Supported, "initial or partial; by default every parameter must match exactly"),
     (
         "full_command",
-        Served,
+        Supported,
         "compares the command line instead of the kernel's name for the process",
     ),
     (
         "weight",
-        Served,
+        Supported,
         "-254 to 254 [reverse]; the default for track_process; with 0, a failure is a fault",
     ),
     (
         "quorum quorum_max",
-        Served,
+        Supported,
         "the minimum (quorum) and maximum (quorum_max) number of processes that counts as healthy",
     ),
-    ("delay terminate_delay fork_delay", Served, "0 to 86400 seconds"),
+    ("delay terminate_delay fork_delay", Supported, "0 to 86400 seconds"),
 ];
 
 const TRACK_FILE: &[Row] = &[
     (
         "file",
-        Served,
+        Supported,
         "the file holds a number, which is multiplied by the weight and added to the priority",
     ),
-    ("weight", Served, "-254 to 254 [reverse]; the default for track_file lines; 1 if not set"),
+    ("weight", Supported, "-254 to 254 [reverse]; the default for track_file lines; 1 if not set"),
     (
         "init_file",
-        Served,
+        Supported,
         "[VALUE] [overwrite]: writes VALUE (default 0) if the file does not exist, or always with \
          overwrite",
     ),

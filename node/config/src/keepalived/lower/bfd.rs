@@ -118,7 +118,7 @@ impl Lower<'_> {
             );
             return None;
         }
-        self.unserved(Block::Bfd, block);
+        self.warn_unsupported(Block::Bfd, block);
         let message = format!(
             "bfd_instance {name} has no effect until BIRD or FRR runs a session to {neighbour}"
         );
@@ -166,7 +166,7 @@ impl Lower<'_> {
     fn rewrite_check(&mut self, statement: &mut Statement, sessions: &Sessions) -> bool {
         let at = statement.keyword.at;
         let Some(block) = self.block(statement) else { return false };
-        self.unserved(Block::BfdCheck, block);
+        self.warn_unsupported(Block::BfdCheck, block);
         let Some(name) = block.iter().find(|line| line.name() == "name") else {
             self.report.warn(
                 at,

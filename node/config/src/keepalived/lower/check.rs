@@ -95,7 +95,7 @@ pub(super) struct Inherited<'a> {
 /// A check whose common settings have been read.
 pub(super) struct CheckDraft<'s> {
     /// The check's whole block.
-    pub(super) one: &'s Statement,
+    pub(super) statement: &'s Statement,
     /// The remaining lines, which are specific to the kind of check.
     pub(super) own: Vec<&'s Statement>,
     pub(super) connection: Connection,
@@ -216,7 +216,7 @@ impl Lower<'_> {
         kind: Kind,
     ) -> Option<CheckDraft<'s>> {
         let mut lines = CheckDraft {
-            one: statement,
+            statement,
             own: Vec::new(),
             connection: Connection::default(),
             times: Timers::default(),
@@ -225,7 +225,7 @@ impl Lower<'_> {
             log_all_failures: None,
         };
         let block = self.block(statement)?;
-        for line in self.counted(Block::Checker, block) {
+        for line in self.effective_lines(Block::Checker, block) {
             let name = line.name();
             if self.is_placeholder(line) || is_ignored_in(kind, name) {
                 continue;

@@ -24,7 +24,7 @@ struct PatternDraft {
 
 impl Lower<'_> {
     pub(super) fn http(&mut self, lines: &mut CheckDraft<'_>) -> Option<HttpCheck> {
-        let name = lines.one.keyword.text.clone();
+        let name = lines.statement.keyword.text.clone();
         let secure = name == "SSL_GET";
         let (mut http, mut host) = (HttpCheck::default(), None);
         let (mut sni, mut sni_name) = (None, None);
@@ -62,7 +62,7 @@ impl Lower<'_> {
         if http.urls.is_empty() {
             let message = format!("{name} without a url is ignored, as in keepalived");
             self.report.warn(
-                lines.one.keyword.at,
+                lines.statement.keyword.at,
                 message,
                 "add a url, for example url { path / }",
             );
@@ -93,7 +93,7 @@ impl Lower<'_> {
         let block = self.block(statement)?;
         let index = index.to_string();
         lines.place(&["url", &index], statement.keyword.at);
-        for line in self.counted(Block::Url, block) {
+        for line in self.effective_lines(Block::Url, block) {
             if self.is_placeholder(line) {
                 continue;
             }
@@ -158,11 +158,11 @@ impl Lower<'_> {
                     let hint = near.map(|near| format!("did you mean {near}?"));
                     self.report.warn(word.at, message, hint.as_deref().unwrap_or_default());
                 }
-                Err(pcre::Refused::Unserved { why, hint }) => {
+                Err(pcre::Refused::Unsupported { why, hint }) => {
                     let message = format!("regex_options {} is not supported: {why}", word.text);
                     self.report.error(word.at, message, hint);
                 }
-                Err(pcre::Refused::Idle { why }) => {
+                Err(pcre::Refused::NoEffect { why }) => {
                     let message = format!("regex_options {} has no effect: {why}", word.text);
                     self.report.warn(word.at, message, "remove it");
                 }

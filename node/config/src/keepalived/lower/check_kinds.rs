@@ -95,7 +95,7 @@ impl Lower<'_> {
         if begins.is_none() && lengths.iter().any(|length| length.is_some()) {
             let message =
                 "min_reply_length and max_reply_length have no effect without require_reply";
-            self.report.warn(lines.one.keyword.at, message, "add require_reply");
+            self.report.warn(lines.statement.keyword.at, message, "add require_reply");
         }
         let reply = begins.map(|begins| UdpReply {
             begins,
@@ -174,13 +174,13 @@ impl Lower<'_> {
         let Some(command) = command else {
             let message = "MISC_CHECK without misc_path is ignored, as in keepalived";
             self.report.warn(
-                lines.one.keyword.at,
+                lines.statement.keyword.at,
                 message,
                 "add a command, for example misc_path \"/usr/bin/check web\"",
             );
             return None;
         };
-        let mut script = self.script(command, user, lines.one.keyword.at);
+        let mut script = self.script(command, user, lines.statement.keyword.at);
         let group = script.group.map(|group| group.trim_start_matches(':').to_owned());
         script.group = group.filter(|group| !group.is_empty());
         // A missing or zero timeout defaults to the virtual server's `delay_loop`, even if the
@@ -212,7 +212,7 @@ impl Lower<'_> {
         let Some(track_file) = track_file else {
             let message = "FILE_CHECK without track_file is ignored, as in keepalived";
             self.report.warn(
-                lines.one.keyword.at,
+                lines.statement.keyword.at,
                 message,
                 "add a track_file line with the name of a track_file block",
             );

@@ -24,8 +24,8 @@ pub(crate) struct LoweredSyncDaemon {
 
 impl Lower<'_> {
     pub(super) fn global(&mut self, block: &[Statement], file: &mut NodeFile) {
-        self.unserved(Block::GlobalDefs, block);
-        for line in self.counted(Block::GlobalDefs, block) {
+        self.warn_unsupported(Block::GlobalDefs, block);
+        for line in self.effective_lines(Block::GlobalDefs, block) {
             self.alert_line(line, &mut file.global.alerts, &mut file.places);
             self.garp_line(line, &mut file.global.garp, &mut file.places);
             self.advert_line(line, &mut file.global, &mut file.places);

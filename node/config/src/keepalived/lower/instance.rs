@@ -74,15 +74,15 @@ impl Lower<'_> {
         let block = self.block(statement)?;
         let mut router = Router { name: name.text.clone(), at: name.at, ..Router::default() };
         let errors = self.report.errors;
-        self.unserved(Block::Instance, block);
-        for line in self.counted(Block::Instance, block) {
+        self.warn_unsupported(Block::Instance, block);
+        for line in self.effective_lines(Block::Instance, block) {
             self.router_line(line, &mut router);
         }
         if router.addresses.is_empty() {
             vip::refuse_misspelt(self, block);
         }
         router.broken = self.report.errors > errors;
-        vip::warn_of_none(self, &router, block);
+        vip::warn_if_empty(self, &router, block);
         if router.interface.is_none() && !router.peers.is_empty() {
             // With unicast, keepalived needs no interface if the VIPs name theirs.
             let dev = |vip: &At<Vip>| Some(At { value: vip.value.dev.clone()?, at: vip.at });
@@ -181,10 +181,10 @@ impl Lower<'_> {
 
     fn authentication(&mut self, line: &Statement, router: &mut Router) {
         let Some(block) = self.block(line) else { return };
-        self.unserved(Block::Authentication, block);
+        self.warn_unsupported(Block::Authentication, block);
         let mut auth_type = None;
         let mut auth_pass = None;
-        for statement in self.counted(Block::Authentication, block) {
+        for statement in self.effective_lines(Block::Authentication, block) {
             match statement.name() {
                 "auth_type" => auth_type = self.argument(statement),
                 "auth_pass" => auth_pass = self.argument(statement),
@@ -384,10 +384,10 @@ impl Lower<'_> {
         let at = |word: usize| words.get(word).map_or(line.keyword.at, |word| word.at);
         for problem in problems {
             match problem {
-                Problem::Wrong { word, message, hint } => {
+                Problem::Invalid { word, message, hint } => {
                     self.report.error(at(word), message, hint);
                 }
-                Problem::Unserved { word, .. } => {
+                Problem::Unsupported { word, .. } => {
                     let name = texts.get(word).copied().unwrap_or_default();
                     let note = keywords::find(block, name).map_or("", |known| known.note);
                     let message = format!("`{name}` is not supported yet: {note}");

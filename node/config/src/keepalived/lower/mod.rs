@@ -18,7 +18,7 @@ mod server_group;
 mod statement;
 mod sync_group;
 mod track;
-mod unserved;
+mod unsupported;
 mod value;
 mod vip;
 mod virtual_server;
@@ -126,7 +126,7 @@ pub(super) fn lower(
     };
     lower.rewrite_bfd(&mut statements, directors);
     let statements = statements.as_slice();
-    lower.unserved(Block::Root, statements);
+    lower.warn_unsupported(Block::Root, statements);
     for statement in statements.iter().filter(|statement| statement.name() == "global_defs") {
         if let Some(block) = lower.block(statement) {
             file.at = statement.keyword.at;

@@ -56,7 +56,7 @@ impl Lower<'_> {
         };
         let mut times = Timers::default();
         let lines = self.block(statement)?;
-        for line in self.counted(Block::RealServer, lines) {
+        for line in self.effective_lines(Block::RealServer, lines) {
             if self.is_placeholder(line) {
                 continue;
             }

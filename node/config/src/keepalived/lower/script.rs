@@ -10,7 +10,7 @@ use crate::keepalived::syntax::{Statement, Word};
 const QUOTES: &str = "put quotes around a command and its arguments";
 
 /// A user and an optional group.
-type Who = (String, Option<String>);
+type RunAs = (String, Option<String>);
 
 impl Lower<'_> {
     /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
@@ -19,10 +19,10 @@ impl Lower<'_> {
         self.no_block(line);
         let first = self.first_argument(line, "give the path of a program")?;
         let (command, who) = match &line.arguments[1..] {
-            [_, _, _, ..] if !is_whole(first) => (self.command(line)?, None),
-            [] => (self.startable(first.unescaped(), first.at), None),
+            [_, _, _, ..] if !has_arguments_inside(first) => (self.command(line)?, None),
+            [] => (self.runnable_command(first.unescaped(), first.at), None),
             [user, rest @ ..] => {
-                if !is_whole(first) || rest.len() > 1 {
+                if !has_arguments_inside(first) || rest.len() > 1 {
                     let message = format!(
                         "{} is treated as the user that runs {}, not as an argument",
                         user.text, first.text
@@ -30,7 +30,7 @@ impl Lower<'_> {
                     self.report.warn(user.at, message, QUOTES);
                 }
                 let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
-                (self.startable(first.unescaped(), first.at), Some(who))
+                (self.runnable_command(first.unescaped(), first.at), Some(who))
             }
         };
         Some(self.script(command, who, line.keyword.at))
@@ -38,9 +38,9 @@ impl Lower<'_> {
 
     /// Reads the `script` of a `vrrp_script`. keepalived ignores a user and group after the quoted
     /// command. Leasehold applies them, because the script would otherwise run as root.
-    pub(super) fn tracked_command(&mut self, line: &Statement) -> (String, Option<Who>) {
+    pub(super) fn tracked_command(&mut self, line: &Statement) -> (String, Option<RunAs>) {
         if let [first, user, rest @ ..] = line.arguments.as_slice()
-            && is_whole(first)
+            && has_arguments_inside(first)
             && user.text.starts_with(|c: char| c.is_alphabetic() || c == '_')
         {
             self.no_block(line);
@@ -51,7 +51,7 @@ impl Lower<'_> {
             let hint = "put the user in a `user` line, and arguments inside the quotes";
             self.report.warn(user.at, message, hint);
             let who = (user.text.clone(), rest.first().map(|group| group.text.clone()));
-            return (self.startable(first.unescaped(), first.at), Some(who));
+            return (self.runnable_command(first.unescaped(), first.at), Some(who));
         }
         (self.command(line).unwrap_or_default(), None)
     }
@@ -64,7 +64,7 @@ impl Lower<'_> {
         let mut command = first.unescaped();
         match line.arguments.get(1) {
             None => {}
-            Some(extra) if is_whole(first) => {
+            Some(extra) if has_arguments_inside(first) => {
                 let message = "the text after the quoted command is ignored, as in keepalived";
                 self.report.warn(extra.at, message, QUOTES);
             }
@@ -78,12 +78,12 @@ impl Lower<'_> {
                     shell_join(&line.arguments.iter().map(Word::unescaped).collect::<Vec<_>>());
             }
         }
-        Some(self.startable(command, first.at))
+        Some(self.runnable_command(command, first.at))
     }
 
     /// Rewrites two forms of command that only keepalived accepts: `</dev/tcp/...` and a relative
     /// path.
-    fn startable(&mut self, command: String, at: Pos) -> String {
+    fn runnable_command(&mut self, command: String, at: Pos) -> String {
         let program = command.split_whitespace().next().unwrap_or_default();
         let is_relative = program.contains('/')
             && program.starts_with(|c: char| c == '.' || c.is_ascii_alphanumeric());
@@ -102,7 +102,7 @@ impl Lower<'_> {
     }
 
     /// Makes a script that runs as `who`. Records the position of the first script without a user.
-    pub(super) fn script(&mut self, command: String, who: Option<Who>, at: Pos) -> Script {
+    pub(super) fn script(&mut self, command: String, who: Option<RunAs>, at: Pos) -> Script {
         if who.is_none() {
             self.without_user.get_or_insert(at);
         }
@@ -112,6 +112,6 @@ impl Lower<'_> {
 }
 
 /// Whether the word is a command together with its arguments.
-fn is_whole(word: &Word) -> bool {
+fn has_arguments_inside(word: &Word) -> bool {
     word.quoted || word.unescaped().contains(' ')
 }

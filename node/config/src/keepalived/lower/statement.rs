@@ -174,7 +174,7 @@ impl Lower<'_> {
 
     /// The lines of a block that keepalived uses. Drops unknown keywords, and repeats of a keyword
     /// for which keepalived keeps the first line. Warns about repeated keywords.
-    pub(super) fn counted<'s>(
+    pub(super) fn effective_lines<'s>(
         &mut self,
         block: Block,
         lines: &'s [Statement],
@@ -187,10 +187,10 @@ impl Lower<'_> {
             if block != Block::Checker && keywords::find(block, name).is_none() {
                 return false;
             }
-            if !keywords::is_served(name) || seen.insert(name) {
+            if !keywords::is_supported(name) || seen.insert(name) {
                 return true;
             }
-            if keywords::first_counts(block, name) {
+            if keywords::keeps_first(block, name) {
                 self.warn_repeated(statement, statement.name(), "first");
                 return false;
             }

@@ -25,10 +25,10 @@ impl Lower<'_> {
         lines: &[Statement],
         places: &mut Positions,
     ) -> Option<LoweredSyncGroup> {
-        self.unserved(Block::SyncGroup, lines);
+        self.warn_unsupported(Block::SyncGroup, lines);
         let mut lowered = LoweredSyncGroup::default();
         let group = &mut lowered.group;
-        for line in self.counted(Block::SyncGroup, lines) {
+        for line in self.effective_lines(Block::SyncGroup, lines) {
             if line.name() == "sync_group_tracking_weight" {
                 lowered.tracking_weight = true;
             } else if line.name() == "group" {

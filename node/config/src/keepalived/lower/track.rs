@@ -18,13 +18,13 @@ impl Lower<'_> {
         lines: &[Statement],
         places: &mut Positions,
     ) -> Option<TrackScript> {
-        self.unserved(Block::Script, lines);
+        self.warn_unsupported(Block::Script, lines);
         let unread = Script { command: String::new(), user: None, group: None };
         let mut script = TrackScript::new(unread);
         let (mut user, mut after_command) = (None, None);
         let times = timer(*INTERVAL_MS.start(), *INTERVAL_MS.end());
         let seconds = "0.001 to 86400 seconds";
-        for line in self.counted(Block::Script, lines) {
+        for line in self.effective_lines(Block::Script, lines) {
             match line.name() {
                 "script" => (script.script.command, after_command) = self.tracked_command(line),
                 "interval" | "rise" | "fall" if self.is_zero_for_one(line) => {}
@@ -68,9 +68,9 @@ impl Lower<'_> {
         lines: &[Statement],
         places: &mut Positions,
     ) -> Option<TrackProcess> {
-        self.unserved(Block::TrackProcess, lines);
+        self.warn_unsupported(Block::TrackProcess, lines);
         let mut process = TrackProcess::new("");
-        for line in self.counted(Block::TrackProcess, lines) {
+        for line in self.effective_lines(Block::TrackProcess, lines) {
             match line.name() {
                 "process" => {
                     self.no_block(line);
@@ -134,10 +134,10 @@ impl Lower<'_> {
         lines: &[Statement],
         places: &mut Positions,
     ) -> Option<TrackFile> {
-        self.unserved(Block::TrackFile, lines);
+        self.warn_unsupported(Block::TrackFile, lines);
         let weight = Weight::default();
         let mut file = TrackFile { file: String::new(), weight, init: None, overwrite: false };
-        for line in self.counted(Block::TrackFile, lines) {
+        for line in self.effective_lines(Block::TrackFile, lines) {
             match line.name() {
                 "file" => file.file = self.text(line).unwrap_or_default(),
                 "weight" => file.weight = self.weight_line(line, Tracked::File),
@@ -257,7 +257,7 @@ impl Lower<'_> {
     fn weight(&mut self, words: &[Word], kind: Tracked) -> Weight {
         let mut weight = Weight::default();
         let mut words = words.iter();
-        let most = kind.most();
+        let most = kind.max_weight();
         while let Some(word) = words.next() {
             match word.text.as_str() {
                 "weight" => {

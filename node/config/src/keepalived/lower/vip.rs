@@ -59,7 +59,7 @@ pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
 }
 
 /// Warns about an instance without VIPs, which may be caused by an empty include or a typo.
-pub(super) fn warn_of_none(lower: &mut Lower<'_>, router: &Router, lines: &[Statement]) {
+pub(super) fn warn_if_empty(lower: &mut Lower<'_>, router: &Router, lines: &[Statement]) {
     let is_meant = lines.iter().any(|line| line.name() == "no_virtual_ipaddress");
     if router.addresses.is_empty() && router.excluded.is_empty() && !router.broken && !is_meant {
         let hint = "add virtual_ipaddress, or no_virtual_ipaddress if it needs none";
@@ -100,7 +100,7 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
                 if WITH_VALUE.contains(&option) {
                     words.next();
                 }
-                unserved(lower, word);
+                warn_unsupported(lower, word);
             }
         }
     }
@@ -192,7 +192,7 @@ fn scope(lower: &mut Lower<'_>, option: &Word, value: Option<&Word>) -> Scope {
     })
 }
 
-fn unserved(lower: &mut Lower<'_>, word: &Word) {
+fn warn_unsupported(lower: &mut Lower<'_>, word: &Word) {
     let name = &word.text;
     match keywords::find(Block::VirtualAddress, name) {
         Some(known) => lower.report.warn(word.at, known.warning(), ""),

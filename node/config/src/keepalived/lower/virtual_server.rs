@@ -40,9 +40,9 @@ impl Lower<'_> {
             servers.iter().flat_map(|server| server.block.iter().flatten()).collect();
         let reals = inside.iter().filter(|line| line.name() == "real_server");
         let reals: Vec<&Statement> = reals.flat_map(|real| real.block.iter().flatten()).collect();
-        self.unserved(Block::VirtualServer, inside);
-        self.unserved(Block::RealServer, reals.iter().copied());
-        self.unserved_checks(&reals);
+        self.warn_unsupported(Block::VirtualServer, inside);
+        self.warn_unsupported(Block::RealServer, reals.iter().copied());
+        self.warn_unsupported_in_checks(&reals);
         let ports: Ports = file
             .groups
             .iter()
@@ -76,7 +76,7 @@ impl Lower<'_> {
         let errors = self.report.errors;
         let service = self.service(statement)?;
         let block = self.block(statement)?;
-        let block = self.counted(Block::VirtualServer, block);
+        let block = self.effective_lines(Block::VirtualServer, block);
         let mut server = LoweredServer {
             at: statement.keyword.at,
             value: VirtualServer::new(service, Protocol::Udp),

@@ -60,7 +60,7 @@ impl Merge<'_> {
                 self.report.warn(at, message, "use a priority of at most 254");
             }
             if let Some(delay) = &router.preempt_delay_ms
-                && router.counted_delay() == 0
+                && router.effective_delay() == 0
                 && delay.value > 0
             {
                 let with = if router.is_master() { "state MASTER" } else { "nopreempt" };
@@ -72,9 +72,9 @@ impl Merge<'_> {
         sorted.sort_by_key(|router| std::cmp::Reverse(router.priority()));
         let top = sorted[0];
         instance.preempt = top.preempts();
-        instance.preempt_delay_ms = top.counted_delay();
+        instance.preempt_delay_ms = top.effective_delay();
         let differs = |other: &&&Router| {
-            other.preempts() != top.preempts() || other.counted_delay() != top.counted_delay()
+            other.preempts() != top.preempts() || other.effective_delay() != top.effective_delay()
         };
         if let Some(other) = sorted.iter().find(differs) {
             let (first, name) = (self.report.place(top.preemption_at()), &top.name);
@@ -172,7 +172,7 @@ impl Router {
     }
 
     /// keepalived ignores `preempt_delay` with `nopreempt` and with `state MASTER`.
-    fn counted_delay(&self) -> u32 {
+    fn effective_delay(&self) -> u32 {
         if !self.preempts() || self.is_master() {
             return 0;
         }

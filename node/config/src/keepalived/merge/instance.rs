@@ -112,9 +112,9 @@ impl Merge<'_> {
         // The file that defines this instance may have a different `vrrp_version` than the first
         // file.
         if instance.family() == Family::Inet
-            && instance.version(&self.config.global) != first.spoken()
+            && instance.version(&self.config.global) != first.advert_version()
         {
-            instance.adverts.version = Some(first.spoken());
+            instance.adverts.version = Some(first.advert_version());
         }
         self.preemption(members, &mut instance);
         self.peers(members, &mut instance);
@@ -215,7 +215,7 @@ impl Merge<'_> {
                     );
                 }
                 Some((own, first_at)) if own != vip => {
-                    self.warn_first_counts("a VIP's prefix, label, brd or scope", *first_at, *at);
+                    self.warn_first_is_used("a VIP's prefix, label, brd or scope", *first_at, *at);
                 }
                 Some(_) => {}
             }
@@ -274,7 +274,7 @@ impl Member<'_> {
 
 impl Router {
     /// The version of this director's adverts.
-    fn spoken(&self) -> VrrpVersion {
+    fn advert_version(&self) -> VrrpVersion {
         if self.is_v3 { VrrpVersion::V3 } else { VrrpVersion::V2 }
     }
 

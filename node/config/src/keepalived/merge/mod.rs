@@ -148,7 +148,7 @@ impl Merge<'_> {
     fn report_difference(&mut self, key: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
         let name = keywords::of_toml_key(key);
         if !MUST_AGREE.contains(&key) {
-            return self.warn_first_counts(name, first, other);
+            return self.warn_first_is_used(name, first, other);
         }
         let place = self.report.place(first);
         // Do not quote a list or table: it would be shown as TOML, not in the file's syntax.
@@ -164,7 +164,7 @@ impl Merge<'_> {
         self.report.error(other, message, SAME);
     }
 
-    fn warn_first_counts(&mut self, what: &str, first: Pos, other: Pos) {
+    fn warn_first_is_used(&mut self, what: &str, first: Pos, other: Pos) {
         let place = self.report.place(first);
         let message = format!(
             "{what} differs from the value in {}, which is used for every director",

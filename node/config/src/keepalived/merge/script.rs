@@ -12,7 +12,7 @@ use crate::keepalived::report::{At, Pos};
 const DEFAULT_USER: &str = "keepalived_script";
 
 /// A user and a group. Without a user, each director uses [`DEFAULT_USER`], or else `nobody`.
-type Who<'a> = (Option<&'a str>, Option<&'a str>);
+type RunAs<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Merge<'_> {
     /// Decides which user runs the scripts that name no user. The files must agree on this user,
@@ -136,7 +136,7 @@ impl Merge<'_> {
 }
 
 /// Formats a user and group so that equivalent privileges give equal text.
-fn shown(who: &Who<'_>) -> String {
+fn shown(who: &RunAs<'_>) -> String {
     match *who {
         (None, _) => format!("{DEFAULT_USER} or nobody"),
         (Some(user), None) | (Some(user @ "root"), Some("root")) => user.to_owned(),

@@ -11,7 +11,8 @@ use crate::keepalived::report::Report;
 
 /// The notify scripts that are called the same way for a sync group and for its members. `notify`
 /// is excluded, because its arguments name the group or instance.
-const ALIKE: [&str; 4] = ["notify_master", "notify_backup", "notify_fault", "notify_stop"];
+const MOVABLE_SCRIPTS: [&str; 4] =
+    ["notify_master", "notify_backup", "notify_fault", "notify_stop"];
 
 /// Moves a sync group's notify script that differs between the files to a member instance that has
 /// no such script. An instance can have a different script per director, and members change state
@@ -28,7 +29,8 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
         routers.push(first_indices(file.routers.iter().map(|router| router.name.clone())));
     }
     let keys = Notify::default().scripts().map(|(key, _)| key);
-    for (slot, key) in keys.into_iter().enumerate().filter(|(_, key)| ALIKE.contains(key)) {
+    for (slot, key) in keys.into_iter().enumerate().filter(|(_, key)| MOVABLE_SCRIPTS.contains(key))
+    {
         for (name, copies) in &groups {
             let mut all = copies.iter().map(|(file, index)| &files[*file].1.sync_groups[*index]);
             let Some(first) = all.next() else { continue };

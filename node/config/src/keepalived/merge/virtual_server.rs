@@ -83,8 +83,8 @@ impl Merge<'_> {
         if self.config.instances.len() < 2 {
             return;
         }
-        let matches = document::entrances(&self.config, server);
-        let owner_of_each = self.config.homes().of_entrances(server, &matches);
+        let matches = document::service_matches(&self.config, server);
+        let owner_of_each = self.config.vip_index().of_matches(server, &matches);
         let owners: BTreeSet<&str> = owner_of_each.iter().copied().flatten().collect();
         if owner_of_each.iter().all(Option::is_some) || owners.len() > 1 {
             return;

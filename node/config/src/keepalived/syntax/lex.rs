@@ -78,7 +78,7 @@ impl<'a> Lines<'a> {
         let located = line.chars().zip(1..).map(|(c, column)| Char { c, at: Pos { column, ..at } });
         let mut chars = uncommented(located, report);
         if chars.len() <= MAX_CHARS {
-            chars = pasted::mended(chars, &mut self.warned, report);
+            chars = pasted::check_lookalikes(chars, &mut self.warned, report);
         }
         Some(Line { at, chars, blank: line.is_empty() })
     }

@@ -11,7 +11,7 @@ const FREE_TEXT: [&str; 3] = ["auth_pass", "router_id", "regex"];
 
 /// Reports lookalike characters, and replaces typographic quotes that are errors with ASCII quotes.
 /// `warned` has the characters that were already reported for this file.
-pub(super) fn mended(
+pub(super) fn check_lookalikes(
     mut line: Vec<Char>,
     warned: &mut BTreeSet<char>,
     report: &mut Report,

@@ -105,7 +105,7 @@ impl Writer<'_> {
         let defaults = checks::defaults(check.kind.clone(), check.delay_loop_ms);
         let own = check.delay_loop_ms;
         self.optional("delay_loop", (own != every).then(|| words::seconds(own)));
-        if Kind::of(&check.kind).is_of_network() {
+        if Kind::of(&check.kind).uses_network() {
             let timeout = check.connect_timeout_ms;
             let given = timeout != defaults.connect_timeout_ms;
             self.optional("connect_timeout", given.then(|| words::seconds(timeout)));

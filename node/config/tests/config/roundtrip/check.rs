@@ -11,14 +11,14 @@ use leasehold_model::{
 use super::draw::Draw;
 use super::valid::{byte, script};
 
-pub(super) struct Around<'a> {
+pub(super) struct Context<'a> {
     pub(super) config: &'a Config,
     /// The real server's address.
     pub(super) address: SocketAddr,
     pub(super) family: Family,
 }
 
-impl Around<'_> {
+impl Context<'_> {
     fn other(&self, draw: &mut Draw) -> SocketAddr {
         let last = byte(draw);
         let ip: IpAddr = match self.family {
@@ -42,7 +42,7 @@ impl Around<'_> {
     }
 }
 
-pub(super) fn check(draw: &mut Draw, around: &Around<'_>) -> Check {
+pub(super) fn check(draw: &mut Draw, around: &Context<'_>) -> Check {
     let kind = kind(draw, around);
     let mut check = Check::new(kind);
     check.delay_loop_ms = draw.pick(&[60_000, 60_000, 5000, 2500, 86_400_000]);
@@ -64,7 +64,7 @@ pub(super) fn check(draw: &mut Draw, around: &Around<'_>) -> Check {
     check
 }
 
-fn place(draw: &mut Draw, around: &Around<'_>, check: &mut Check) {
+fn place(draw: &mut Draw, around: &Context<'_>, check: &mut Check) {
     if matches!(&check.kind, CheckKind::Smtp(smtp) if !smtp.hosts.is_empty()) {
         return;
     }
@@ -93,7 +93,7 @@ pub(super) fn canonical(check: &mut Check, alpha: bool, host: Option<&String>) {
     }
 }
 
-fn kind(draw: &mut Draw, around: &Around<'_>) -> CheckKind {
+fn kind(draw: &mut Draw, around: &Context<'_>) -> CheckKind {
     match draw.number(0, 7) {
         0 => CheckKind::Tcp,
         1 => CheckKind::Ping,
@@ -170,7 +170,7 @@ fn url(draw: &mut Draw) -> Url {
     }
 }
 
-fn smtp(draw: &mut Draw, around: &Around<'_>) -> SmtpCheck {
+fn smtp(draw: &mut Draw, around: &Context<'_>) -> SmtpCheck {
     let hosts = match draw.rarely(3) || around.address.port() == 0 {
         true => draw.number(2, 3),
         false => 0,

@@ -8,7 +8,7 @@ use leasehold_model::{
     VirtualServer, VirtualServerGroup,
 };
 
-use super::check::{self, Around};
+use super::check::{self, Context};
 use super::draw::Draw;
 use super::valid::{byte, script};
 
@@ -202,7 +202,7 @@ fn reals(
         real.notify_up = draw.some(script);
         real.notify_down = draw.some(script);
         real.smtp_alert = draw.some(Draw::flag);
-        let around = Around { config, address, family };
+        let around = Context { config, address, family };
         real.checks = draw.list(3, |draw, _| check::check(draw, &around));
         real
     });

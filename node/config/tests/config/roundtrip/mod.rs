@@ -39,7 +39,7 @@ proptest! {
     fn a_document_round_trips_through_keepalived(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {
-        there_and_back(&valid::config(&mut Draw::new(choices)));
+        assert_round_trip(&valid::config(&mut Draw::new(choices)));
     }
 
     /// Making the per-director settings explicit does not change the settings that a director gets.
@@ -86,7 +86,7 @@ fn every_case_round_trips_through_keepalived() {
         {
             let text = fs::read_to_string(&file).unwrap();
             let (config, _) = document::parse_toml(&file.display().to_string(), &text);
-            there_and_back(&config.unwrap());
+            assert_round_trip(&config.unwrap());
             count += 1;
         }
     }
@@ -138,7 +138,7 @@ fn nodes(config: &Config) -> Vec<String> {
 
 /// Exports every director's keepalived.conf and imports the files again. The result must equal the
 /// original, except for the settings that the export reported as omitted.
-fn there_and_back(config: &Config) {
+fn assert_round_trip(config: &Config) {
     is_valid(config);
     let nodes = nodes(config);
     let mut expected = expressible::spelled_out(config, &nodes);

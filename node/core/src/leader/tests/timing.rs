@@ -1,14 +1,14 @@
 //! Tests of timing changes, and of the quorum rounds that an idle leader skips.
 
 use leasehold_raft_core::lease::Profile;
-use leasehold_raft_core::state::Choice;
+use leasehold_raft_core::state::TimingSource;
 
 use super::*;
 
 impl Site {
     fn retime(&mut self, to: Profile) {
         let [from, to] = [Profile::Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
-        self.commit(Command::Retime { from, to, choice: Choice::Manual });
+        self.commit(Command::Retime { from, to, choice: TimingSource::Manual });
     }
 
     fn is_shortened(&self) -> bool {

@@ -16,7 +16,7 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse};
 use tonic::{Response, Status};
 
 use super::commit::Proposal;
-use super::history::HISTORY_ELSE;
+use super::history::LOCAL_HISTORY_HINT;
 use super::{parse, validate};
 use crate::api::grpc::control::ControlService;
 
@@ -43,7 +43,7 @@ impl ControlService {
         // Only the leader has the directors' reports, which validation needs. A dry run commits
         // nothing, so it needs a confirmed leader: a leader that is cut off has stale state.
         let leader = if request.dry_run {
-            self.proven_leader(HISTORY_ELSE).await?
+            self.confirmed_leader(LOCAL_HISTORY_HINT).await?
         } else {
             self.leader().await?
         };

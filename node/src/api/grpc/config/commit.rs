@@ -16,7 +16,7 @@ use tonic::{Response, Status};
 use super::apply::Attempt;
 use super::checks::disk_space;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{conflict, heard};
+use crate::api::grpc::errors::{check_proposal, conflict};
 
 /// A validated configuration, and the details to record with it.
 pub(super) struct Proposal {
@@ -47,8 +47,9 @@ impl ControlService {
         let shared = self.writers.read().await;
         let answer = self.prepare_response(&config)?;
         let changes_instances = config.instances != self.state().config.instances;
-        let command = Command::whole(config, if_revision, Note { author, message, bytes: 0 });
-        let attempt = complete_response(answer, &heard(self.raft.propose(command).await)?.outcome);
+        let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
+        let attempt =
+            complete_response(answer, &check_proposal(self.raft.propose(command).await)?.outcome);
         drop(shared);
         self.warn_of_other_clusters(attempt, changes_instances).await
     }
@@ -65,7 +66,7 @@ impl ControlService {
         let ConfigLock { base, exclusive } = lock;
         let Proposal { config, if_revision, author, message } = proposal;
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
-            return Err(conflict(expected, base.revision, base.in_force().origin));
+            return Err(conflict(expected, base.revision, base.current_revision().origin));
         }
         let answer = self.prepare_response(&config)?;
         let changes_instances = config.instances != base.config.instances;
@@ -73,7 +74,7 @@ impl ControlService {
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };
-            let proposed = raft.revise(base, config, note, || !sender.is_closed()).await;
+            let proposed = raft.propose_config(base, config, note, || !sender.is_closed()).await;
             drop(exclusive);
             drop(sender.send(proposed));
         });
@@ -84,7 +85,7 @@ impl ControlService {
                 Ok(None)
             }
             proposed => {
-                let attempt = complete_response(answer, &heard(proposed)?.outcome);
+                let attempt = complete_response(answer, &check_proposal(proposed)?.outcome);
                 self.warn_of_other_clusters(attempt, changes_instances).await
             }
         }

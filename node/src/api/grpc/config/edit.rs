@@ -1,7 +1,7 @@
 //! Runs an editing command on the leader, so that only its arguments cross the network.
 
 use leasehold_model::Config;
-use leasehold_node_config::edit::{Edit, Edited, Noun, Verb, Word};
+use leasehold_node_config::edit::{Argument, Edit, Edited, Noun, Verb};
 use leasehold_proto::control::{ApplyResponse, EditRequest, edit_request};
 use tonic::Status;
 
@@ -16,11 +16,11 @@ impl ControlService {
     pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
         if let Some(mut leader) = self.leader().await? {
             let answer = leader.edit(request.clone()).await;
-            return reply::either(request.dry_run, answer, "history").map(Some);
+            return reply::change_or_dry_run(request.dry_run, answer, "history").map(Some);
         }
         let Some(lock) = self.lock_config().await else { return Ok(None) };
         let before = &lock.base.config;
-        let edited = edited(request, before)?;
+        let edited = apply_edit(request, before)?;
         let message = request.message.as_ref().unwrap_or(&edited.done).clone();
         validate::message(&message)?;
         let config = edited.config.clone();
@@ -36,13 +36,13 @@ impl ControlService {
         } else {
             self.commit_locked(lock, proposal).await?
         };
-        Ok(answer.map(|answer| answer.map(|answer| with_words(answer, edited))))
+        Ok(answer.map(|answer| answer.map(|answer| with_summary(answer, edited))))
     }
 }
 
 /// Applies the editing command to `before`. The error has one line per fault.
-pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, Status> {
-    let edited = read(request)?.of_config(before);
+pub(crate) fn apply_edit(request: &EditRequest, before: &Config) -> Result<Edited, Status> {
+    let edited = parse_edit(request)?.apply(before);
     let edited = edited.map_err(|faults| invalid(&faults.0))?;
     if edited.config.instances.is_empty() && !before.instances.is_empty() && !request.allow_empty {
         return Err(Status::invalid_argument(
@@ -53,13 +53,13 @@ pub(crate) fn edited(request: &EditRequest, before: &Config) -> Result<Edited, S
 }
 
 /// Adds the editing command's summary and warnings to the response.
-pub(crate) fn with_words(mut answer: ApplyResponse, edited: Edited) -> ApplyResponse {
+pub(crate) fn with_summary(mut answer: ApplyResponse, edited: Edited) -> ApplyResponse {
     answer.warnings.extend(edited.warnings.iter().map(|warning| format!("warning: {warning}")));
     ApplyResponse { summary: edited.done, ..answer }
 }
 
 /// Parses the editing command and its arguments, without reading the configuration.
-pub(crate) fn read(request: &EditRequest) -> Result<Edit, Status> {
+pub(crate) fn parse_edit(request: &EditRequest) -> Result<Edit, Status> {
     let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
     let unknown = || {
         Status::invalid_argument(format!(
@@ -81,9 +81,9 @@ pub(crate) fn read(request: &EditRequest) -> Result<Edit, Status> {
         _ => return Err(unknown()),
     };
     let word = |edit_request::Word { option, value }| match option {
-        Some(long) => Word::Flag { long, value },
-        None => Word::Plain(value.unwrap_or_default()),
+        Some(long) => Argument::Flag { long, value },
+        None => Argument::Plain(value.unwrap_or_default()),
     };
-    let words: Vec<Word> = request.words.iter().cloned().map(word).collect();
+    let words: Vec<Argument> = request.words.iter().cloned().map(word).collect();
     Edit::of(noun, verb, &words).map_err(|why| Status::invalid_argument(why.to_string()))
 }

@@ -7,14 +7,15 @@ use leasehold_proto::control::{
     self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,
 };
 use leasehold_raft::network::Transport;
-use leasehold_raft::state::Revised;
+use leasehold_raft::state::RevisionView;
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::reply;
 
 /// The advice in the error message if no leader can be confirmed.
-pub(super) const HISTORY_ELSE: &str = "read this node's copy with `leasehold history --local`";
+pub(super) const LOCAL_HISTORY_HINT: &str =
+    "read this node's copy with `leasehold history --local`";
 
 impl ControlService {
     pub(crate) async fn read_document(
@@ -23,23 +24,23 @@ impl ControlService {
     ) -> Result<Response<ExportResponse>, Status> {
         if !request.local {
             let otherwise = "read this node's copy with `leasehold export --local`";
-            if let Some(mut leader) = self.proven_leader(otherwise).await?
+            if let Some(mut leader) = self.confirmed_leader(otherwise).await?
                 && !self.has_document(&mut leader, request.revision).await?
             {
-                return reply::question(leader.export(request).await);
+                return reply::read_only(leader.export(request).await);
             }
         }
         let state = self.state();
         let revised = match request.revision {
-            None => state.in_force(),
-            Some(asked) => {
-                state.revised(Revision(asked)).map_err(|why| Status::not_found(why.to_string()))?
-            }
+            None => state.current_revision(),
+            Some(asked) => state
+                .find_revision(Revision(asked))
+                .map_err(|why| Status::not_found(why.to_string()))?,
         };
         Ok(Response::new(ExportResponse {
             toml: document::to_toml(revised.config),
             revision: revised.revision.0,
-            origin: Some(told(&revised)),
+            origin: Some(to_proto(&revised)),
         }))
     }
 
@@ -51,14 +52,14 @@ impl ControlService {
         revision: Option<u64>,
     ) -> Result<bool, Status> {
         let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
-        let latest = reply::question(latest)?.into_inner().revisions;
+        let latest = reply::read_only(latest)?.into_inner().revisions;
         let latest = Revision(latest.first().map_or(0, |newest| newest.number));
         let mut state = self.raft.state();
         let arrived = state.wait_for(|state| state.revision >= latest);
         let Ok(Ok(state)) = tokio::time::timeout(self.raft.timing().ttl, arrived).await else {
             return Ok(false);
         };
-        Ok(revision.is_none_or(|asked| state.revised(Revision(asked)).is_ok()))
+        Ok(revision.is_none_or(|asked| state.find_revision(Revision(asked)).is_ok()))
     }
 
     pub(crate) async fn read_history(
@@ -66,16 +67,17 @@ impl ControlService {
         request: HistoryRequest,
     ) -> Result<Response<HistoryResponse>, Status> {
         if !request.local
-            && let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await?
+            && let Some(mut leader) = self.confirmed_leader(LOCAL_HISTORY_HINT).await?
         {
-            return reply::question(leader.history(request).await);
+            return reply::read_only(leader.history(request).await);
         }
         let limit = match request.limit {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
         let state = self.state();
-        let revisions = state.revisions().rev().take(limit).map(|revised| told(&revised)).collect();
+        let revisions =
+            state.revisions().rev().take(limit).map(|revised| to_proto(&revised)).collect();
         let incoming_percent = state.draft.as_ref().map(|draft| draft.percent.into());
         Ok(Response::new(HistoryResponse {
             revisions,
@@ -85,7 +87,7 @@ impl ControlService {
     }
 }
 
-pub(super) fn told(revised: &Revised<'_>) -> control::Revision {
+pub(super) fn to_proto(revised: &RevisionView<'_>) -> control::Revision {
     let number = revised.revision.0;
     let Some(origin) = revised.origin else {
         return control::Revision { number, ..control::Revision::default() };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId, Revision};
-use leasehold_node_core::leader::{Reports, Situation};
-use leasehold_node_core::plan::{self, Outlook, Plan};
+use leasehold_node_core::leader::{PlacementInput, Reports};
+use leasehold_node_core::plan::{self, ClusterView, Plan};
 use leasehold_proto::control::ApplyResponse;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, Entry, Outcome, State};
@@ -21,7 +21,7 @@ impl ControlService {
     pub(super) async fn plan(&self, proposal: Proposal) -> Attempt {
         let Proposal { config, if_revision, .. } = proposal;
         let term = self.raft.leadership().borrow().own_term();
-        self.hear_all().await;
+        self.wait_for_reports().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
         // Retry if the leadership changed meanwhile, because that discards the reports.
@@ -74,8 +74,8 @@ fn plan_on_copy(
         Some((name.to_owned(), lease.holder?))
     };
     let held: BTreeMap<_, _> = state.instances().filter_map(holder).collect();
-    let situation = Situation::new(&after, reports, |_, _| false);
+    let situation = PlacementInput::new(&after, reports, |_, _| false);
     let (directors, slots) = (situation.directors(), situation.slots());
-    let outlook = Outlook { directors: &directors, slots: &slots, leader, held: &held };
+    let outlook = ClusterView { directors: &directors, slots: &slots, leader, held: &held };
     Ok(Planned { plan: plan::plan(&state.config, &after.config, &outlook), changed })
 }

@@ -6,7 +6,7 @@ use tonic::Status;
 
 use super::apply::Attempt;
 use super::commit::Proposal;
-use super::history::HISTORY_ELSE;
+use super::history::LOCAL_HISTORY_HINT;
 use super::validate;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::reply;
@@ -15,13 +15,15 @@ impl ControlService {
     pub(crate) async fn try_rollback(&self, request: RollbackRequest) -> Attempt {
         validate::message(&request.message)?;
         // Forward to the leader: this node may not have received the revision yet.
-        if let Some(mut leader) = self.proven_leader(HISTORY_ELSE).await? {
+        if let Some(mut leader) = self.confirmed_leader(LOCAL_HISTORY_HINT).await? {
             let dry_run = request.dry_run;
-            return reply::either(dry_run, leader.rollback(request).await, "history").map(Some);
+            return reply::change_or_dry_run(dry_run, leader.rollback(request).await, "history")
+                .map(Some);
         }
         let asked = Revision(request.revision);
         let state = self.state();
-        let revised = state.revised(asked).map_err(|why| Status::not_found(why.to_string()))?;
+        let revised =
+            state.find_revision(asked).map_err(|why| Status::not_found(why.to_string()))?;
         let config = Config::clone(revised.config);
         if config.instances.is_empty() && !request.allow_empty {
             return Err(Status::failed_precondition(format!(

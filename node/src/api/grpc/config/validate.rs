@@ -62,7 +62,7 @@ impl ControlService {
     async fn validate_by_reports(&self, config: &Config) -> Option<String> {
         let needs_ipvs = backends::needs_ipvs(config);
         if needs_ipvs || config.instances.values().any(|instance| instance.shared) {
-            self.hear_all().await;
+            self.wait_for_reports().await;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
         let report = |node| reports.get(node).map(|report| &report.eligibility);

@@ -16,47 +16,47 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
-use super::history::told;
+use super::history::to_proto;
 
 /// The most watchers per node.
-pub(crate) const WATCHERS: usize = 64;
+pub(crate) const MAX_WATCHERS: usize = 64;
 
 /// The most messages queued for one watcher.
-const AHEAD: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 
 /// At shutdown, how long to wait for a slow watcher to accept the final error.
-const FAREWELL: Duration = Duration::from_millis(100);
+const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) type Events = ReceiverStream<Result<WatchResponse, Status>>;
 
 /// The state that all watch streams share.
 #[derive(Clone)]
-pub(crate) struct Watching {
+pub(crate) struct Watchers {
     pub(crate) state: watch::Receiver<Arc<State>>,
     /// True once the daemon has begun to stop.
-    pub(crate) ending: watch::Receiver<bool>,
-    pub(crate) seats: Arc<Semaphore>,
+    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
-impl Watching {
+impl Watchers {
     pub(crate) fn begin(&self, from: Revision) -> Result<Response<Events>, Status> {
-        let permit = self.seat()?;
-        let (sender, events) = mpsc::channel(AHEAD);
+        let permit = self.acquire_permit()?;
+        let (sender, events) = mpsc::channel(QUEUE_CAPACITY);
         let watcher = Watcher {
             state: self.state.clone(),
             sent: from,
             sender: sender.clone(),
             _permit: permit,
         };
-        tokio::spawn(until_stop(watcher.tell(), sender, self.ending.clone()));
+        tokio::spawn(until_stop(watcher.run(), sender, self.stopping.clone()));
         Ok(Response::new(ReceiverStream::new(events)))
     }
 
     /// Takes a permit for one stream. The caller holds it until the stream ends.
-    pub(crate) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.seats).try_acquire_owned().map_err(|_| {
+    pub(crate) fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "this node already has {WATCHERS} watching clients; connect to another member"
+                "this node already has {MAX_WATCHERS} watching clients; connect to another member"
             ))
         })
     }
@@ -77,7 +77,7 @@ pub(crate) async fn until_stop<T>(
     }
     let why = Status::unavailable("this node is stopping; connect to another member");
     // If the client is not reading, its stream ends without the error.
-    let _ = tokio::time::timeout(FAREWELL, client.send(Err(why))).await;
+    let _ = tokio::time::timeout(STOP_NOTICE_TIMEOUT, client.send(Err(why))).await;
 }
 
 struct Watcher {
@@ -89,7 +89,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn tell(mut self) {
+    async fn run(mut self) {
         loop {
             let state = Arc::clone(&self.state.borrow_and_update());
             let sent = self.sent;
@@ -130,7 +130,7 @@ fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
                 None => (dropped == Revision(0)).then_some(&nothing),
             };
             let changed = before.map(|before| changed(before, revised.config));
-            let what = Some(watch_response::What::Revision(told(&revised)));
+            let what = Some(watch_response::What::Revision(to_proto(&revised)));
             return Some((revised.revision, WatchResponse { what, changed }));
         }
         before = Some(&**revised.config);
@@ -158,18 +158,19 @@ mod tests {
 
     use super::*;
 
-    struct Desk {
+    struct Fixture {
         state: State,
         publish: watch::Sender<Arc<State>>,
         end: watch::Sender<bool>,
-        watching: Watching,
+        watching: Watchers,
     }
 
-    impl Desk {
+    impl Fixture {
         fn new() -> Self {
             let (publish, state) = watch::channel(Arc::default());
             let (end, ending) = watch::channel(false);
-            let watching = Watching { state, ending, seats: Arc::new(Semaphore::new(2)) };
+            let watching =
+                Watchers { state, stopping: ending, permits: Arc::new(Semaphore::new(2)) };
             Self { state: State::default(), publish, end, watching }
         }
 
@@ -191,7 +192,7 @@ mod tests {
         }
     }
 
-    async fn heard(events: &mut Events) -> String {
+    async fn next_message(events: &mut Events) -> String {
         let event = tokio::time::timeout(Duration::from_secs(5), events.next()).await;
         match event.expect("in time") {
             None => "the end".to_owned(),
@@ -219,52 +220,55 @@ mod tests {
 
     #[tokio::test]
     async fn history_is_sent_first_and_then_new_revisions() {
-        let mut fixture = Desk::new();
+        let mut fixture = Fixture::new();
         fixture.change("a", 1);
         fixture.change("b", 1);
         fixture.publish();
         let (mut all, mut late) = (fixture.watch(0), fixture.watch(2));
-        assert_eq!(heard(&mut all).await, "1 by client ops: Added instance a");
+        assert_eq!(next_message(&mut all).await, "1 by client ops: Added instance a");
         let second = "2 by client ops: Removed instance a, Added instance b";
-        assert_eq!(heard(&mut all).await, second);
+        assert_eq!(next_message(&mut all).await, second);
         // Revisions that are published together still get one message each.
         fixture.change("c", 1);
         fixture.change("d", 1);
         fixture.publish();
         for number in ["3", "4"] {
-            assert!(heard(&mut all).await.starts_with(number));
-            assert!(heard(&mut late).await.starts_with(number));
+            assert!(next_message(&mut all).await.starts_with(number));
+            assert!(next_message(&mut late).await.starts_with(number));
         }
     }
 
     #[tokio::test]
     async fn dropped_revisions_are_reported_as_a_gap() {
-        let mut fixture = Desk::new();
+        let mut fixture = Fixture::new();
         let large = leasehold_raft::state::BYTES_KEPT;
         for name in ["a", "b", "c"] {
             fixture.change(name, large);
         }
         fixture.publish();
         let mut all = fixture.watch(0);
-        assert_eq!(heard(&mut all).await, "dropped up to 1");
-        assert_eq!(heard(&mut all).await, "2 by client ops: ?");
-        assert!(heard(&mut all).await.starts_with("3 by client ops: "));
+        assert_eq!(next_message(&mut all).await, "dropped up to 1");
+        assert_eq!(next_message(&mut all).await, "2 by client ops: ?");
+        assert!(next_message(&mut all).await.starts_with("3 by client ops: "));
         let mut knows = fixture.watch(1);
-        assert_eq!(heard(&mut knows).await, "2 by client ops: ?");
+        assert_eq!(next_message(&mut knows).await, "2 by client ops: ?");
     }
 
     #[tokio::test]
     async fn watchers_are_limited_and_notified_of_a_stop() {
-        let fixture = Desk::new();
+        let fixture = Fixture::new();
         let (mut first, second) = (fixture.watch(0), fixture.watch(0));
         let refused = fixture.watching.begin(Revision(0)).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop(second);
         // The dropped watcher's permit is released when its task notices the disconnect.
-        let free = fixture.watching.seats.acquire();
+        let free = fixture.watching.permits.acquire();
         drop(tokio::time::timeout(Duration::from_secs(5), free).await.expect("in time").unwrap());
         fixture.end.send_replace(true);
-        assert_eq!(heard(&mut first).await, "this node is stopping; connect to another member");
-        assert_eq!(heard(&mut first).await, "the end");
+        assert_eq!(
+            next_message(&mut first).await,
+            "this node is stopping; connect to another member"
+        );
+        assert_eq!(next_message(&mut first).await, "the end");
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::wait::LOOK_AGAIN;
+use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// How long a call waits for a leader: enough for an election, if there is a quorum.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ impl ControlService {
                 return Ok(None);
             }
             let why = match (now.leader, now.leader_address) {
-                (Some(node), Some(address)) => match self.peers.reach(node, &address).await {
+                (Some(node), Some(address)) => match self.peers.connect(node, &address).await {
                     Ok(client) => return Ok(Some(client)),
                     Err(error) => format!("the leader, node {node}, does not answer: {error}"),
                 },
@@ -37,14 +37,14 @@ impl ControlService {
                     self.view.no_quorum().map_or(why, |lost| format!("no quorum: {}", lost.voters));
                 return Err(Status::unavailable(why));
             }
-            let _ = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await;
         }
     }
 
     /// Like [`leader`](Self::leader), but returns `None` only after a quorum has confirmed that
     /// this node is the leader. Otherwise a newer leader might have committed changes that this
     /// node lacks.
-    pub(crate) async fn proven_leader(
+    pub(crate) async fn confirmed_leader(
         &self,
         otherwise: &str,
     ) -> Result<Option<ControlClient<Transport>>, Status> {
@@ -58,7 +58,7 @@ impl ControlService {
             let Err(error) = self.raft.confirm().await else { return Ok(None) };
             // `Follows` means that another node is the leader. `leadership` will name it shortly.
             let moved = matches!(error, NotLeader::Follows { .. });
-            let news = tokio::time::timeout(LOOK_AGAIN, leadership.changed()).await;
+            let news = tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await;
             let stays = news.is_err() && leadership.borrow().is_leader && !moved;
             if stays || Instant::now() >= until {
                 let why = format!("{error}; try again, or {otherwise}");

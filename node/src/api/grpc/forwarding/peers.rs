@@ -15,7 +15,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::api::grpc::transport::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 
 /// A connection is closed after this long without a response. The outcome of its calls is unknown.
-const SILENCE: Duration = Duration::from_secs(5);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of the health check, in addition to the connect timeout.
 const PROBED_WITHIN: Duration = Duration::from_secs(1);
@@ -28,19 +28,21 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(channels: Arc<dyn Channels>, raft: RaftNode) -> Arc<Self> {
         let connections = Connections::new(channels, |endpoint, connects_within| {
-            tuned(endpoint, SILENCE).connect_timeout(connects_within).timeout(LONGEST_CALL)
+            tuned(endpoint, KEEPALIVE_TIMEOUT)
+                .connect_timeout(connects_within)
+                .timeout(LONGEST_CALL)
         });
         Arc::new(Self { connections, raft })
     }
 
     /// Returns a client for `node`, after a successful health check. Without the check, a change
     /// could be sent to a dead leader, and its outcome would be unknown.
-    pub(crate) async fn reach(
+    pub(crate) async fn connect(
         &self,
         node: NodeId,
         address: &str,
     ) -> anyhow::Result<ControlClient<Transport>> {
-        let connects_within = self.raft.silence();
+        let connects_within = self.raft.connection_timeout();
         let transport = self.connections.to(node, address, connects_within)?;
         let mut health = HealthClient::new(transport.clone());
         let limit = PROBED_WITHIN + connects_within;

@@ -19,7 +19,7 @@ pub(crate) fn change<T>(answer: Result<T, Status>, check_with: &str) -> Result<T
 }
 
 /// Converts the result of a forwarded read-only call, which is safe to retry.
-pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
+pub(crate) fn read_only<T>(answer: Result<T, Status>) -> Result<T, Status> {
     answer.map_err(|status| match status.source() {
         None => status,
         // Do not invite a retry after a timeout: the client would wait just as long again.
@@ -31,12 +31,12 @@ pub(crate) fn question<T>(answer: Result<T, Status>) -> Result<T, Status> {
 }
 
 /// Converts the result of a forwarded change, which counts as read-only in a dry run.
-pub(crate) fn either<T>(
+pub(crate) fn change_or_dry_run<T>(
     dry_run: bool,
     answer: Result<T, Status>,
     check_with: &str,
 ) -> Result<T, Status> {
-    if dry_run { question(answer) } else { change(answer, check_with) }
+    if dry_run { read_only(answer) } else { change(answer, check_with) }
 }
 
 #[cfg(test)]
@@ -57,17 +57,23 @@ mod tests {
             "the connection failed (connection reset) and the change may have been made; check \
              `leasehold history` before you try again"
         );
-        let unanswered = question(broken()).unwrap_err();
+        let unanswered = read_only(broken()).unwrap_err();
         assert_eq!(unanswered.code(), Code::Unavailable);
         assert!(unanswered.message().contains("(connection reset)"), "{}", unanswered.message());
-        assert_eq!(either(true, broken(), "history").unwrap_err().code(), Code::Unavailable);
-        assert_eq!(either(false, broken(), "history").unwrap_err().code(), Code::DeadlineExceeded);
+        assert_eq!(
+            change_or_dry_run(true, broken(), "history").unwrap_err().code(),
+            Code::Unavailable
+        );
+        assert_eq!(
+            change_or_dry_run(false, broken(), "history").unwrap_err().code(),
+            Code::DeadlineExceeded
+        );
     }
 
     #[test]
     fn the_leaders_errors_pass_through() {
         let conflict = || Err::<(), _>(Status::aborted("a conflict"));
-        for refused in [change(conflict(), "history"), question(conflict())] {
+        for refused in [change(conflict(), "history"), read_only(conflict())] {
             let refused = refused.unwrap_err();
             assert_eq!((refused.code(), refused.message()), (Code::Aborted, "a conflict"));
         }

@@ -32,7 +32,7 @@ impl ControlService {
             answer =
                 leader.apply(self.pack_config(request, config, &State::default()).await?).await;
         }
-        reply::either(request.dry_run, answer, "history")
+        reply::change_or_dry_run(request.dry_run, answer, "history")
     }
 
     /// Builds the request for the leader. A small `config` goes into the request. For a large
@@ -77,7 +77,7 @@ impl ControlService {
         let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
         let config = match base {
             Revision(0) => Config::default().with(&changes),
-            _ => self.state().revised(base).ok().and_then(|base| base.config.with(&changes)),
+            _ => self.state().find_revision(base).ok().and_then(|base| base.config.with(&changes)),
         };
         config.ok_or_else(|| {
             Status::not_found(format!("revision {base} is not in the leader's history"))
@@ -86,7 +86,6 @@ impl ControlService {
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(value).map_err(|error| {
-        Status::internal(format!("encoding cannot parse the configuration: {error}"))
-    })
+    serde_json::to_vec(value)
+        .map_err(|error| Status::internal(format!("cannot encode the configuration: {error}")))
 }

@@ -19,14 +19,17 @@ impl ControlService {
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");
         }
-        let (command, message) = wanted(&request, &self.state())?;
+        let (command, message) = to_command(&request, &self.state())?;
         self.propose_for(&request.author, command).await?;
         Ok(done(message))
     }
 }
 
 /// The command to propose, and the message to show once it is committed.
-fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command, String), Status> {
+fn to_command(
+    request: &OverrideRealServerRequest,
+    state: &State,
+) -> Result<(Command, String), Status> {
     let word = match request.word() {
         Word::Enable => None,
         Word::Drain => Some(Override::Drain),
@@ -62,7 +65,7 @@ fn wanted(request: &OverrideRealServerRequest, state: &State) -> Result<(Command
             "{real_server} has no override; it follows the configuration and its health checks"
         ),
     };
-    if word.is_some() && !takes_any(&state.config, &overrides, &real_server) {
+    if word.is_some() && !any_accepts_connections(&state.config, &overrides, &real_server) {
         message += "; no real server of this virtual server takes new connections now";
     }
     Ok((Command::Override { real_server, word }, message))
@@ -75,7 +78,7 @@ pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
 }
 
 /// Whether any real server in the same virtual server as `name` still accepts new connections.
-fn takes_any(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
+fn any_accepts_connections(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
     server.real_servers.iter().any(|real| {
         match overrides.get(&RealName::new(server, real.address)) {
@@ -117,7 +120,7 @@ mod tests {
             weight,
             author: String::new(),
         };
-        wanted(&request, state)
+        to_command(&request, state)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done};
-use crate::api::grpc::errors::{named, no_instance};
+use crate::api::grpc::errors::{find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
@@ -25,9 +25,9 @@ impl ControlService {
         let MoveRequest { instance, to, author, .. } = request;
         let state = self.state();
         let group = movable(&state, &instance)?;
-        let node = named(&state, &to)?;
-        self.hear_all().await;
-        self.patiently(|_| self.view.can_hold(&instance, node)).await?;
+        let node = find_node(&state, &to)?;
+        self.wait_for_reports().await;
+        self.retry_check(|_| self.view.can_hold(&instance, node)).await?;
         self.propose_for(&author, Command::Pin { group, node }).await?;
         let there = |state: &Arc<State>| {
             state.leases.get(&group).is_some_and(|lease| lease.holder == Some(node))
@@ -38,7 +38,7 @@ impl ControlService {
                  cancel, run `leasehold unpin {instance}` or `leasehold drain {to}`"
             )
         };
-        self.wait(there, pending).await?;
+        self.wait_for_state(there, pending).await?;
         Ok(done(format!("{instance} is on {to}")))
     }
 
@@ -50,7 +50,7 @@ impl ControlService {
         let state = self.state();
         let group = movable(&state, &instance)?;
         let command = Command::Unpin { group };
-        if let Some(why) = state.not_understood(&command) {
+        if let Some(why) = state.unsupported_reason(&command) {
             return Err(Status::failed_precondition(why));
         }
         self.propose_for(&author, command).await?;
@@ -63,7 +63,7 @@ impl ControlService {
         author: &str,
     ) -> Result<Response<Done>, Status> {
         let DrainRequest { node: name, drain } = request;
-        let node = named(&self.state(), &name)?;
+        let node = find_node(&self.state(), &name)?;
         let entry = self.propose_for(author, Command::Drain { node, drained: drain }).await?;
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
@@ -75,7 +75,7 @@ impl ControlService {
         let why = || {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
-        self.wait(empty, why).await?;
+        self.wait_for_state(empty, why).await?;
         Ok(done(format!("{name} is drained; it holds no instances and will get none")))
     }
 }

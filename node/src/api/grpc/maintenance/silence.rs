@@ -28,7 +28,7 @@ impl ControlService {
         let until_unix_ms = unix_ms() + seconds * 1000;
         let silence = Silence { until_unix_ms, author: author.to_owned(), message };
         let command = Command::Silence((seconds > 0).then_some(silence));
-        if let Some(why) = self.state().not_understood(&command) {
+        if let Some(why) = self.state().unsupported_reason(&command) {
             return Err(Status::failed_precondition(why));
         }
         self.propose_for(author, command).await?;

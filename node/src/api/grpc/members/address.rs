@@ -10,14 +10,14 @@ use tonic::{Code, Response, Status};
 
 use crate::api::grpc::config::checks::addresses;
 use crate::api::grpc::control::{ControlService, done};
-use crate::api::grpc::errors::{heard, named};
+use crate::api::grpc::errors::{check_proposal, find_node};
 use crate::api::grpc::forwarding::reply;
 
 /// How long to wait for the log to record the new address.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The timeout for reaching a member at its old address.
-const HANDSHAKE: Duration = Duration::from_secs(1);
+const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error message for a `ChangeMember` request that specifies no change. Do not reword it: it is
 /// compared with the error that an older leader returns.
@@ -34,7 +34,7 @@ impl ControlService {
         let ChangeMemberRequest { node: name, address, .. } = &request;
         check_address(address).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let state = self.state();
-        let node = named(&state, name)?;
+        let node = find_node(&state, name)?;
         let taken = state.address_taken(node, address);
         if let Some(why) = taken.or_else(|| addresses::refuse_member(&state.config, address)) {
             return Err(Status::failed_precondition(why));
@@ -43,28 +43,28 @@ impl ControlService {
         // the version check is left to the state machine.
         let command = Command::Address { node, address: address.clone() };
         if self.raft.has_leader()
-            && let Some(why) = state.not_understood(&command)
+            && let Some(why) = state.unsupported_reason(&command)
         {
             return Err(Status::failed_precondition(why));
         }
         if node == self.raft.node() {
             let listening = self.view.address.listen(address.clone()).await;
             listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
-            return Ok(done(self.recorded(node, name, address).await));
+            return Ok(done(self.wait_until_recorded(node, name, address).await));
         }
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.change_member(request).await, "status")
                 .map_err(older_leader);
         }
-        if let Some(answer) = self.ask_itself(&state, node, &request).await {
+        if let Some(answer) = self.forward_to_member(&state, node, &request).await {
             return answer;
         }
-        heard(self.raft.propose(command).await)?;
+        check_proposal(self.raft.propose(command).await)?;
         Ok(done(format!("the other members now connect to {name} at {address}")))
     }
 
     /// Forwards the request to the member itself. `None` if it is unreachable at its old address.
-    async fn ask_itself(
+    async fn forward_to_member(
         &self,
         state: &State,
         node: NodeId,
@@ -72,13 +72,13 @@ impl ControlService {
     ) -> Option<Result<Response<Done>, Status>> {
         let member = state.members.get(&node)?;
         let reached =
-            tokio::time::timeout(HANDSHAKE, self.peers.reach(node, &member.address)).await;
+            tokio::time::timeout(REACH_TIMEOUT, self.peers.connect(node, &member.address)).await;
         let mut itself = reached.ok()?.ok()?;
         Some(reply::change(itself.change_member(request.clone()).await, "status"))
     }
 
     /// Waits for the log to record the address, and returns a message with the outcome.
-    async fn recorded(&self, node: NodeId, name: &str, address: &str) -> String {
+    async fn wait_until_recorded(&self, node: NodeId, name: &str, address: &str) -> String {
         let mut state = self.raft.state();
         let there = state.wait_for(|state| {
             state.members.get(&node).is_some_and(|member| member.address == address)

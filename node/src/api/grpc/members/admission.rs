@@ -7,7 +7,7 @@ use leasehold_model::NodeId;
 use leasehold_proto::peer::admission_server::Admission;
 use leasehold_proto::peer::{JoinRequest, JoinResponse};
 use leasehold_raft::identity::{
-    Caller, Identity, KnownPeer, Refusals, SigningRequest, Token, answer_join, caller,
+    Caller, Identity, KnownPeer, RefusalLog, SigningRequest, Token, answer_join, caller,
     check_address, check_name,
 };
 use leasehold_raft::node::RaftNode;
@@ -16,21 +16,21 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use crate::api::grpc::config::checks::addresses;
-use crate::api::grpc::errors::heard;
+use crate::api::grpc::errors::check_proposal;
 
 pub(crate) struct AdmissionService {
     pub(crate) raft: RaftNode,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) refusals: Refusals,
-    pub(crate) at_once: Semaphore,
+    pub(crate) refusals: RefusalLog,
+    pub(crate) join_permits: Semaphore,
 }
 
 /// The most concurrent joins. A join with an unknown token holds its slot for `TOKEN_TIMEOUT`, but
 /// costs this node almost nothing.
-pub(crate) const AT_ONCE: usize = 16;
+pub(crate) const MAX_CONCURRENT_JOINS: usize = 16;
 
 /// How long to wait for a token just created on another node to be replicated here.
-const KNOWN_WITHIN: Duration = Duration::from_secs(1);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Admission for AdmissionService {
@@ -63,7 +63,7 @@ impl AdmissionService {
         self.identity.authority().map_err(|error| refused(&error))?;
         let busy =
             |_| Status::resource_exhausted("too many machines are joining at once; try again");
-        let _slot = self.at_once.try_acquire().map_err(busy)?;
+        let _slot = self.join_permits.try_acquire().map_err(busy)?;
         let token: Token = request.token.parse().map_err(|error| refused(&error))?;
         if token.ca() != self.identity.ca_fingerprint() {
             return Err(Status::failed_precondition("the token belongs to another cluster"));
@@ -75,14 +75,14 @@ impl AdmissionService {
             return Err(Status::failed_precondition(why));
         }
         let signing = SigningRequest::parse(&request.csr).map_err(|error| refused(&error))?;
-        self.expect(&token.secret_hash()).await?;
+        self.wait_for_token(&token.secret_hash()).await?;
         let JoinRequest { name, address, .. } = request;
         let command = Command::Admit {
             token_hash: token.secret_hash(),
             name: name.clone(),
             address: address.clone(),
         };
-        let proposed = heard(self.raft.propose(command).await)?;
+        let proposed = check_proposal(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, role } = proposed.outcome else {
             return Err(Status::internal("internal error: unexpected result of a join"));
         };
@@ -118,10 +118,10 @@ impl AdmissionService {
     }
 
     /// Waits for the token to appear in the state, so that an unknown token causes no log write.
-    async fn expect(&self, hash: &str) -> Result<(), Status> {
+    async fn wait_for_token(&self, hash: &str) -> Result<(), Status> {
         let mut state = self.raft.state();
         let known = state.wait_for(|state| state.tokens.contains_key(hash));
-        match tokio::time::timeout(KNOWN_WITHIN, known).await {
+        match tokio::time::timeout(TOKEN_TIMEOUT, known).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::failed_precondition("the token is unknown or was already used")),

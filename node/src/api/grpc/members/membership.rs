@@ -11,13 +11,13 @@ use tonic::{Response, Status};
 
 use super::address;
 use crate::api::grpc::control::{ControlService, done};
-use crate::api::grpc::errors::named;
+use crate::api::grpc::errors::find_node;
 use crate::api::grpc::forwarding::reply;
-use crate::api::grpc::wait::{DONE_WITHIN, LOOK_AGAIN};
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 use crate::member::membership;
 
 /// How long a member that is being removed may take to hand over its leases.
-const VACATED_WITHIN: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ControlService {
     pub(crate) async fn change_membership(
@@ -30,29 +30,29 @@ impl ControlService {
         let change = request.change();
         let (name, author) = (request.node.clone(), &request.author);
         let state = self.state();
-        let node = named(&state, &name)?;
+        let node = find_node(&state, &name)?;
         match change {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
-                self.membership(node, true).await?;
+                self.wait_for_voter_set(node, true).await?;
                 Ok(done(format!("{name} is now a voter")))
             }
             Change::Demote | Change::Remove if self.raft.node() == node => {
-                self.let_go(&name).await?;
+                self.hand_over_leadership(&name).await?;
                 let mut leader = self.leader().await?.ok_or_else(|| {
                     Status::aborted(format!("{name} was elected leader again; try again"))
                 })?;
                 reply::change(leader.change_member(request).await, "status")
             }
             Change::Demote => {
-                self.patiently(|asked| self.can_lose(node, asked)).await?;
+                self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
                 self.propose_for(author, Command::Vote { node, votes: false }).await?;
-                self.membership(node, false).await?;
+                self.wait_for_voter_set(node, false).await?;
                 Ok(done(format!("{name} is no longer a voter")))
             }
             Change::Remove => {
-                self.patiently(|asked| self.can_lose(node, asked)).await?;
-                let drained = self.vacate(node, author).await?;
+                self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
+                let drained = self.drain_before_removal(node, author).await?;
                 self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
                     let why = status.message();
                     let kept =
@@ -63,7 +63,7 @@ impl ControlService {
                         status
                     }
                 })?;
-                self.membership(node, false).await?;
+                self.wait_for_voter_set(node, false).await?;
                 Ok(done(format!(
                     "{name} was removed from the cluster; delete its data directory, which \
                      contains cluster keys"
@@ -76,7 +76,7 @@ impl ControlService {
     }
 
     /// Transfers the leadership to another voter, so that this node can be demoted or removed.
-    async fn let_go(&self, name: &str) -> Result<(), Status> {
+    async fn hand_over_leadership(&self, name: &str) -> Result<(), Status> {
         let node = self.raft.node();
         let mut leadership = self.raft.leadership();
         let Some(to) = self.raft.successor() else {
@@ -88,7 +88,7 @@ impl ControlService {
             ))
         })?;
         let elsewhere = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != node));
-        match tokio::time::timeout(DONE_WITHIN, elsewhere).await {
+        match tokio::time::timeout(COMPLETION_TIMEOUT, elsewhere).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Status::failed_precondition(format!(
                 "{name} is the leader, and no other voter took over the leadership"
@@ -98,11 +98,11 @@ impl ControlService {
 
     /// Fails if the cluster would have no quorum without `node`. Only members that replied during
     /// the last `since` count as up.
-    fn can_lose(&self, node: NodeId, since: Duration) -> Result<(), Status> {
+    fn check_quorum_without(&self, node: NodeId, since: Duration) -> Result<(), Status> {
         if !self.raft.members().voters.contains_key(&node) {
             return Ok(());
         }
-        match membership::needs(&self.raft, since, node) {
+        match membership::quorum_error(&self.raft, since, node) {
             Some(why) => Err(Status::failed_precondition(why)),
             None => Ok(()),
         }
@@ -110,7 +110,7 @@ impl ControlService {
 
     /// Drains `node`, so that other directors take its leases at once. After its removal they would
     /// have to wait for the leases to expire. Returns true if this call drained the node.
-    async fn vacate(&self, node: NodeId, author: &str) -> Result<bool, Status> {
+    async fn drain_before_removal(&self, node: NodeId, author: &str) -> Result<bool, Status> {
         let empty = |state: &Arc<State>| state.held_by(node).is_empty();
         if empty(&self.state()) {
             return Ok(false);
@@ -118,18 +118,18 @@ impl ControlService {
         self.propose_for(author, Command::Drain { node, drained: true }).await?;
         let mut state = self.raft.state();
         // Leases that remain after the timeout are those that no other director can take.
-        let _ = tokio::time::timeout(VACATED_WITHIN, state.wait_for(empty)).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, state.wait_for(empty)).await;
         Ok(true)
     }
 
     /// Waits until `node` is a Raft voter if `votes` is true, or is no voter if it is false.
-    async fn membership(&self, node: NodeId, votes: bool) -> Result<(), Status> {
+    async fn wait_for_voter_set(&self, node: NodeId, votes: bool) -> Result<(), Status> {
         let settled = async {
             while self.raft.members().voters.contains_key(&node) != votes {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let limit = membership::settled(&self.raft.timing()) + DONE_WITHIN;
+        let limit = membership::settle_time(&self.raft.timing()) + COMPLETION_TIMEOUT;
         tokio::time::timeout(limit, settled).await.map_err(|_| {
             Status::deadline_exceeded(
                 "the change is recorded, and will take effect when the member has caught up with \

@@ -8,7 +8,7 @@ use leasehold_raft::state::Command;
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::heard;
+use crate::api::grpc::errors::check_proposal;
 
 /// The longest lifetime of a join token: a week.
 const TOKEN_SECONDS_MAX: u64 = 604_800;
@@ -33,7 +33,7 @@ impl ControlService {
         let token = Token::new(self.ca);
         let hash = token.secret_hash();
         let expires_unix_ms = unix_ms().saturating_add(request.ttl_seconds.saturating_mul(1000));
-        heard(self.raft.propose(Command::AddToken { hash, role, expires_unix_ms }).await)?;
+        check_proposal(self.raft.propose(Command::AddToken { hash, role, expires_unix_ms }).await)?;
         Ok(Response::new(CreateTokenResponse { token: token.reveal() }))
     }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::Revision;
-use leasehold_node_core::events::{Filter, Outbox, known, tell, unseen};
+use leasehold_node_core::events::{Filter, Outbox, describe_event, known_events, unseen};
 use leasehold_proto::control::{EventsRequest, EventsResponse};
-use leasehold_raft::state::{Account, Cause, Event, State};
+use leasehold_raft::state::{Cause, Event, MoveDetails, State};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,13 +17,13 @@ use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::no_instance;
 
 /// The most messages queued for one client.
-const AHEAD: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 /// The minimum time between two checks for new events.
-const LOOKS_APART: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// With `follow`, how long a move event is held back until the leader adds its reason and outage.
-const ACCOUNT_WITHIN: Duration = Duration::from_secs(2);
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Answer = Result<EventsResponse, Status>;
 
@@ -42,11 +42,11 @@ impl ControlService {
         if !request.instance.is_empty() && Filter::new(&state, &request.instance).is_none() {
             return Err(no_instance(&state, &request.instance));
         }
-        let permit = self.watching.seat()?;
-        let (sender, stream) = mpsc::channel(AHEAD);
+        let permit = self.watching.acquire_permit()?;
+        let (sender, stream) = mpsc::channel(QUEUE_CAPACITY);
         let (state, outbox) = (self.raft.state(), self.view.outbox.clone());
         let reader = Reader { request, state, outbox, sender: sender.clone() };
-        let ending = self.watching.ending.clone();
+        let ending = self.watching.stopping.clone();
         tokio::spawn(async move {
             until_stop(reader.run(), sender, ending).await;
             drop(permit);
@@ -58,19 +58,19 @@ impl ControlService {
 impl Reader {
     /// Sends the events. Returns `None` if the client disconnects or the daemon stops.
     async fn run(mut self) -> Option<()> {
-        let (mut revision, mut seen) = self.look(Revision(0));
+        let (mut revision, mut seen) = self.poll(Revision(0));
         self.send(&seen).await?;
         while self.request.follow {
             tokio::select! {
                 changed = self.state.changed() => changed.ok()?,
                 changed = self.outbox.changed() => changed.ok()?,
             }
-            let until = Instant::now() + ACCOUNT_WITHIN;
+            let until = Instant::now() + DETAILS_TIMEOUT;
             loop {
-                tokio::time::sleep(LOOKS_APART).await;
-                let (latest, all) = self.look(revision);
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let (latest, all) = self.poll(revision);
                 let new = unseen(&all, &seen);
-                if Instant::now() >= until || !new.iter().any(|event| awaits_account(event)) {
+                if Instant::now() >= until || !new.iter().any(|event| awaits_details(event)) {
                     self.send(&new).await?;
                     (revision, seen) = (latest, all);
                     break;
@@ -82,10 +82,10 @@ impl Reader {
 
     /// Returns the current revision and the known events, omitting those for revisions up to
     /// `sent`.
-    fn look(&mut self, sent: Revision) -> (Revision, Vec<Arc<Event>>) {
+    fn poll(&mut self, sent: Revision) -> (Revision, Vec<Arc<Event>>) {
         let outbox = self.outbox.borrow_and_update().clone();
         let state = self.state.borrow_and_update().clone();
-        (state.revision, known(&state, &outbox, sent))
+        (state.revision, known_events(&state, &outbox, sent))
     }
 
     async fn send(&self, events: &[Arc<Event>]) -> Option<()> {
@@ -97,9 +97,9 @@ impl Reader {
         };
         for event in events.iter().filter(|event| event.at_unix_ms >= *since_unix_ms) {
             let answer = match &filter {
-                None => answer(event),
-                Some(filter) => match filter.pass(event) {
-                    Some(event) => answer(&event),
+                None => to_response(event),
+                Some(filter) => match filter.apply(event) {
+                    Some(event) => to_response(&event),
                     None => continue,
                 },
             };
@@ -109,13 +109,13 @@ impl Reader {
     }
 }
 
-fn awaits_account(event: &Event) -> bool {
+fn awaits_details(event: &Event) -> bool {
     event.as_move().is_some_and(|moved| moved.to.is_some() && moved.cause != Cause::Created)
-        && event.account == Account::default()
+        && event.account == MoveDetails::default()
 }
 
-fn answer(event: &Event) -> Answer {
-    let described = tell(event);
+fn to_response(event: &Event) -> Answer {
+    let described = describe_event(event);
     let json =
         serde_json::to_string(&described).map_err(|error| Status::internal(error.to_string()))?;
     Ok(EventsResponse { json, at_unix_ms: event.at_unix_ms, text: described.text })

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::leader::Situation;
-use leasehold_node_core::placement::Outlook;
+use leasehold_node_core::leader::PlacementInput;
+use leasehold_node_core::placement::FailoverPreview;
 use leasehold_proto::control::{OutlookRequest, OutlookResponse};
 use tonic::{Response, Status};
 
@@ -13,22 +13,24 @@ use crate::api::grpc::control::ControlService;
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 
 impl ControlService {
-    pub(crate) fn read_outlook(&self) -> Result<Response<OutlookResponse>, Status> {
-        let outlook =
-            self.own_outlook().ok_or_else(|| Status::unavailable("this node is not the leader"))?;
+    pub(crate) fn read_failover_preview(&self) -> Result<Response<OutlookResponse>, Status> {
+        let outlook = self
+            .compute_failover_preview()
+            .ok_or_else(|| Status::unavailable("this node is not the leader"))?;
         let json =
             serde_json::to_string(&outlook).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(OutlookResponse { json }))
     }
 
     /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
-    pub(crate) async fn fetch_outlook(&self) -> Option<Outlook> {
+    pub(crate) async fn fetch_failover_preview(&self) -> Option<FailoverPreview> {
         let leadership = self.raft.leadership().borrow().clone();
         if leadership.is_leader || !self.raft.has_leader() {
-            return self.own_outlook();
+            return self.compute_failover_preview();
         }
         let fetch = async {
-            let leader = self.peers.reach(leadership.leader?, leadership.leader_address.as_ref()?);
+            let leader =
+                self.peers.connect(leadership.leader?, leadership.leader_address.as_ref()?);
             // `Outlook` is the old name of `FailoverPreview`, and the only one that older leaders
             // know.
             let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
@@ -38,13 +40,13 @@ impl ControlService {
     }
 
     /// Computes the preview. `None` unless this node is the leader and has a quorum.
-    fn own_outlook(&self) -> Option<Outlook> {
+    fn compute_failover_preview(&self) -> Option<FailoverPreview> {
         let leads = self.raft.leadership().borrow().is_leader;
         if !leads || !self.raft.has_leader() {
             return None;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
-        let situation = Situation::new(&state, &reports, |_, _| false);
-        Some(Outlook::of(&situation.directors(), &situation.slots(), self.raft.node()))
+        let situation = PlacementInput::new(&state, &reports, |_, _| false);
+        Some(FailoverPreview::of(&situation.directors(), &situation.slots(), self.raft.node()))
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn refusal(error: &Error) -> String {
 /// The instance that each configured service belongs to.
 fn owners(config: &Config) -> BTreeMap<Key, &str> {
     let mut owners = BTreeMap::new();
-    let homes = config.homes();
+    let homes = config.vip_index();
     for server in &config.virtual_servers {
         for (entrance, instance) in homes.of_server(server) {
             if let Some(instance) = instance {

@@ -23,7 +23,7 @@ impl ControlService {
         if request.members_only {
             return Ok(Response::new(StatusResponse { json: self.view.members() }));
         }
-        let outlook = self.fetch_outlook().await;
+        let outlook = self.fetch_failover_preview().await;
         let json = self.view.status(outlook.as_ref());
         let json = json.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(StatusResponse { json }))
@@ -42,9 +42,9 @@ impl ControlService {
             )));
         }
         if let Some(mut leader) = leader? {
-            return reply::question(leader.explain(request).await);
+            return reply::read_only(leader.explain(request).await);
         }
-        self.hear_all().await;
+        self.wait_for_reports().await;
         let instance = request.instance;
         let (json, text) = self.view.explain(&instance).await?;
         Ok(Response::new(ExplainResponse { json, text }))

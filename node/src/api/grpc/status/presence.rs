@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_model::{GroupId, Instance, NodeId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::leader::Reports;
-use leasehold_node_core::placement::Prospect;
+use leasehold_node_core::placement::Successor;
 use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::view::View;
@@ -26,9 +26,9 @@ enum Source {
     /// The event journal, in which the leader records unreachable members.
     Journal,
     /// This node has no quorum, and polls each member. The set contains the unreachable members.
-    Asking(BTreeSet<NodeId>),
+    Polling(BTreeSet<NodeId>),
     /// No source: an election is under way, or a member's version is too old for the event journal.
-    Nothing,
+    Unknown,
 }
 
 impl View {
@@ -36,13 +36,13 @@ impl View {
         let state = self.raft.state().borrow().clone();
         let (no_quorum, leads) = (self.no_quorum(), self.raft.leadership().borrow().is_leader);
         let source = if no_quorum.is_some() {
-            Source::Asking(self.raft.silent_peers())
+            Source::Polling(self.raft.unreachable_peers())
         } else if leads {
             Source::Reports(self.governor.reports())
-        } else if self.raft.has_leader() && state.format_read() >= EVENTS {
+        } else if self.raft.has_leader() && state.common_format() >= EVENTS {
             Source::Journal
         } else {
-            Source::Nothing
+            Source::Unknown
         };
         Presence { state, no_quorum, node: self.node, source }
     }
@@ -62,8 +62,8 @@ impl Presence {
             Source::Journal => Some(
                 member.incarnation > 0 && !self.state.journal.absent.contains_key(&member.name),
             ),
-            Source::Asking(silent) => Some(!silent.contains(&node)),
-            Source::Nothing => None,
+            Source::Polling(silent) => Some(!silent.contains(&node)),
+            Source::Unknown => None,
         }
     }
 
@@ -74,7 +74,7 @@ impl Presence {
     }
 
     /// A member's `state` in the status document.
-    pub(super) fn word(&self, node: NodeId, member: &Member) -> &'static str {
+    pub(super) fn state_name(&self, node: NodeId, member: &Member) -> &'static str {
         let is_stopping = node != self.node
             && matches!(&self.source, Source::Reports(reports)
                 if reports.get(node).is_some_and(|report| report.eligibility.stopping));
@@ -116,7 +116,7 @@ impl Presence {
     }
 
     /// Why no director serves this lease; `None` if it is served.
-    pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Prospect>) -> Option<String> {
+    pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Successor>) -> Option<String> {
         if self.is_served(lease) {
             return None;
         }
@@ -125,11 +125,11 @@ impl Presence {
         }
         let lost = lease.holder.map(|node| format!("{} is unreachable", self.state.name_of(node)));
         let next = match prospect {
-            Some(Prospect::Next(next)) => format!("{next} is about to take over"),
-            Some(Prospect::Nobody(bars)) if bars.is_empty() => {
+            Some(Successor::Next(next)) => format!("{next} is about to take over"),
+            Some(Successor::Nobody(bars)) if bars.is_empty() => {
                 "there is no other director".to_owned()
             }
-            Some(Prospect::Nobody(bars)) => format!("no director is eligible ({bars})"),
+            Some(Successor::Nobody(bars)) => format!("no director is eligible ({bars})"),
             None => "the leader has not assigned a director; `leasehold explain` shows the reason"
                 .to_owned(),
         };

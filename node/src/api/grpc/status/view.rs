@@ -7,10 +7,10 @@ use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Down, Eligibility, GroupId, NodeId, Role};
 use leasehold_node_core::events::{NoQuorum, Outbox};
-use leasehold_node_core::leader::Situation;
+use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
-use leasehold_node_core::placement::{self, Outlook, Prospect};
-use leasehold_node_core::real_servers::{self, Witness};
+use leasehold_node_core::placement::{self, FailoverPreview, Successor};
+use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -54,7 +54,7 @@ pub(crate) struct View {
 struct Document<'a> {
     #[serde(flatten)]
     rest: Value,
-    virtual_servers: virtual_servers::Facts<'a>,
+    virtual_servers: virtual_servers::StatusInputs<'a>,
 }
 
 impl View {
@@ -72,22 +72,22 @@ impl View {
 
     /// The status document as JSON. Without a failover preview, the fields from the leader are
     /// empty.
-    pub(crate) fn status(&self, outlook: Option<&Outlook>) -> serde_json::Result<String> {
+    pub(crate) fn status(&self, outlook: Option<&FailoverPreview>) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
-        let witnesses = self.witnesses(state);
+        let witnesses = self.health_reports(state);
         // Copies, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
         let health = self.health.borrow().clone();
         let reasons = self.reasons.borrow().clone();
         let loads = self.loads.borrow().clone();
-        let virtual_servers = virtual_servers::Facts {
+        let virtual_servers = virtual_servers::StatusInputs {
             config: &state.config,
             overrides: &state.overrides,
             health: &health,
             reasons: &reasons,
             loads: &loads,
-            witnesses: &witnesses,
+            reports: &witnesses,
         };
         let mut rest = self.membership(&presence, &witnesses, outlook);
         rest["instances"] = self.instances(&presence, &vrrp, outlook).into();
@@ -98,20 +98,20 @@ impl View {
     /// The status document without instances and virtual servers.
     pub(super) fn members(&self) -> String {
         let presence = self.presence();
-        self.membership(&presence, &self.witnesses(&presence.state), None).to_string()
+        self.membership(&presence, &self.health_reports(&presence.state), None).to_string()
     }
 
     fn membership(
         &self,
         presence: &Presence,
-        witnesses: &[Witness<'_>],
-        outlook: Option<&Outlook>,
+        witnesses: &[DirectorReport<'_>],
+        outlook: Option<&FailoverPreview>,
     ) -> Value {
         let state = &presence.state;
         let leadership = self.raft.leadership().borrow().clone();
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
         let last_leader = last_leader.map(|member| &member.name);
-        let heard_ms = self.raft.leader_heard_ago().map(|ago| ago.as_millis());
+        let heard_ms = self.raft.since_leader_contact().map(|ago| ago.as_millis());
         let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
             json!({
                 "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
@@ -146,15 +146,15 @@ impl View {
     fn nodes(
         &self,
         presence: &Presence,
-        witnesses: &[Witness<'_>],
-        outlook: Option<&Outlook>,
+        witnesses: &[DirectorReport<'_>],
+        outlook: Option<&FailoverPreview>,
     ) -> Vec<Value> {
         let voters = self.raft.members().voters;
         let node = |(id, member): (&NodeId, &Member)| {
             json!({
                 "id": id, "name": member.name, "address": member.address,
                 "role": member.role, "voter": voters.contains_key(id),
-                "state": presence.word(*id, member), "absent": presence.absence(*id, member),
+                "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
                 "drained": member.drained,
                 "real_servers_down": down_count(witnesses, &member.name),
                 "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
@@ -167,11 +167,11 @@ impl View {
         &self,
         presence: &Presence,
         vrrp: &VrrpView,
-        outlook: Option<&Outlook>,
+        outlook: Option<&FailoverPreview>,
     ) -> Vec<Value> {
         let state = &presence.state;
         let mut tracking = self.tracking(state);
-        let prospects = outlook.map(Outlook::by_group).unwrap_or_default();
+        let prospects = outlook.map(FailoverPreview::by_group).unwrap_or_default();
         let instances = presence.instances().into_iter().map(|(name, group, instance, lease)| {
             let vips: Vec<_> =
                 instance.vips().map(|vip| format!("{}/{}", vip.address, vip.prefix)).collect();
@@ -191,8 +191,8 @@ impl View {
                 described["holders"] = json!(holders);
             }
             match prospect.filter(|_| !instance.shared) {
-                Some(Prospect::Next(next)) => described["next"] = json!(next),
-                Some(Prospect::Nobody(why)) => described["no_next"] = json!(why),
+                Some(Successor::Next(next)) => described["next"] = json!(next),
+                Some(Successor::Nobody(why)) => described["no_next"] = json!(why),
                 None => {}
             }
             described
@@ -220,7 +220,7 @@ impl View {
     }
 
     /// Each director's health check results. Only the leader has the results of other directors.
-    fn witnesses<'a>(&self, state: &'a State) -> Vec<Witness<'a>> {
+    fn health_reports<'a>(&self, state: &'a State) -> Vec<DirectorReport<'a>> {
         let reports = self.governor.reports();
         let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a Member)| {
@@ -229,7 +229,7 @@ impl View {
             } else {
                 reports.get(*id).and_then(|report| report.eligibility.down.clone())
             };
-            Witness { name: &member.name, down }
+            DirectorReport { name: &member.name, down }
         };
         directors.map(witness).collect()
     }
@@ -276,17 +276,18 @@ impl View {
             holder.and_then(|id| state.members.get(&id)).map(|member| member.name.as_str());
         let names: Vec<_> = state.all_groups().filter(|(_, id)| **id == group).collect();
         let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
-        real_servers::disagreements(&state.config, &self.witnesses(state), holder, served)
+        real_servers::disagreements(&state.config, &self.health_reports(state), holder, served)
     }
 
     /// Whether this node can reach the leader, while the leader's own requests do not arrive here.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
-        let reached = self.raft.is_told(leadership.term, self.raft.silence() * 2);
+        let reached =
+            self.raft.leader_sent_within(leadership.term, self.raft.connection_timeout() * 2);
         !leadership.is_leader && !reached && self.raft.has_leader()
     }
 
     /// Whether this leader has a report from every member.
-    pub(crate) fn hears_all(&self) -> bool {
+    pub(crate) fn has_all_reports(&self) -> bool {
         let reports = self.governor.reports();
         self.raft.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
     }
@@ -295,7 +296,7 @@ impl View {
     pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
         let state = self.raft.state().borrow().clone();
         let reports = self.governor.reports();
-        let situation = Situation::new(&state, &reports, |_, _| false);
+        let situation = PlacementInput::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());
         let director = directors.iter().position(|director| director.node == node);
         let slot = slots.iter().find(|slot| Some(slot.group) == state.group_named(instance));
@@ -314,7 +315,7 @@ impl View {
 }
 
 /// How many real servers fail the checks of the director `name`; `None` if this node has no report.
-fn down_count(witnesses: &[Witness<'_>], name: &str) -> Option<usize> {
+fn down_count(witnesses: &[DirectorReport<'_>], name: &str) -> Option<usize> {
     let down = witnesses.iter().find(|director| director.name == name)?.down.as_ref()?;
     Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))
 }

@@ -1,11 +1,11 @@
 //! The virtual servers of the status document.
 
-use leasehold_dataplane::checker::Standing;
+use leasehold_dataplane::checker::RealServerState;
 use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
     Config, Forward, Overrides, RealName, RealServer, Service, TunnelKind, VipIndex, VirtualServer,
 };
-use leasehold_node_core::real_servers::{Sight, Witness, sight};
+use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, health_of};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::director::health::summary::Reasons;
 use crate::director::services::Loads;
 
 /// The inputs for the status of virtual servers.
-pub(super) struct Facts<'a> {
+pub(super) struct StatusInputs<'a> {
     pub(super) config: &'a Config,
     pub(super) overrides: &'a Overrides,
     /// The results of this node's health checks.
@@ -21,14 +21,14 @@ pub(super) struct Facts<'a> {
     pub(super) reasons: &'a Reasons,
     pub(super) loads: &'a Loads,
     /// Each director's health check results, as far as this node has them.
-    pub(super) witnesses: &'a [Witness<'a>],
+    pub(super) reports: &'a [DirectorReport<'a>],
 }
 
 /// Serializes one virtual server at a time. A JSON tree of all servers would take ten times as much
 /// memory as the text.
-impl Serialize for Facts<'_> {
+impl Serialize for StatusInputs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let homes = self.config.homes();
+        let homes = self.config.vip_index();
         serializer.collect_seq(
             self.config
                 .virtual_servers
@@ -38,7 +38,7 @@ impl Serialize for Facts<'_> {
     }
 }
 
-fn server(facts: &Facts<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Value {
+fn server(facts: &StatusInputs<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Value {
     let entrances = homes.of_server(server);
     let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server.protocol)).collect();
     let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();
@@ -65,7 +65,7 @@ fn server(facts: &Facts<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Va
 }
 
 fn real_server(
-    facts: &Facts<'_>,
+    facts: &StatusInputs<'_>,
     server: &VirtualServer,
     real: &RealServer,
     load: Option<Load>,
@@ -75,20 +75,22 @@ fn real_server(
     let effective = facts.health.effective(server, real, facts.overrides);
     let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
     // With `ha_suspend`, only the holder runs the checks.
-    let witnesses = if server.ha_suspend { &[] } else { facts.witnesses };
+    let witnesses = if server.ha_suspend { &[] } else { facts.reports };
     for witness in witnesses {
-        match sight(witness.down.as_ref(), &name) {
-            Sight::Down(why) => down_for.push(json!({ "director": witness.name, "why": why })),
-            Sight::Up => up_for.push(witness.name),
-            Sight::Unknown => {}
+        match health_of(witness.down.as_ref(), &name) {
+            RealServerHealth::Down(why) => {
+                down_for.push(json!({ "director": witness.name, "why": why }))
+            }
+            RealServerHealth::Up => up_for.push(witness.name),
+            RealServerHealth::Unknown => {}
         }
     }
     json!({
         "address": real.address.to_string(),
         "weight": effective.weight,
         "configured_weight": real.weight,
-        "state": effective.standing.word(),
-        "why": facts.reasons.get(&name).filter(|_| effective.standing == Standing::Failed),
+        "state": effective.state.name(),
+        "why": facts.reasons.get(&name).filter(|_| effective.state == RealServerState::Failed),
         "override": word.map(|word| word.to_string()),
         "down_for": down_for,
         "up_for": up_for,

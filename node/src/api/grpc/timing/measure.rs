@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use leasehold_model::NodeId;
-use leasehold_node_core::survey::{Conditions, Survey};
+use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
 use leasehold_proto::control::{SurveyRequest, SurveyResponse};
 use leasehold_raft::state::Member;
 use serde_json::json;
@@ -21,29 +21,34 @@ const SYNCS_WITHIN: Duration = Duration::from_secs(2);
 const MEASURED_WITHIN: Duration = Duration::from_secs(8);
 
 impl ControlService {
-    pub(crate) async fn answer_survey(
+    pub(crate) async fn read_measurement(
         &self,
         request: SurveyRequest,
     ) -> Result<Response<SurveyResponse>, Status> {
         let survey = match request.local {
-            true => Survey { members: [(self.view.name.clone(), self.measure().await)].into() },
-            false => self.survey_all().await,
+            true => TimingMeasurement {
+                members: [(self.view.name.clone(), self.measure().await)].into(),
+            },
+            false => self.measure_all().await,
         };
-        let profile = survey.bears();
+        let profile = survey.recommended();
         // `bears` is the old name of `recommended`.
         let json = json!({ "recommended": profile, "bears": profile, "members": survey.members });
         Ok(Response::new(SurveyResponse { json: json.to_string() }))
     }
 
-    pub(super) async fn survey_all(&self) -> Survey {
+    pub(super) async fn measure_all(&self) -> TimingMeasurement {
         let ask = async |(node, member): (NodeId, Member)| {
             let conditions = match node == self.view.node {
                 true => self.measure().await,
-                false => timeout(MEASURED_WITHIN, self.ask(node, &member)).await.ok().flatten(),
+                false => timeout(MEASURED_WITHIN, self.measure_remote(node, &member))
+                    .await
+                    .ok()
+                    .flatten(),
             };
             (member.name, conditions)
         };
-        Survey { members: join_all(self.started().map(ask)).await.into_iter().collect() }
+        TimingMeasurement { members: join_all(self.started().map(ask)).await.into_iter().collect() }
     }
 
     /// The members that have started at least once. The rest cannot be measured.
@@ -51,21 +56,21 @@ impl ControlService {
         self.state().members.clone().into_iter().filter(|(_, member)| member.incarnation > 0)
     }
 
-    async fn ask(&self, node: NodeId, member: &Member) -> Option<Conditions> {
-        let mut client = self.peers.reach(node, &member.address).await.ok()?;
+    async fn measure_remote(&self, node: NodeId, member: &Member) -> Option<MemberMeasurement> {
+        let mut client = self.peers.connect(node, &member.address).await.ok()?;
         // `Survey` is the old name of `MeasureTiming`, and the only one that older members know.
         let answer = client.survey(SurveyRequest { local: true }).await.ok()?;
-        let survey: Survey = serde_json::from_str(&answer.get_ref().json).ok()?;
+        let survey: TimingMeasurement = serde_json::from_str(&answer.get_ref().json).ok()?;
         survey.members.into_values().next()?
     }
 
     /// Measures this node. Returns `None` if a disk sync fails.
-    async fn measure(&self) -> Option<Conditions> {
+    async fn measure(&self) -> Option<MemberMeasurement> {
         let others = self.started().filter(|(node, _)| *node != self.view.node);
         let round_trips = join_all(others.map(|(node, member)| self.round_trip(node, member)));
         let syncs = timeout(SYNCS_WITHIN, longest(|| self.disk.sync()));
         let (round_trips, sync) = join(round_trips, syncs).await;
-        Some(Conditions {
+        Some(MemberMeasurement {
             round_trips_us: round_trips.into_iter().collect(),
             sync_us: sync.unwrap_or(Some(micros(SYNCS_WITHIN)))?,
             late_us: micros(self.view.lateness.borrow().recent()),
@@ -74,7 +79,7 @@ impl ControlService {
     }
 
     async fn round_trip(&self, node: NodeId, member: Member) -> (String, Option<u64>) {
-        let reach = || self.peers.reach(node, &member.address);
+        let reach = || self.peers.connect(node, &member.address);
         // Do not time the first call, which may have to connect.
         let time = if reach().await.is_ok() { longest(reach).await } else { None };
         (member.name, time)

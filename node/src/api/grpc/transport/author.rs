@@ -10,7 +10,7 @@ use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 
 /// How long a user's name is cached.
-const KEPT: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// A cache of recent callers' user names. It stays small, as few users may open the control socket.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ impl Authors {
 
     fn known(&self, uid: u32, now: Instant) -> Option<String> {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
-        users.retain(|_, (since, _)| now.duration_since(*since) < KEPT);
+        users.retain(|_, (since, _)| now.duration_since(*since) < CACHE_TTL);
         users.get(&uid).map(|(_, name)| name.clone())
     }
 }
@@ -102,6 +102,6 @@ mod tests {
         let asked = Instant::now();
         assert_eq!(authors.known(0, asked).as_deref(), Some("uid 0 (root)"));
         assert_eq!(authors.known(4_000_000_000, asked), None);
-        assert_eq!(authors.known(0, asked + KEPT), None);
+        assert_eq!(authors.known(0, asked + CACHE_TTL), None);
     }
 }

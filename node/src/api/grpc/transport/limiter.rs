@@ -28,42 +28,42 @@ use super::handshakes::{HandshakeQueue, HandshakeStep};
 
 /// The most connections per certificate, and the most unauthenticated connections per source
 /// address. Automation may start hundreds of commands at once.
-const EACH: usize = 256;
+const MAX_PER_OWNER: usize = 256;
 /// The most unauthenticated connections in total.
-const STRANGERS: usize = 512;
+const MAX_UNAUTHENTICATED: usize = 512;
 /// How long a connection may stay unauthenticated. This is long enough for a join.
-const STRANGERS_STAY: Duration = Duration::from_secs(10);
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after `accept` fails, usually for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A connection's local and remote address, which together identify it.
-pub(crate) type Ends = (SocketAddr, SocketAddr);
+pub(crate) type Endpoints = (SocketAddr, SocketAddr);
 
 /// The table of open connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimiter {
-    table: Arc<Mutex<Inside>>,
-    strangers_stay: Duration,
-    turns: HandshakeQueue,
+    table: Arc<Mutex<Table>>,
+    authentication_timeout: Duration,
+    handshakes: HandshakeQueue,
 }
 
 #[derive(Debug, Default)]
-struct Inside {
-    seats: HashMap<Ends, Seat>,
+struct Table {
+    entries: HashMap<Endpoints, Entry>,
     next: u64,
 }
 
 #[derive(Debug)]
-struct Seat {
+struct Entry {
     /// The connection's number, in order of arrival.
     nth: u64,
-    owner: Whose,
+    owner: Owner,
     /// Dropping this closes the connection.
-    _stay: oneshot::Sender<()>,
+    _keep_open: oneshot::Sender<()>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Whose {
+enum Owner {
     Strangers(IpAddr),
     Known(Caller),
 }
@@ -71,16 +71,16 @@ enum Whose {
 /// A connection that counts against the limits until it is dropped.
 pub(crate) struct Permit {
     stream: TcpStream,
-    registration: Pass,
+    registration: Registration,
     /// The deadline for authenticating.
     deadline: Option<Pin<Box<Sleep>>>,
-    shown_out: bool,
-    turn: HandshakeStep,
+    closed: bool,
+    step: HandshakeStep,
 }
 
-struct Pass {
+struct Registration {
     limiter: ConnectionLimiter,
-    ends: Ends,
+    ends: Endpoints,
     nth: u64,
     evicted: oneshot::Receiver<()>,
 }
@@ -119,16 +119,16 @@ async fn accept(
         };
         // Without a local address, the connection is closed already.
         let Ok(ours) = stream.local_addr() else { continue };
-        let registration = limiter.let_in((ours, theirs));
-        let deadline = Some(Box::pin(tokio::time::sleep(limiter.strangers_stay)));
+        let registration = limiter.register((ours, theirs));
+        let deadline = Some(Box::pin(tokio::time::sleep(limiter.authentication_timeout)));
         // Nagle's algorithm would delay heartbeats. This fails only on a dying connection.
         let _ = stream.set_nodelay(true);
         let connection = Permit {
             stream,
             registration,
             deadline,
-            shown_out: false,
-            turn: HandshakeStep::default(),
+            closed: false,
+            step: HandshakeStep::default(),
         };
         if sender.send(Ok(connection)).await.is_err() {
             return;
@@ -140,57 +140,59 @@ impl Default for ConnectionLimiter {
     fn default() -> Self {
         Self {
             table: Arc::default(),
-            strangers_stay: STRANGERS_STAY,
-            turns: HandshakeQueue::default(),
+            authentication_timeout: AUTHENTICATION_TIMEOUT,
+            handshakes: HandshakeQueue::default(),
         }
     }
 }
 
 impl ConnectionLimiter {
     /// Registers a new, unauthenticated connection. At a limit, closes the oldest such connection.
-    fn let_in(&self, ends: Ends) -> Pass {
-        let from = neighbourhood(ends.1.ip());
+    fn register(&self, ends: Endpoints) -> Registration {
+        let from = source_network(ends.1.ip());
         let mut table = self.table();
-        table.make_room(&Whose::Strangers(from));
+        table.evict_if_full(&Owner::Strangers(from));
         let unauthenticated = table.unauthenticated();
-        if unauthenticated.values().sum::<usize>() >= STRANGERS
+        if unauthenticated.values().sum::<usize>() >= MAX_UNAUTHENTICATED
             && let Some((most, _)) = unauthenticated.into_iter().max_by_key(|(_, count)| *count)
         {
-            table.show_out_oldest(&Whose::Strangers(most));
+            table.evict_oldest(&Owner::Strangers(most));
         }
         let (keep_open, evicted) = oneshot::channel();
         let nth = table.next;
         table.next += 1;
-        table.seats.insert(ends, Seat { nth, owner: Whose::Strangers(from), _stay: keep_open });
+        table
+            .entries
+            .insert(ends, Entry { nth, owner: Owner::Strangers(from), _keep_open: keep_open });
         drop(table);
-        Pass { limiter: self.clone(), ends, nth, evicted }
+        Registration { limiter: self.clone(), ends, nth, evicted }
     }
 
     /// Counts the connection against `caller`'s limit, after a call on it was authenticated.
-    pub(crate) fn recognise(&self, ends: Ends, caller: &Caller) {
+    pub(crate) fn mark_authenticated(&self, ends: Endpoints, caller: &Caller) {
         let mut table = self.table();
-        let known = |entry: &Seat| matches!(entry.owner, Whose::Known(_));
-        if table.seats.get(&ends).is_none_or(known) {
+        let known = |entry: &Entry| matches!(entry.owner, Owner::Known(_));
+        if table.entries.get(&ends).is_none_or(known) {
             return;
         }
-        let owner = Whose::Known(caller.clone());
-        table.make_room(&owner);
-        if let Some(entry) = table.seats.get_mut(&ends) {
+        let owner = Owner::Known(caller.clone());
+        table.evict_if_full(&owner);
+        if let Some(entry) = table.entries.get_mut(&ends) {
             entry.owner = owner;
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, Inside> {
+    fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Inside {
+impl Table {
     /// The number of unauthenticated connections per source address.
     fn unauthenticated(&self) -> BTreeMap<IpAddr, usize> {
         let mut unauthenticated = BTreeMap::new();
-        for entry in self.seats.values() {
-            if let Whose::Strangers(from) = entry.owner {
+        for entry in self.entries.values() {
+            if let Owner::Strangers(from) = entry.owner {
                 *unauthenticated.entry(from).or_default() += 1;
             }
         }
@@ -198,63 +200,63 @@ impl Inside {
     }
 
     /// Closes the oldest connection of `owner` if `owner` is at its limit.
-    fn make_room(&mut self, owner: &Whose) {
-        if self.seats.values().filter(|entry| entry.owner == *owner).count() >= EACH {
-            self.show_out_oldest(owner);
+    fn evict_if_full(&mut self, owner: &Owner) {
+        if self.entries.values().filter(|entry| entry.owner == *owner).count() >= MAX_PER_OWNER {
+            self.evict_oldest(owner);
         }
     }
 
-    fn show_out_oldest(&mut self, owner: &Whose) {
-        let theirs = self.seats.iter().filter(|(_, entry)| entry.owner == *owner);
+    fn evict_oldest(&mut self, owner: &Owner) {
+        let theirs = self.entries.iter().filter(|(_, entry)| entry.owner == *owner);
         let Some(ends) = theirs.min_by_key(|(_, entry)| entry.nth).map(|(ends, _)| *ends) else {
             return;
         };
         tracing::debug!(from = %ends.1, whose = ?owner, "too many connections; closing the oldest");
-        self.seats.remove(&ends);
+        self.entries.remove(&ends);
     }
 }
 
 /// The source that a connection counts against. For IPv6 this is the /64, since one host may own a
 /// whole /64.
-fn neighbourhood(from: IpAddr) -> IpAddr {
+fn source_network(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         IpAddr::V6(from) => Ipv6Addr::from_bits(from.to_bits() & !u128::from(u64::MAX)).into(),
         IpAddr::V4(from) => from.into(),
     }
 }
 
-impl Drop for Pass {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut table = self.limiter.table();
-        if table.seats.get(&self.ends).is_some_and(|entry| entry.nth == self.nth) {
-            table.seats.remove(&self.ends);
+        if table.entries.get(&self.ends).is_some_and(|entry| entry.nth == self.nth) {
+            table.entries.remove(&self.ends);
         }
     }
 }
 
-impl Pass {
-    fn is_strangers(&self) -> bool {
+impl Registration {
+    fn is_unauthenticated(&self) -> bool {
         let table = self.limiter.table();
-        let entry = table.seats.get(&self.ends);
-        entry.is_some_and(|entry| matches!(entry.owner, Whose::Strangers(_)))
+        let entry = table.entries.get(&self.ends);
+        entry.is_some_and(|entry| matches!(entry.owner, Owner::Strangers(_)))
     }
 }
 
 impl Permit {
     /// Fails if the connection was evicted or has timed out. Called on every I/O poll, or a client
     /// that neither sends nor reads would never be disconnected.
-    fn may_stay(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.shown_out {
+    fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if !self.closed {
             // The receiver resolves when the limiter drops the sender to evict this connection.
-            self.shown_out = Pin::new(&mut self.registration.evicted).poll(cx).is_ready();
+            self.closed = Pin::new(&mut self.registration.evicted).poll(cx).is_ready();
         }
         if let Some(deadline) = &mut self.deadline
             && deadline.as_mut().poll(cx).is_ready()
         {
             self.deadline = None;
-            self.shown_out |= self.registration.is_strangers();
+            self.closed |= self.registration.is_unauthenticated();
         }
-        if self.shown_out {
+        if self.closed {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "closed by the connection limiter",
@@ -278,17 +280,17 @@ impl AsyncRead for Permit {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.may_stay(cx)?;
+        self.check_open(cx)?;
         // A connection stays authenticated, so later reads can skip the limiter's lock.
-        if self.deadline.is_some() && !self.registration.is_strangers() {
+        if self.deadline.is_some() && !self.registration.is_unauthenticated() {
             self.deadline = None;
         }
         if self.deadline.is_some() {
-            let Self { stream, turn, registration, .. } = &mut *self;
+            let Self { stream, step: turn, registration, .. } = &mut *self;
             ready!(stream.poll_read_ready(cx))?;
             ready!(turn.poll(
-                &registration.limiter.turns,
-                neighbourhood(registration.ends.1.ip()),
+                &registration.limiter.handshakes,
+                source_network(registration.ends.1.ip()),
                 cx
             ));
         }
@@ -302,12 +304,12 @@ impl AsyncWrite for Permit {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.may_stay(cx)?;
+        self.check_open(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.may_stay(cx)?;
+        self.check_open(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
@@ -325,13 +327,13 @@ mod tests {
     use super::*;
 
     /// The addresses of connection number `nth` from 192.0.2.`last`.
-    fn ends(last: u8, nth: usize) -> Ends {
+    fn ends(last: u8, nth: usize) -> Endpoints {
         let port = u16::try_from(nth).expect("a port");
         let ours = SocketAddr::from(([192, 0, 2, 254], 7400));
         (ours, SocketAddr::from(([192, 0, 2, last], port)))
     }
 
-    fn is_open(registration: &mut Pass) -> bool {
+    fn is_open(registration: &mut Registration) -> bool {
         matches!(registration.evicted.try_recv(), Err(oneshot::error::TryRecvError::Empty))
     }
 
@@ -342,24 +344,25 @@ mod tests {
     #[test]
     fn an_address_at_its_limit_loses_its_oldest_connection() {
         let limiter = ConnectionLimiter::default();
-        let mut taken: Vec<_> = (0..=EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
+        let mut taken: Vec<_> =
+            (0..=MAX_PER_OWNER).map(|nth| limiter.register(ends(1, nth))).collect();
         assert!(!is_open(&mut taken[0]));
         assert!(taken[1..].iter_mut().all(is_open));
         drop(taken);
-        assert!(limiter.table().seats.is_empty());
+        assert!(limiter.table().entries.is_empty());
     }
 
     #[test]
     fn the_total_limit_evicts_from_the_busiest_address() {
         let limiter = ConnectionLimiter::default();
-        let mut few: Vec<_> = (0..10).map(|nth| limiter.let_in(ends(1, nth))).collect();
-        let mut many: Vec<_> = (0..STRANGERS + 10)
-            .map(|nth| limiter.let_in(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
+        let mut few: Vec<_> = (0..10).map(|nth| limiter.register(ends(1, nth))).collect();
+        let mut many: Vec<_> = (0..MAX_UNAUTHENTICATED + 10)
+            .map(|nth| limiter.register(ends(2 + u8::try_from(nth / 50).expect("an address"), nth)))
             .collect();
         assert!(few.iter_mut().all(is_open), "the address with few connections keeps them");
         assert_eq!(
             many.iter_mut().filter_map(|registration| is_open(registration).then_some(())).count(),
-            STRANGERS - 10
+            MAX_UNAUTHENTICATED - 10
         );
         assert!(
             is_open(many.last_mut().expect("a connection")),
@@ -371,45 +374,47 @@ mod tests {
     fn unauthenticated_clients_cannot_block_or_evict_a_member() {
         let limiter = ConnectionLimiter::default();
         // These come from the member's own address: any user of its machine could open them.
-        let crowd: Vec<_> = (0..EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
-        let mut member = limiter.let_in(ends(1, 1000));
+        let crowd: Vec<_> = (0..MAX_PER_OWNER).map(|nth| limiter.register(ends(1, nth))).collect();
+        let mut member = limiter.register(ends(1, 1000));
         assert!(is_open(&mut member));
-        limiter.recognise(member.ends, &node(7));
-        let after: Vec<_> = (0..EACH).map(|nth| limiter.let_in(ends(1, 2000 + nth))).collect();
+        limiter.mark_authenticated(member.ends, &node(7));
+        let after: Vec<_> =
+            (0..MAX_PER_OWNER).map(|nth| limiter.register(ends(1, 2000 + nth))).collect();
         let far: Vec<_> = (0..=255)
             .flat_map(|last| (0..2).map(move |nth| (last, nth)))
-            .map(|(last, nth)| limiter.let_in(ends(last, 3000 + nth)))
+            .map(|(last, nth)| limiter.register(ends(last, 3000 + nth)))
             .collect();
         assert!(is_open(&mut member));
-        assert_eq!(limiter.table().unauthenticated().values().sum::<usize>(), STRANGERS);
+        assert_eq!(limiter.table().unauthenticated().values().sum::<usize>(), MAX_UNAUTHENTICATED);
         drop((crowd, after, far));
     }
 
     #[test]
     fn each_member_has_its_own_limit() {
         let limiter = ConnectionLimiter::default();
-        let mut connections: Vec<_> = (0..=EACH).map(|nth| limiter.let_in(ends(1, nth))).collect();
-        let mut other = limiter.let_in(ends(2, 0));
-        limiter.recognise(other.ends, &node(8));
+        let mut connections: Vec<_> =
+            (0..=MAX_PER_OWNER).map(|nth| limiter.register(ends(1, nth))).collect();
+        let mut other = limiter.register(ends(2, 0));
+        limiter.mark_authenticated(other.ends, &node(8));
         for registration in &connections[1..] {
-            limiter.recognise(registration.ends, &node(7));
+            limiter.mark_authenticated(registration.ends, &node(7));
             // Every call authenticates the connection again, which must not count twice.
-            limiter.recognise(registration.ends, &node(7));
+            limiter.mark_authenticated(registration.ends, &node(7));
         }
         assert!(connections[1..].iter_mut().all(is_open));
         assert!(
             limiter.table().unauthenticated().is_empty(),
             "all connections count as authenticated"
         );
-        let mut newest = limiter.let_in(ends(1, 1000));
-        limiter.recognise(newest.ends, &node(7));
+        let mut newest = limiter.register(ends(1, 1000));
+        limiter.mark_authenticated(newest.ends, &node(7));
         assert!(!is_open(&mut connections[1]), "the member's oldest connection is closed");
         assert!(is_open(&mut newest) && is_open(&mut other));
     }
 
     #[test]
     fn an_ipv6_network_counts_as_one_source() {
-        let of = |text: &str| neighbourhood(text.parse().expect("an address"));
+        let of = |text: &str| source_network(text.parse().expect("an address"));
         assert_eq!(of("2001:db8:0:1::5"), of("2001:db8:0:1:ffff::6"));
         assert_ne!(of("2001:db8:0:1::5"), of("2001:db8:0:2::5"));
         assert_eq!(of("::ffff:192.0.2.1"), of("192.0.2.1"));
@@ -424,7 +429,8 @@ mod tests {
     #[tokio::test]
     async fn only_unauthenticated_connections_time_out() {
         let timeout = Duration::from_millis(100);
-        let limiter = ConnectionLimiter { strangers_stay: timeout, ..ConnectionLimiter::default() };
+        let limiter =
+            ConnectionLimiter { authentication_timeout: timeout, ..ConnectionLimiter::default() };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let mut connections = open(only(listener), limiter.clone());
@@ -432,7 +438,7 @@ mod tests {
         let mut accept_next =
             async || connections.next().await.expect("an open stream").expect("a connection");
         let (mut member, mut anonymous) = (accept_next().await, accept_next().await);
-        limiter.recognise(member.registration.ends, &node(7));
+        limiter.mark_authenticated(member.registration.ends, &node(7));
         let out = tokio::time::timeout(timeout * 50, anonymous.read_u8()).await;
         let error = out.expect("closed in time").expect_err("nothing was sent");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
@@ -452,10 +458,10 @@ mod tests {
         let mut first = connections.next().await.expect("an open stream").expect("a connection");
         let read = tokio::spawn(async move { first.read_u8().await });
         let mut later = Vec::new();
-        for _ in 0..EACH {
+        for _ in 0..MAX_PER_OWNER {
             later.push((connect(), connections.next().await));
         }
-        let out = tokio::time::timeout(STRANGERS_STAY / 2, read).await.expect("at once");
+        let out = tokio::time::timeout(AUTHENTICATION_TIMEOUT / 2, read).await.expect("at once");
         assert_eq!(
             out.expect("no panic").map_err(|error| error.kind()),
             Err(io::ErrorKind::ConnectionAborted)

@@ -13,7 +13,7 @@ use tower::Service;
 
 /// Wraps the control service with the role check. An outer interceptor must set the [`Caller`].
 #[derive(Clone)]
-pub(super) struct Checked<S>(pub(super) S);
+pub(super) struct RoleCheck<S>(pub(super) S);
 
 /// The role that `call` needs. Calls that are not listed need `administer`, the safe default.
 fn needed(call: &str) -> Rights {
@@ -44,11 +44,11 @@ fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
     }
 }
 
-impl<S: NamedService> NamedService for Checked<S> {
+impl<S: NamedService> NamedService for RoleCheck<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, B> Service<Request<B>> for Checked<S>
+impl<S, B> Service<Request<B>> for RoleCheck<S>
 where
     S: Service<Request<B>, Response = Response<Body>, Error = Infallible>,
 {

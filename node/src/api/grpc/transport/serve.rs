@@ -9,7 +9,7 @@ use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::identity::{Caller, Gate, Identity, counts};
+use leasehold_raft::identity::{Authenticator, Caller, Identity, is_accepted_node};
 use leasehold_raft::network::server_builder;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
@@ -24,7 +24,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 
 use super::limiter::{self, ConnectionLimiter};
 use super::on_runtime::OnRuntime;
-use super::rights::Checked;
+use super::rights::RoleCheck;
 use super::standard_services;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
@@ -53,9 +53,9 @@ pub(crate) struct Services {
 
 /// Wraps `gate`, to mark a connection as authenticated in `limiter` once a call on it is
 /// authorized.
-fn recognising<M>(
+fn marking_authenticated<M>(
     limiter: &ConnectionLimiter,
-    mut gate: Gate<M>,
+    mut gate: Authenticator<M>,
 ) -> impl Interceptor + Clone + use<M>
 where
     M: Fn(NodeId) -> bool + Clone,
@@ -65,7 +65,7 @@ where
         let request = gate.call(request)?;
         let ends = request.local_addr().zip(request.remote_addr());
         if let (Some(ends), Some(caller)) = (ends, request.extensions().get::<Caller>()) {
-            limiter.recognise(ends, caller);
+            limiter.mark_authenticated(ends, caller);
         }
         Ok(request)
     }
@@ -82,13 +82,13 @@ pub(crate) async fn peers(
 ) -> anyhow::Result<()> {
     let state = services.state;
     let limiter = ConnectionLimiter::default();
-    let is_member = move |node| counts(&state.borrow(), node);
-    let nodes = recognising(&limiter, identity.require_node(is_member.clone()));
-    let anyone = recognising(&limiter, identity.require_any(is_member));
+    let is_member = move |node| is_accepted_node(&state.borrow(), node);
+    let nodes = marking_authenticated(&limiter, identity.require_node(is_member.clone()));
+    let anyone = marking_authenticated(&limiter, identity.require_any(is_member));
     let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
-    let control = Checked(OnRuntime { service: control, runtime: services.operators });
+    let control = RoleCheck(OnRuntime { service: control, runtime: services.operators });
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
     server_builder()
         .max_concurrent_streams(Some(STREAMS))

@@ -15,7 +15,7 @@ use tonic_reflection::server::Builder;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
 /// How often the health status is updated. It is polled, as no event signals an unreachable leader.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The health service. It reports the control API as serving while this node has a leader.
 pub(crate) fn health(
@@ -31,7 +31,7 @@ pub(crate) fn health(
     // future completes at once.
     let updated = update().now_or_never();
     debug_assert!(updated.is_some(), "the first health update had to wait");
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::spawn(async move {
         loop {

@@ -31,8 +31,8 @@ fn shell(text: &str) -> MiscCheck {
     check(&format!("/bin/sh -c '{text}'"))
 }
 
-async fn ask(check: &MiscCheck) -> Outcome {
-    Program::new(check, LONG, &alerts()).ask().await
+async fn probe(check: &MiscCheck) -> Outcome {
+    Program::new(check, LONG, &alerts()).probe().await
 }
 
 fn failed(why: &str) -> Outcome {
@@ -42,40 +42,40 @@ fn failed(why: &str) -> Outcome {
 #[test]
 fn every_status_with_and_without_dynamic() {
     let passing = Outcome::Passed(Effect::None);
-    assert_eq!(judge(Ended::Exited(0), false), passing);
-    assert_eq!(judge(Ended::Exited(0), true), passing);
-    assert_eq!(judge(Ended::Exited(1), true), failed("exited with 1"));
+    assert_eq!(evaluate(Ended::Exited(0), false), passing);
+    assert_eq!(evaluate(Ended::Exited(0), true), passing);
+    assert_eq!(evaluate(Ended::Exited(1), true), failed("exited with 1"));
     for status in 1..=255 {
-        let plain = judge(Ended::Exited(status), false);
+        let plain = evaluate(Ended::Exited(status), false);
         assert_eq!(plain, failed(&format!("exited with {status}")));
     }
     for status in 2..=255u8 {
-        let dynamic = judge(Ended::Exited(status.into()), true);
+        let dynamic = evaluate(Ended::Exited(status.into()), true);
         assert_eq!(dynamic, Outcome::Passed(Effect::Set(u16::from(status) - 2)));
     }
     for dynamic in [false, true] {
-        let killed = judge(Ended::Signalled(15), dynamic);
+        let killed = evaluate(Ended::Signalled(15), dynamic);
         assert_eq!(killed, failed("was ended by signal 15"));
-        assert_eq!(judge(Ended::TimedOut, dynamic), failed("ran out of time, and was killed"));
+        assert_eq!(evaluate(Ended::TimedOut, dynamic), failed("ran out of time, and was killed"));
         // A start can fail like this when the machine has reached its process limit.
-        let lacking = judge(Ended::NotStarted("no processes".to_owned()), dynamic);
+        let lacking = evaluate(Ended::NotStarted("no processes".to_owned()), dynamic);
         assert_eq!(lacking, Outcome::Unknown("did not start: no processes".to_owned()));
     }
 }
 
 #[tokio::test]
 async fn the_exit_status_decides_the_outcome() {
-    assert_eq!(ask(&shell("exit 0")).await, Outcome::Passed(Effect::None));
-    let Outcome::Failed(why) = ask(&shell("echo no >&2; exit 3")).await else {
+    assert_eq!(probe(&shell("exit 0")).await, Outcome::Passed(Effect::None));
+    let Outcome::Failed(why) = probe(&shell("echo no >&2; exit 3")).await else {
         panic!("it failed")
     };
     assert!(why.starts_with("exited with 3 as user ") && why.ends_with(": no"), "{why}");
-    assert_eq!(ask(&shell("kill -9 $$")).await, failed_as_user("was ended by signal 9"));
+    assert_eq!(probe(&shell("kill -9 $$")).await, failed_as_user("was ended by signal 9"));
     let dynamic = MiscCheck { dynamic: true, ..shell("exit 12") };
-    assert_eq!(ask(&dynamic).await, Outcome::Passed(Effect::Set(10)));
+    assert_eq!(probe(&dynamic).await, Outcome::Passed(Effect::Set(10)));
     // Output that exceeds a pipe's capacity must not block the program.
     let loud = shell("head -c 1000000 /dev/zero; head -c 1000000 /dev/zero >&2");
-    assert_eq!(ask(&loud).await, Outcome::Passed(Effect::None));
+    assert_eq!(probe(&loud).await, Outcome::Passed(Effect::None));
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn the_program_gets_no_extra_arguments_or_variables() {
     let out = folder.path().join("out").display().to_string();
     let line =
         format!("/bin/sh -c 'echo $# \"$1\" >{out}; id -un >>{out}; env >>{out}' sh \"a b\"");
-    assert_eq!(ask(&check(&line)).await, Outcome::Passed(Effect::None));
+    assert_eq!(probe(&check(&line)).await, Outcome::Passed(Effect::None));
     let output = fs::read_to_string(&out).unwrap();
     let mut lines = output.lines();
     assert_eq!(lines.next(), Some("1 a b"));
@@ -103,13 +103,13 @@ async fn a_timeout_kills_the_program_and_its_children() {
     let text = format!("flock {} sleep 600 & wait", child.display());
     let slow = MiscCheck { timeout_ms: Some(500), ..shell(&text) };
     let begun = Instant::now();
-    assert_eq!(ask(&slow).await, failed_as_user("ran out of time, and was killed"));
+    assert_eq!(probe(&slow).await, failed_as_user("ran out of time, and was killed"));
     assert!(begun.elapsed() >= Duration::from_millis(500));
     let freed = shell(&format!("flock -w 10 {} true", child.display()));
-    assert_eq!(ask(&freed).await, Outcome::Passed(Effect::None));
+    assert_eq!(probe(&freed).await, Outcome::Passed(Effect::None));
     // Without its own timeout, a check uses its interval as the timeout.
     let begun = Instant::now();
-    let ended = Program::new(&shell("exec sleep 600"), 300, &alerts()).ask().await;
+    let ended = Program::new(&shell("exec sleep 600"), 300, &alerts()).probe().await;
     assert_eq!(ended, failed_as_user("ran out of time, and was killed"));
     assert!(begun.elapsed() < Duration::from_secs(10));
 }
@@ -120,12 +120,12 @@ async fn a_program_that_cannot_start_gives_an_unknown_outcome() {
         Outcome::Unknown(why) => why,
         Outcome::Passed(_) | Outcome::Failed(_) => panic!("{outcome:?}"),
     };
-    assert!(unknown(ask(&check("/no/such/program")).await).contains("/no/such/program"));
-    assert!(unknown(ask(&check("/etc/passwd")).await).contains("execute"));
-    assert!(unknown(ask(&check("/bin/sh -c 'an open quote")).await).contains("quote"));
+    assert!(unknown(probe(&check("/no/such/program")).await).contains("/no/such/program"));
+    assert!(unknown(probe(&check("/etc/passwd")).await).contains("execute"));
+    assert!(unknown(probe(&check("/bin/sh -c 'an open quote")).await).contains("quote"));
     let mut unknown_user = check("/bin/true");
     unknown_user.script.user = Some("no-such-user".to_owned());
-    assert!(unknown(ask(&unknown_user).await).contains("user no-such-user does not exist"));
+    assert!(unknown(probe(&unknown_user).await).contains("user no-such-user does not exist"));
     if geteuid().is_root() {
         // Root does not run a world-writable program.
         let folder = tempfile::tempdir().unwrap();
@@ -134,7 +134,7 @@ async fn a_program_that_cannot_start_gives_an_unknown_outcome() {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
         let mut insecure = check(&path.display().to_string());
         insecure.script.user = Some("root".to_owned());
-        assert!(unknown(ask(&insecure).await).contains("writable by everyone"));
+        assert!(unknown(probe(&insecure).await).contains("writable by everyone"));
     }
 }
 
@@ -145,11 +145,11 @@ async fn a_run_waits_until_the_previous_run_has_exited() {
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let left: Leftover = Box::pin(async move { drop(ended.await) });
     let before = Outcome::Failed("ran out of time, and was killed".to_owned());
-    program.left = Some((left, before.clone()));
-    assert_eq!(program.ask().await, before, "it is still there");
+    program.leftover = Some((left, before.clone()));
+    assert_eq!(program.probe().await, before, "it is still there");
     drop(end);
-    assert_eq!(program.ask().await, Outcome::Passed(Effect::None));
-    assert!(program.left.is_none());
+    assert_eq!(program.probe().await, Outcome::Passed(Effect::None));
+    assert!(program.leftover.is_none());
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn concurrent_programs_are_limited_and_all_of_them_run() {
     for _ in 0..12 {
         let mut program = Program::new(&shell(&text), LONG, &alerts());
         program.running = running;
-        all.spawn(async move { program.ask().await });
+        all.spawn(async move { program.probe().await });
     }
     for outcome in all.join_all().await {
         assert_eq!(outcome, Outcome::Passed(Effect::None));
@@ -191,17 +191,17 @@ async fn a_hung_program_frees_its_permit_and_waiting_does_not_use_up_the_timeout
     let (mut hangs, mut passing) =
         (program("exec tail -f /dev/null", 800), program("sleep 0.8", 1_500));
     let began = Instant::now();
-    let (first, second) = tokio::join!(hangs.ask(), passing.ask());
+    let (first, second) = tokio::join!(hangs.probe(), passing.probe());
     assert_eq!(first, failed_as_user("ran out of time, and was killed"));
     assert_eq!(second, Outcome::Passed(Effect::None), "it had waited for longer than its time");
     assert!(began.elapsed() >= Duration::from_millis(800), "{:?}", began.elapsed());
     assert_eq!(running.available_permits(), 1);
     // The wait for a permit is limited, and a timeout does not mark the real server as down.
     let (mut hangs, mut late) = (program("exec tail -f /dev/null", 2_000), program("exit 0", 100));
-    let (_, waited) = tokio::join!(hangs.ask(), late.ask());
+    let (_, waited) = tokio::join!(hangs.probe(), late.probe());
     assert!(matches!(waited, Outcome::Unknown(_)), "{waited:?}");
     // A cancelled probe releases its permit.
     let mut hangs = program("exec tail -f /dev/null", LONG);
-    assert!(timeout(Duration::from_millis(200), hangs.ask()).await.is_err());
+    assert!(timeout(Duration::from_millis(200), hangs.probe()).await.is_err());
     assert_eq!(running.available_permits(), 1);
 }

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe::{OpenOptions, Receiver};
 use tokio::time::timeout;
 
-use crate::director::notify::news::News;
+use crate::director::notify::notification::Notification;
 use crate::director::notify::transition::Change;
 
 /// A generous timeout for anything that is expected to happen.
@@ -37,8 +37,13 @@ pub(super) fn shell(text: &str) -> Script {
     Script { command: format!("/bin/sh -c '{text}' word"), user: Some(user().name), group: None }
 }
 
-pub(super) fn news(name: &str, state: State, epoch: u64, notify: &Notify) -> Arc<News> {
-    Arc::new(change(name, state, epoch, notify).news(&Alerts::default()))
+pub(super) fn notification(
+    name: &str,
+    state: State,
+    epoch: u64,
+    notify: &Notify,
+) -> Arc<Notification> {
+    Arc::new(change(name, state, epoch, notify).notification(&Alerts::default()))
 }
 
 pub(super) fn change(name: &str, state: State, epoch: u64, notify: &Notify) -> Change {

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::bench::{LONG, Sink, lines_of, news, next, open_folder, user};
+use super::bench::{LONG, Sink, lines_of, next, notification, open_folder, user};
 use super::{bench, server};
-use crate::director::notify::fifo::{BACKLOG, Fifo, Settings, States, ToPipe, Which};
-use crate::director::notify::news::{Keys, News};
+use crate::director::notify::fifo::{BACKLOG, Fifo, PipeKind, Settings, States, ToPipe};
+use crate::director::notify::notification::{Keys, Notification};
 use crate::director::notify::sinks::Sinks;
 
 fn settings(path: &Path, script: Option<Script>) -> Settings {
@@ -25,7 +25,7 @@ fn settings(path: &Path, script: Option<Script>) -> Settings {
         script_user: Some(user().name),
         ..Alerts::default()
     };
-    Settings::new(Which::All, &alerts).expect("it names a pipe")
+    Settings::new(PipeKind::All, &alerts).expect("it names a pipe")
 }
 
 fn start(settings: Settings, states: States) -> (mpsc::Sender<ToPipe>, JoinHandle<()>) {
@@ -34,8 +34,8 @@ fn start(settings: Settings, states: States) -> (mpsc::Sender<ToPipe>, JoinHandl
     (events, tokio::spawn(Fifo::new(settings, states, None, going).run(queue)))
 }
 
-fn change(name: &str, state: State) -> Arc<News> {
-    news(name, state, 7, &Notify::default())
+fn change(name: &str, state: State) -> Arc<Notification> {
+    notification(name, state, 7, &Notify::default())
 }
 
 /// Waits until the pipe has been created.
@@ -71,7 +71,7 @@ async fn the_pipe_belongs_to_the_script_user_and_gets_keepaliveds_lines() {
     assert_eq!((found.mode() & 0o777, found.uid()), (0o600, user().uid.as_raw()));
     let mut lines = lines_of(&path);
     for state in [State::Backup, State::Master, State::MasterRxLowerPri, State::MasterPriority] {
-        events.send(ToPipe::News(change("VI_1", state))).await.unwrap();
+        events.send(ToPipe::Notification(change("VI_1", state))).await.unwrap();
     }
     for word in ["BACKUP", "MASTER", "MASTER_RX_LOWER_PRI", "MASTER_PRIORITY"] {
         assert_eq!(next(&mut lines).await, format!("INSTANCE \"VI_1\" {word} 100"));
@@ -88,13 +88,13 @@ async fn an_existing_pipe_is_reused_and_other_files_are_left_alone() {
     let path = folder.path().join("sink");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
     let (events, task) = start(settings(&path, None), States::default());
-    events.send(ToPipe::News(change("VI_1", State::Master))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_1", State::Master))).await.unwrap();
     drop(events);
     timeout(LONG, task).await.expect("it leaves alone what others may write to").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let before = fs::metadata(&path).unwrap().ino();
     let (events, _task) = start(settings(&path, None), States::default());
-    events.send(ToPipe::News(change("VI_1", State::Fault))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_1", State::Fault))).await.unwrap();
     assert_eq!(sink.next().await, "INSTANCE \"VI_1\" FAULT 100");
     assert_eq!(fs::metadata(&path).unwrap().ino(), before);
 
@@ -104,12 +104,12 @@ async fn an_existing_pipe_is_reused_and_other_files_are_left_alone() {
     std::os::unix::fs::symlink(&path, &link).unwrap();
     for not_a_pipe in [&file, &link] {
         let (events, task) = start(settings(not_a_pipe, None), States::default());
-        events.send(ToPipe::News(change("VI_1", State::Master))).await.unwrap();
+        events.send(ToPipe::Notification(change("VI_1", State::Master))).await.unwrap();
         drop(events);
         timeout(LONG, task).await.expect("it gives up when it is told to end").unwrap();
     }
     assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
-    events.send(ToPipe::News(change("VI_2", State::Fault))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_2", State::Fault))).await.unwrap();
     assert_eq!(sink.next().await, "INSTANCE \"VI_2\" FAULT 100", "nothing came by the link");
 }
 
@@ -118,9 +118,9 @@ async fn a_full_pipe_keeps_a_backlog_and_a_new_pipe_gets_all_states() {
     let folder = open_folder();
     let path = folder.path().join("fifo");
     let mut states = States::default();
-    states.handle_news(&change("VI_1", State::Master));
-    states.handle_news(&change("VI_2", State::Backup));
-    states.handle_news(&change("VI_2", State::BackupPriority));
+    states.handle_notification(&change("VI_1", State::Master));
+    states.handle_notification(&change("VI_2", State::Backup));
+    states.handle_notification(&change("VI_2", State::BackupPriority));
     let (events, task) = start(settings(&path, None), states);
     made(&path).await;
     // Configure only these two instances, so that the events below are not remembered as states.
@@ -129,7 +129,7 @@ async fn a_full_pipe_keeps_a_backlog_and_a_new_pipe_gets_all_states() {
     let total = 1800 + 2 * BACKLOG;
     for number in 0..total {
         events
-            .send(ToPipe::News(change(&format!("instance-{number:06}"), State::Stop)))
+            .send(ToPipe::Notification(change(&format!("instance-{number:06}"), State::Stop)))
             .await
             .unwrap();
     }
@@ -165,8 +165,8 @@ async fn the_reader_gets_the_path_and_all_states_after_a_restart() {
     let command = format!("/bin/sh {} 'first word'", reader.display());
     let script = Script { command, user: None, group: None };
     let (events, task) = start(settings(&path, Some(script)), States::default());
-    events.send(ToPipe::News(change("VI_1", State::Backup))).await.unwrap();
-    events.send(ToPipe::News(change("VI_1", State::Master))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_1", State::Backup))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_1", State::Master))).await.unwrap();
     assert_eq!(sink.next().await, "first word INSTANCE \"VI_1\" BACKUP 100");
     assert_eq!(sink.next().await, "first word INSTANCE \"VI_1\" MASTER 100");
     // The restarted reader receives the current state again.
@@ -189,10 +189,10 @@ async fn a_restarted_reader_gets_no_states_of_removed_instances() {
     let command = format!("/bin/sh {}", reader.display());
     let script = Script { command, user: None, group: None };
     let (events, _task) = start(settings(&path, Some(script)), States::default());
-    events.send(ToPipe::News(change("VI_1", State::Fault))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_1", State::Fault))).await.unwrap();
     events.send(instances(&["VI_2"], &["VI_1"])).await.unwrap();
     assert_eq!(sink.next().await, "INSTANCE \"VI_1\" FAULT 100");
-    events.send(ToPipe::News(change("VI_2", State::Backup))).await.unwrap();
+    events.send(ToPipe::Notification(change("VI_2", State::Backup))).await.unwrap();
     // The reader's second run gets the backlog, and its third run gets the current states.
     for _ in 0..2 {
         assert_eq!(sink.next().await, "INSTANCE \"VI_2\" BACKUP 100");
@@ -205,7 +205,7 @@ async fn follow(sinks: &mut Sinks, alerts: Alerts) -> Global {
         instances: [("VI_1".to_owned(), Instance::new(1, "eth0"))].into(),
         ..Config::default()
     };
-    sinks.follow(&config.clone().into(), &Config::default()).await;
+    sinks.reconcile(&config.clone().into(), &Config::default()).await;
     config.global
 }
 
@@ -231,14 +231,15 @@ async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
         script_user: Some(user().name),
         ..Alerts::default()
     };
-    let instance =
-        |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
+    let instance = |state| {
+        bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
+    };
     let mut sinks = Sinks::new();
     let global = follow(&mut sinks, alerts("old")).await;
-    sinks.tell(instance(State::Backup), &global).await;
+    sinks.notify(instance(State::Backup), &global).await;
     assert_eq!(sink.next().await, "old INSTANCE \"VI_1\" BACKUP 100");
     let global = follow(&mut sinks, alerts("new")).await;
-    sinks.tell(instance(State::Master), &global).await;
+    sinks.notify(instance(State::Master), &global).await;
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" BACKUP 100");
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" MASTER 100");
 }
@@ -254,16 +255,17 @@ async fn changing_the_script_group_does_not_resend_the_states() {
         script_group: group.map(str::to_owned),
         ..Alerts::default()
     };
-    let instance =
-        |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
+    let instance = |state| {
+        bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
+    };
     let mut sinks = Sinks::new();
     let global = follow(&mut sinks, alerts(None)).await;
     made(&path).await;
     let mut lines = lines_of(&path);
-    sinks.tell(instance(State::Backup), &global).await;
+    sinks.notify(instance(State::Backup), &global).await;
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" BACKUP 100");
     let global = follow(&mut sinks, alerts(Some("nogroup"))).await;
-    sinks.tell(instance(State::Master), &global).await;
+    sinks.notify(instance(State::Master), &global).await;
     assert_eq!(next(&mut lines).await, "INSTANCE \"VI_1\" MASTER 100");
 }
 
@@ -282,13 +284,14 @@ async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
             ..Alerts::default()
         };
         let config = Config { global: Global { alerts, ..Global::default() }, ..Config::default() };
-        sinks.follow(&config.clone().into(), &Config::default()).await;
+        sinks.reconcile(&config.clone().into(), &Config::default()).await;
         config.global
     };
-    let real = |number| server::change(number, false).news("c1", "ds1", &Alerts::default());
+    let real = |number| server::change(number, false).notification("c1", "ds1", &Alerts::default());
     let line = |number| format!("RS [10.0.0.{number}]:tcp:80 [192.168.1.100]:tcp:80 DOWN");
-    let instance =
-        |state| bench::change("VI_1", state, 7, &Notify::default()).news(&Alerts::default());
+    let instance = |state| {
+        bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
+    };
 
     let mut sinks = Sinks::new();
     let global = follow(&mut sinks, "both", "both").await;
@@ -296,9 +299,9 @@ async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
     made(&all).await;
     made(&both).await;
     let (mut all, mut both) = (lines_of(&all), lines_of(&both));
-    sinks.tell(instance(State::Master), &global).await;
-    sinks.tell(real(1), &global).await;
-    sinks.tell(instance(State::Fault), &global).await;
+    sinks.notify(instance(State::Master), &global).await;
+    sinks.notify(real(1), &global).await;
+    sinks.notify(instance(State::Fault), &global).await;
     for lines in [&mut all, &mut both] {
         assert_eq!(next(lines).await, "INSTANCE \"VI_1\" MASTER 100");
         assert_eq!(next(lines).await, line(1));
@@ -309,8 +312,8 @@ async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
     let global = follow(&mut sinks, "both", "lvs").await;
     made(&folder.path().join("lvs")).await;
     let mut lvs = lines_of(&folder.path().join("lvs"));
-    sinks.tell(real(2), &global).await;
-    sinks.tell(instance(State::Stop), &global).await;
+    sinks.notify(real(2), &global).await;
+    sinks.notify(instance(State::Stop), &global).await;
     assert_eq!(next(&mut lvs).await, line(2));
     assert_eq!(next(&mut both).await, "INSTANCE \"VI_1\" STOP 100");
     timeout(LONG, sinks.finish()).await.expect("it ends when all is written");

@@ -78,7 +78,7 @@ fn change(state: State) -> Change {
 }
 
 fn compose(mailed: &mut Mailed, change: &Change, global: &Global) -> Option<Mail> {
-    mailed.compose(&change.news(&global.alerts), global)
+    mailed.compose(&change.notification(&global.alerts), global)
 }
 
 /// An address on which nothing listens.

@@ -6,8 +6,8 @@ use leasehold_model::{Alerts, Notify};
 use leasehold_node_core::notify::{Kind, State};
 use tokio::sync::Semaphore;
 
-use super::bench::{LONG, Sink, change, news, open_folder, shell, user};
-use crate::director::notify::scripts::{Scripts, WAITING, WAITING_IN_ALL};
+use super::bench::{LONG, Sink, change, notification, open_folder, shell, user};
+use crate::director::notify::scripts::{MAX_QUEUED, MAX_QUEUED_PER_KEY, Scripts};
 
 /// A semaphore that allows `count` concurrent starts.
 fn starts(count: usize) -> &'static Semaphore {
@@ -19,7 +19,7 @@ async fn next(scripts: &mut Scripts, sink: &mut Sink) -> String {
     loop {
         tokio::select! {
             line = sink.next() => return line,
-            () = scripts.turn() => {}
+            () = scripts.poll() => {}
         }
     }
 }
@@ -51,17 +51,18 @@ async fn the_state_script_runs_first_and_gets_no_extra_arguments() {
         (State::Stop, "STOP", "stop"),
         (State::Deleted, "DELETED", "deleted"),
     ] {
-        scripts.handle_news(&news("VI_1", state, 7, &notify), &Alerts::default());
+        scripts.handle_notification(&notification("VI_1", state, 7, &notify), &Alerts::default());
         assert_eq!(next(&mut scripts, &mut sink).await, format!("{own} 0 "));
         let all = format!("any 4 INSTANCE VI_1 {word} 100");
         assert_eq!(next(&mut scripts, &mut sink).await, all);
     }
     // These events are not states, so the generic `notify` script does not run for them.
     for state in [State::MasterPriority, State::BackupPriority, State::MasterRxLowerPri] {
-        scripts.handle_news(&news("VI_1", state, 7, &notify), &Alerts::default());
+        scripts.handle_notification(&notification("VI_1", state, 7, &notify), &Alerts::default());
     }
     assert_eq!(next(&mut scripts, &mut sink).await, "lower 0 ");
-    scripts.handle_news(&news("VI_1", State::Backup, 7, &notify), &Alerts::default());
+    scripts
+        .handle_notification(&notification("VI_1", State::Backup, 7, &notify), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "backup 0 ");
 }
 
@@ -74,7 +75,7 @@ async fn a_sync_group_is_notified_with_kind_group() {
     group_change.transition.kind = Kind::Group;
     group_change.transition.priority = 0;
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
-    scripts.handle_news(&group_change.news(&Alerts::default()), &Alerts::default());
+    scripts.handle_notification(&group_change.notification(&Alerts::default()), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "GROUP G FAULT 0 GROUP");
 }
 
@@ -84,7 +85,10 @@ async fn the_environment_describes_the_transition() {
     let mut sink = Sink::new(folder.path());
     let text = format!("(env | grep ^LEASEHOLD_ | sort; id -un) > {}", sink.path());
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
-    scripts.handle_news(&news("VI_1", State::Master, 42, &every(&text)), &Alerts::default());
+    scripts.handle_notification(
+        &notification("VI_1", State::Master, 42, &every(&text)),
+        &Alerts::default(),
+    );
     for line in [
         "LEASEHOLD_CAUSE=moved by an operator",
         "LEASEHOLD_CLUSTER=c1",
@@ -123,8 +127,8 @@ async fn a_bad_script_delays_only_its_own_instance_until_it_times_out() {
         let mut scripts = Scripts::new(Duration::from_secs(2), Duration::ZERO, starts(64));
         let alerts = Alerts::default();
         let began = std::time::Instant::now();
-        scripts.handle_news(&news("bad", State::Master, 1, &notify), &alerts);
-        scripts.handle_news(&news("good", State::Master, 1, &unrelated), &alerts);
+        scripts.handle_notification(&notification("bad", State::Master, 1, &notify), &alerts);
+        scripts.handle_notification(&notification("good", State::Master, 1, &unrelated), &alerts);
         let mut lines = vec![next(&mut scripts, &mut sink).await];
         if lines[0] == "other" {
             assert!(began.elapsed() < Duration::from_secs(2), "{bad}: {:?}", began.elapsed());
@@ -146,10 +150,11 @@ async fn queued_scripts_run_in_order_and_a_full_queue_drops_the_oldest() {
     let text = text.replace("GATE", &gate.display().to_string());
     let notify = every(&text.replace("SINK", &sink.path().to_string()));
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
-    let total = WAITING as u64 + 5;
+    let total = MAX_QUEUED_PER_KEY as u64 + 5;
     for epoch in 0..=total {
         let state = if epoch % 2 == 0 { State::Backup } else { State::Master };
-        scripts.handle_news(&news("VI_1", state, epoch, &notify), &Alerts::default());
+        scripts
+            .handle_notification(&notification("VI_1", state, epoch, &notify), &Alerts::default());
     }
     assert_eq!(scripts.dropped(), 5);
     let open = tokio::task::spawn_blocking(move || std::fs::write(gate, "open\n"));
@@ -169,7 +174,10 @@ async fn script_starts_keep_their_minimum_interval() {
     let notify = every(&format!("echo $LEASEHOLD_INSTANCE > {}", sink.path()));
     let began = std::time::Instant::now();
     for name in ["a", "b", "c", "d", "e"] {
-        scripts.handle_news(&news(name, State::Master, 7, &notify), &Alerts::default());
+        scripts.handle_notification(
+            &notification(name, State::Master, 7, &notify),
+            &Alerts::default(),
+        );
     }
     let mut lines = Vec::new();
     for _ in 0..3 {
@@ -194,10 +202,10 @@ async fn hung_starts_delay_only_scripts_of_the_same_category() {
     let notify = |who: &str| every(&format!("echo {who} > {}", sink.path()));
     let (held, free) = (notify("held"), notify("free"));
     let mut hanging = Scripts::new(Duration::from_millis(100), Duration::ZERO, starts(0));
-    hanging.handle_news(&news("VI_1", State::Master, 7, &held), &Alerts::default());
+    hanging.handle_notification(&notification("VI_1", State::Master, 7, &held), &Alerts::default());
     hanging.finish().await;
     let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(1));
-    scripts.handle_news(&news("VI_1", State::Master, 7, &free), &Alerts::default());
+    scripts.handle_notification(&notification("VI_1", State::Master, 7, &free), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "free");
 }
 
@@ -205,12 +213,15 @@ async fn hung_starts_delay_only_scripts_of_the_same_category() {
 async fn the_total_number_of_queued_scripts_is_bounded() {
     // The first script waits for a permit for ever, and the others stay queued behind it.
     let mut scripts = Scripts::new(LONG, LONG, starts(0));
-    for number in 0..=WAITING_IN_ALL + 5 {
-        let notification = news(&number.to_string(), State::Master, 7, &every("true"));
-        scripts.handle_news(&notification, &Alerts::default());
+    for number in 0..=MAX_QUEUED + 5 {
+        let notification = notification(&number.to_string(), State::Master, 7, &every("true"));
+        scripts.handle_notification(&notification, &Alerts::default());
     }
     assert_eq!(scripts.dropped(), 5);
     // An instance whose script was dropped can queue a new script, which drops the oldest again.
-    scripts.handle_news(&news("1", State::Backup, 7, &every("true")), &Alerts::default());
+    scripts.handle_notification(
+        &notification("1", State::Backup, 7, &every("true")),
+        &Alerts::default(),
+    );
     assert_eq!(scripts.dropped(), 6);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::checker::{Cause, Event, Standing, Subject};
+use leasehold_dataplane::checker::{Cause, Event, RealServerState, Subject};
 use leasehold_model::{
     Alerts, Config, Epoch, Family, Fwmark, Global, Instance, Notify, Protocol, RealServer, Script,
     Service, SmtpServer, VirtualServer,
@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::bench::{LONG, Sink, news, open_folder, shell, user};
-use crate::director::notify::fifo::{States, Which};
+use super::bench::{LONG, Sink, notification, open_folder, shell, user};
+use crate::director::notify::fifo::{PipeKind, States};
 use crate::director::notify::mail::Mailed;
-use crate::director::notify::news::{Field, Key, Keys, Lasting, News};
+use crate::director::notify::notification::{Category, Key, Keys, Notification, NotificationKind};
 use crate::director::notify::scripts::{PARALLEL, Scripts};
-use crate::director::notify::server::{ServerChange, WAITING, server_changes};
+use crate::director::notify::server::{QUEUE_CAPACITY, ServerChange, server_changes};
 use crate::director::notify::sinks::Sinks;
 
 fn service() -> Service {
@@ -37,23 +37,23 @@ fn real(number: u16) -> Subject {
 
 /// A state change of the real server with this number.
 pub(super) fn change(number: u16, up: bool) -> ServerChange {
-    let cause = Cause::Standing(if up { Standing::Up } else { Standing::Failed });
+    let cause = Cause::State(if up { RealServerState::Up } else { RealServerState::Failed });
     ServerChange::new(event(real(number), up, cause), "refused".to_owned(), Epoch(42))
 }
 
-fn told(event: Event, alerts: &Alerts) -> News {
+fn notification_for(event: Event, alerts: &Alerts) -> Notification {
     let cause = event.cause.to_string();
-    ServerChange::new(event, cause, Epoch(42)).news("c1", "ds1", alerts)
+    ServerChange::new(event, cause, Epoch(42)).notification("c1", "ds1", alerts)
 }
 
-fn post(notification: &News) -> Value {
+fn post(notification: &Notification) -> Value {
     let mut post: Value = serde_json::from_str(&notification.json).unwrap();
     assert!(post["unix_ms"].as_u64() > Some(1_700_000_000_000), "{post}");
     post.as_object_mut().unwrap().remove("unix_ms");
     post
 }
 
-fn env(notification: &News) -> Vec<String> {
+fn env(notification: &Notification) -> Vec<String> {
     let mut all: Vec<_> =
         notification.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
     all.sort();
@@ -72,13 +72,13 @@ fn configured(numbers: &[u8]) -> Config {
 #[test]
 fn a_real_server_notification_names_both_servers() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
-    let mut event = event(real(1), false, Cause::Standing(Standing::Disabled));
+    let mut event = event(real(1), false, Cause::State(RealServerState::Disabled));
     event.script = Some(script.clone());
-    let notification = told(event, &Alerts::default());
+    let notification = notification_for(event, &Alerts::default());
     assert_eq!(notification.line, "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN");
-    assert_eq!((notification.state, notification.lasting), ("DOWN", Lasting::State));
+    assert_eq!((notification.state, notification.kind), ("DOWN", NotificationKind::State));
     let [call] = &notification.scripts[..] else { panic!("one script") };
-    assert_eq!((call.word, &call.script, call.arguments.len()), ("notify_down", &script, 0));
+    assert_eq!((call.setting, &call.script, call.arguments.len()), ("notify_down", &script, 0));
     let cause = "an operator disabled it";
     assert_eq!(
         env(&notification),
@@ -105,7 +105,8 @@ fn a_real_server_notification_names_both_servers() {
 #[test]
 fn a_quorum_notification_names_only_the_virtual_server_as_the_cli_does() {
     let words = |event: Event| {
-        let word = told(event, &Alerts::default()).scripts.first().map(|call| call.word);
+        let word =
+            notification_for(event, &Alerts::default()).scripts.first().map(|call| call.setting);
         word.expect("a script")
     };
     for (subject, up, word) in [
@@ -126,7 +127,7 @@ fn a_quorum_notification_names_only_the_virtual_server_as_the_cli_does() {
         (Service::Group("web".to_owned()), Protocol::Tcp, "group web"),
     ] {
         event.server = (service, protocol);
-        let notification = told(event.clone(), &Alerts::default());
+        let notification = notification_for(event.clone(), &Alerts::default());
         assert!(notification.scripts.is_empty(), "none is configured");
         let wanted = json!({
             "cluster": "c1", "node": "ds1", "kind": "VS", "virtual_server": name, "state": "UP",
@@ -148,7 +149,7 @@ fn only_real_servers_are_mailed_unless_smtp_alert_is_set() {
     let subject = |subject, own, global: &Global| {
         let mut event = event(subject, false, Cause::Quorum);
         event.smtp_alert = own;
-        let mail = Mailed::default().compose(&told(event, &global.alerts), global);
+        let mail = Mailed::default().compose(&notification_for(event, &global.alerts), global);
         mail.map(|mail| mail.subject().to_owned())
     };
     let of_real =
@@ -176,7 +177,7 @@ fn an_unmailed_recovery_or_a_removed_server_suppresses_no_later_mail() {
     let is_mailed = |mailed: &mut Mailed, up, wanted| {
         let mut event = event(real(1), up, Cause::Quorum);
         event.smtp_alert = Some(wanted);
-        mailed.compose(&told(event, &global.alerts), &global).is_some()
+        mailed.compose(&notification_for(event, &global.alerts), &global).is_some()
     };
     let mut mailed = Mailed::default();
     assert!(is_mailed(&mut mailed, false, true));
@@ -193,39 +194,40 @@ fn an_unmailed_recovery_or_a_removed_server_suppresses_no_later_mail() {
 #[test]
 fn removed_servers_are_forgotten_and_each_pipe_gets_its_own_category() {
     let mut states = States::default();
-    let quorum = |cause| told(event(Subject::VirtualServer, true, cause), &Alerts::default());
-    let down = |number| change(number, false).news("c1", "ds1", &Alerts::default());
-    states.handle_news(&down(2));
-    states.handle_news(&down(1));
-    states.handle_news(&quorum(Cause::Began));
-    states.handle_news(&news("VI_1", State::Backup, 7, &Notify::default()));
+    let quorum =
+        |cause| notification_for(event(Subject::VirtualServer, true, cause), &Alerts::default());
+    let down = |number| change(number, false).notification("c1", "ds1", &Alerts::default());
+    states.handle_notification(&down(2));
+    states.handle_notification(&down(1));
+    states.handle_notification(&quorum(Cause::Initial));
+    states.handle_notification(&notification("VI_1", State::Backup, 7, &Notify::default()));
     let instance = "INSTANCE \"VI_1\" BACKUP 100\n".to_owned();
     let rs = |number| format!("RS [10.0.0.{number}]:tcp:80 [192.168.1.100]:tcp:80 DOWN\n");
     let vs = "VS [192.168.1.100]:tcp:80 UP\n".to_owned();
     let lines = |states: &States, which| Vec::from(states.of(which).lines());
-    let lvs = Which::Of(Field::Lvs);
+    let lvs = PipeKind::Of(Category::Lvs);
     assert_eq!(lines(&states, lvs), [rs(1), rs(2), vs.clone()]);
-    assert_eq!(lines(&states, Which::Of(Field::Vrrp)).concat(), instance);
-    assert_eq!(lines(&states, Which::All), [instance.clone(), rs(1), rs(2), vs.clone()]);
+    assert_eq!(lines(&states, PipeKind::Of(Category::Vrrp)).concat(), instance);
+    assert_eq!(lines(&states, PipeKind::All), [instance.clone(), rs(1), rs(2), vs.clone()]);
 
     states.retain(&Arc::new(Keys::new(&configured(&[2]).into(), &configured(&[1, 2]))));
-    assert_eq!(lines(&states, Which::All), [instance.clone(), rs(2), vs]);
+    assert_eq!(lines(&states, PipeKind::All), [instance.clone(), rs(2), vs]);
     // An event that arrives after its real server was removed is not remembered either.
-    states.handle_news(&down(1));
+    states.handle_notification(&down(1));
     assert_eq!(
-        lines(&states, Which::All),
+        lines(&states, PipeKind::All),
         [instance.clone(), rs(2), "VS [192.168.1.100]:tcp:80 UP\n".to_owned()]
     );
     // The final event of a removed virtual server arrives after the new configuration.
-    states.handle_news(&quorum(Cause::Removed));
-    assert_eq!(lines(&states, Which::All), [instance, rs(2)]);
+    states.handle_notification(&quorum(Cause::Removed));
+    assert_eq!(lines(&states, PipeKind::All), [instance, rs(2)]);
 }
 
 #[tokio::test]
 async fn a_full_queue_drops_the_oldest_and_dropping_the_sender_closes_it() {
     let (sender, changes) = server_changes();
     let port = |number: usize| u16::try_from(number % (1 << 16)).unwrap();
-    for number in 0..=WAITING {
+    for number in 0..=QUEUE_CAPACITY {
         sender.push(change(port(number), false));
     }
     drop(sender);
@@ -233,8 +235,8 @@ async fn a_full_queue_drops_the_oldest_and_dropping_the_sender_closes_it() {
     while let Some(change) = timeout(LONG, changes.pop()).await.expect("nobody waits here") {
         left.push(change.event.subject);
     }
-    assert_eq!(left.len(), WAITING);
-    assert_eq!(left.last(), Some(&real(port(WAITING))));
+    assert_eq!(left.len(), QUEUE_CAPACITY);
+    assert_eq!(left.last(), Some(&real(port(QUEUE_CAPACITY))));
     assert_eq!(left.first(), Some(&real(port(1))));
 }
 
@@ -250,17 +252,18 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
     for number in 0..u16::try_from(2 * PARALLEL).unwrap() {
         let mut down = change(number, false);
         down.event.script = Some(shell("exec tail -f /dev/null"));
-        sinks.tell(down.news("c1", "ds1", &global.alerts), &global).await;
+        sinks.notify(down.notification("c1", "ds1", &global.alerts), &global).await;
     }
     let master = Some(shell(&format!("echo $LEASEHOLD_STATE > {}", sink.path())));
     let notify = Notify { notify_master: master, ..Notify::default() };
-    let notification = std::sync::Arc::unwrap_or_clone(news("VI_1", State::Master, 7, &notify));
-    sinks.tell(notification, &global).await;
+    let notification =
+        std::sync::Arc::unwrap_or_clone(notification("VI_1", State::Master, 7, &notify));
+    sinks.notify(notification, &global).await;
     let line = async {
         loop {
             tokio::select! {
                 line = sink.next() => return line,
-                () = sinks.turn() => {}
+                () = sinks.poll() => {}
             }
         }
     };
@@ -271,8 +274,8 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
 
 #[test]
 fn each_subject_has_its_own_key() {
-    let key = |number: u16| change(number, false).news("c1", "ds1", &Alerts::default()).key;
-    assert_eq!(key(1), change(1, true).news("c1", "ds1", &Alerts::default()).key);
+    let key = |number: u16| change(number, false).notification("c1", "ds1", &Alerts::default()).key;
+    assert_eq!(key(1), change(1, true).notification("c1", "ds1", &Alerts::default()).key);
     assert_ne!(key(1), key(2));
     assert!(key(1) > Key::Group("z".to_owned()), "instances are told of first");
 }
@@ -287,7 +290,7 @@ async fn the_script_of_a_quorum_comes_before_those_of_real_servers_that_wait() {
     for subject in [real(1), real(2), Subject::VirtualServer] {
         let mut event = event(subject, false, Cause::Quorum);
         event.script = Some(shell(&format!("echo $LEASEHOLD_KIND > {}", sink.path())));
-        scripts.handle_news(&told(event, &alerts), &alerts);
+        scripts.handle_notification(&notification_for(event, &alerts), &alerts);
     }
     scripts.finish().await;
     for kind in ["RS", "VS", "RS"] {

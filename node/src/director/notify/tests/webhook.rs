@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::bench::{LONG, news};
+use super::bench::{LONG, notification};
 use crate::director::notify::queue::Queue;
 use crate::director::notify::webhook;
 
@@ -61,8 +61,8 @@ async fn a_notification_is_posted_as_json_and_retried_after_an_error() {
     let (url, mut requests) = server(vec![500, 200, 204]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
-    queue.push(news("VI_1", State::Master, 42, &Notify::default()));
-    queue.push(news("VI_1", State::Backup, 42, &Notify::default()));
+    queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
+    queue.push(notification("VI_1", State::Backup, 42, &Notify::default()));
     let (head, body) = next(&mut requests).await;
     assert!(head.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{head}");
     assert!(head.contains("content-type: application/json"), "{head}");
@@ -83,8 +83,8 @@ async fn after_three_failed_attempts_the_next_notification_is_posted() {
     let (url, mut requests) = server(vec![500, 503, 404, 200]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
-    queue.push(news("VI_1", State::Master, 42, &Notify::default()));
-    queue.push(news("VI_2", State::Master, 43, &Notify::default()));
+    queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
+    queue.push(notification("VI_2", State::Master, 43, &Notify::default()));
     for name in ["VI_1", "VI_1", "VI_1", "VI_2"] {
         assert_eq!(next(&mut requests).await.1["name"], name);
     }
@@ -98,7 +98,7 @@ async fn a_server_that_does_not_answer_is_asked_again() {
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
     let began = tokio::time::Instant::now();
-    queue.push(news("VI_1", State::Master, 42, &Notify::default()));
+    queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     next(&mut requests).await;
     next(&mut requests).await;
     assert!(began.elapsed() >= Duration::from_secs(5), "{:?}", began.elapsed());
@@ -111,8 +111,8 @@ async fn an_unresponsive_server_does_not_delay_a_stop() {
     let (url, _told) = server(vec![0, 0]).await;
     let queue = Queue::new("webhook", 8);
     let task = tokio::spawn(webhook::run(url, queue.clone()));
-    queue.push(news("VI_1", State::Master, 42, &Notify::default()));
-    queue.push(news("VI_1", State::Stop, 42, &Notify::default()));
+    queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
+    queue.push(notification("VI_1", State::Stop, 42, &Notify::default()));
     queue.close();
     timeout(Duration::from_secs(3), task).await.expect("it gives up").unwrap();
 }
@@ -121,7 +121,7 @@ async fn an_unresponsive_server_does_not_delay_a_stop() {
 async fn only_http_urls_are_accepted() {
     for url in ["https://127.0.0.1/", "nonsense", "/path", "ftp://127.0.0.1/x"] {
         let queue = Queue::new("webhook", 8);
-        queue.push(news("VI_1", State::Master, 42, &Notify::default()));
+        queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
         // The task exits at once, although the queue is still open.
         timeout(LONG, webhook::run(url.to_owned(), queue)).await.expect("refused");
     }

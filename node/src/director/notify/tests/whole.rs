@@ -27,7 +27,7 @@ struct Daemon {
     bound: watch::Sender<BTreeSet<GroupId>>,
     eligibility: watch::Sender<Eligibility>,
     lower_adverts: mpsc::Sender<String>,
-    line: ServerChangeSender,
+    server_changes: ServerChangeSender,
     task: JoinHandle<()>,
 }
 
@@ -51,7 +51,7 @@ impl Daemon {
             server_changes,
         };
         let task = tokio::spawn(run(inputs));
-        Self { state, open, bound, eligibility, lower_adverts, line, task }
+        Self { state, open, bound, eligibility, lower_adverts, server_changes: line, task }
     }
 
     fn report(&self, interfaces: &[&str]) {
@@ -67,7 +67,7 @@ impl Daemon {
 
     async fn ended(self) {
         // In the daemon, the health thread ends before the notify thread.
-        drop(self.line);
+        drop(self.server_changes);
         timeout(LONG, self.task).await.expect("the thread must end").unwrap();
     }
 }
@@ -138,8 +138,8 @@ async fn a_stop_is_notified_even_if_the_lease_thread_just_ends() {
         assert_eq!(next(&mut lines).await, format!("INSTANCE \"web\" {state} 100"));
     }
     daemon.eligibility.send_modify(|report| report.stopping = true);
-    let Daemon { open, task, state, bound, eligibility, lower_adverts, line } = daemon;
-    drop((open, line));
+    let Daemon { open, task, state, bound, eligibility, lower_adverts, server_changes } = daemon;
+    drop((open, server_changes));
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     timeout(LONG, task).await.expect("the thread must end").unwrap();
     drop((state, bound, eligibility, lower_adverts));
@@ -228,18 +228,18 @@ async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
     daemon.state.send_replace(Arc::new(state(config(&path, Notify::default()))));
     let mut gone = change(1, false);
     gone.event.cause = checker::Cause::Removed;
-    daemon.line.push(gone);
+    daemon.server_changes.push(gone);
     let mut received = [next(&mut lines).await, next(&mut lines).await];
     received.sort();
     let real = "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN";
     assert_eq!(received, ["INSTANCE \"web\" BACKUP 100", real]);
     daemon.eligibility.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
-    daemon.line.push(change(1, true));
+    daemon.server_changes.push(change(1, true));
     assert_eq!(next(&mut lines).await, real.replace("DOWN", "UP"), "after the stop was told");
-    let Daemon { open, task, line, .. } = daemon;
-    line.push(change(1, false));
-    drop((open, line));
+    let Daemon { open, task, server_changes, .. } = daemon;
+    server_changes.push(change(1, false));
+    drop((open, server_changes));
     timeout(LONG, task).await.expect("the thread must end").unwrap();
     assert_eq!(next(&mut lines).await, real, "what waited at the end");
 }
@@ -248,8 +248,8 @@ async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
 async fn a_hung_health_thread_does_not_block_a_stop() {
     let daemon = Daemon::start(Config::default());
     daemon.report(&["eth0"]);
-    let Daemon { open, task, line, .. } = daemon;
+    let Daemon { open, task, server_changes, .. } = daemon;
     drop(open);
     timeout(LONG, task).await.expect("the thread must end").unwrap();
-    drop(line);
+    drop(server_changes);
 }

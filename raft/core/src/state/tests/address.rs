@@ -22,6 +22,6 @@ fn an_address_change_needs_every_member_to_read_its_format() {
     log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });
     log.apply(Command::Started { node: b, incarnation: 1, format: FIRST });
     let address = Command::Address { node: A, address: "new:7400".to_owned() };
-    let refused = log.state.not_understood(&address).unwrap();
+    let refused = log.state.unsupported_reason(&address).unwrap();
     assert!(refused.starts_with("ds2 runs an earlier version"), "{refused}");
 }

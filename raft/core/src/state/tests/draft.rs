@@ -76,7 +76,7 @@ fn the_noted_length_is_that_of_the_whole_document() {
     for ports in [0..50, 0..51, 10..40, 60..70, 0..0, 5..6] {
         let next = document(ports);
         log.send(None, &log.parts(&next));
-        assert_eq!(log.state.in_force().origin.unwrap().note.bytes, json_length(&next));
+        assert_eq!(log.state.current_revision().origin.unwrap().note.bytes, json_length(&next));
     }
 }
 

@@ -19,7 +19,7 @@ fn both(b: NodeId) -> Command {
 #[test]
 fn an_entry_that_a_member_cannot_read_is_not_proposed() {
     let (mut log, b) = log();
-    let refused = |log: &Log| log.state.not_understood(&both(b));
+    let refused = |log: &Log| log.state.unsupported_reason(&both(b));
     log.apply(start(A, 1, FORMAT));
     assert_eq!(refused(&log), None, "the other never ran");
     log.apply(start(b, 1, FIRST));
@@ -28,10 +28,10 @@ fn an_entry_that_a_member_cannot_read_is_not_proposed() {
         "{:?}",
         refused(&log)
     );
-    assert_eq!(log.state.format_read(), FIRST);
-    assert_eq!(log.state.not_understood(&start(A, 2, FORMAT)), None);
+    assert_eq!(log.state.common_format(), FIRST);
+    assert_eq!(log.state.unsupported_reason(&start(A, 2, FORMAT)), None);
     log.apply(start(b, 2, FORMAT));
-    assert_eq!((refused(&log), log.state.format_read()), (None, FORMAT));
+    assert_eq!((refused(&log), log.state.common_format()), (None, FORMAT));
     // The member is downgraded to the earlier version.
     log.apply(start(b, 3, FIRST));
     assert!(refused(&log).is_some());
@@ -63,13 +63,14 @@ fn announcing_a_format_again_ends_no_lease() {
     log.apply(start(A, 1, FIRST));
     let epoch = log.grant(WEB, A);
     assert_eq!(log.apply(start(A, 1, FORMAT)), Outcome::Done);
-    assert_eq!((log.state.format_read(), log.holder(WEB)), (FORMAT, (Some(A), epoch)));
+    assert_eq!((log.state.common_format(), log.holder(WEB)), (FORMAT, (Some(A), epoch)));
     assert_eq!(log.apply(start(A, 1, FORMAT)), Outcome::Stale);
 }
 
 #[test]
 fn a_document_that_earlier_versions_refuse_needs_format_3() {
-    let format = |config| Command::whole(config, None, crate::state::Note::default()).format();
+    let format =
+        |config| Command::apply_whole(config, None, crate::state::Note::default()).format();
     let mut plain = config(&[("web", &["10.0.0.1"])]);
     assert_eq!((format(plain.clone()), format(config(&[("web", &[])]))), (FIRST, 3));
     let script = r#"{"script": {"command": "/bin/a"}, "script_at": {"ds1": "/bin/b"}}"#;
@@ -79,7 +80,8 @@ fn a_document_that_earlier_versions_refuse_needs_format_3() {
 
 #[test]
 fn a_vip_on_lo_and_a_script_that_asks_for_bfd_need_format_3() {
-    let format = |config| Command::whole(config, None, crate::state::Note::default()).format();
+    let format =
+        |config| Command::apply_whole(config, None, crate::state::Note::default()).format();
     let mut on_lo = config(&[("web", &["10.0.0.1"])]);
     on_lo
         .instances

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::state::{BYTES_KEPT, NotKept, Note, Origin, REVISIONS_KEPT, Revised};
+use crate::state::{BYTES_KEPT, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView};
 
 use super::*;
 
@@ -29,7 +29,7 @@ impl Log {
     }
 
     fn why_not(&self, revision: u64) -> String {
-        self.state.revised(Revision(revision)).unwrap_err().to_string()
+        self.state.find_revision(Revision(revision)).unwrap_err().to_string()
     }
 }
 
@@ -49,17 +49,17 @@ fn empty() -> Log {
 fn every_change_has_its_author_its_time_and_its_message() {
     let mut log = empty();
     let first = log.change(1, note(10));
-    let in_force = log.state.in_force();
+    let in_force = log.state.current_revision();
     let origin = Origin { at_unix_ms: 1, note: note(10).unwrap() };
     assert_eq!((in_force.revision, in_force.origin), (first, Some(&origin)));
     let second = log.change(2, note(20));
-    let past = log.state.revised(first).unwrap();
+    let past = log.state.find_revision(first).unwrap();
     assert_eq!((past.origin, &**past.config), (Some(&origin), &document(1)));
-    assert_eq!(log.state.revised(second).unwrap(), log.state.in_force());
+    assert_eq!(log.state.find_revision(second).unwrap(), log.state.current_revision());
     // Applying the same document again creates no revision.
     let again = Command::Apply { config: Arc::new(document(2)), if_revision: None, note: note(99) };
     assert_eq!(log.apply(again), Outcome::Applied { revision: second, changed: false });
-    assert_eq!(log.state.in_force().origin.map(|origin| origin.note.bytes), Some(20));
+    assert_eq!(log.state.current_revision().origin.map(|origin| origin.note.bytes), Some(20));
     assert_eq!(log.kept(), [first.0, second.0]);
     assert_eq!(log.state.dropped(), Revision(0));
 }
@@ -70,7 +70,7 @@ fn the_number_of_kept_revisions_is_bounded() {
     let all: Vec<_> = (0..REVISIONS_KEPT + 3).map(|number| log.change(number, note(1)).0).collect();
     assert_eq!(log.kept(), all[2..], "{REVISIONS_KEPT} and the one in force");
     assert_eq!(log.state.dropped(), Revision(all[1]));
-    let oldest = log.state.revised(Revision(all[2])).unwrap();
+    let oldest = log.state.find_revision(Revision(all[2])).unwrap();
     assert_eq!(**oldest.config, document(2));
 }
 
@@ -85,7 +85,7 @@ fn the_size_of_past_revisions_is_bounded_and_the_current_one_is_kept() {
     let next = log.change(6, note(1));
     assert_eq!(log.kept(), [next.0]);
     assert_eq!(log.state.dropped(), large);
-    assert_eq!(**log.state.in_force().config, document(6));
+    assert_eq!(**log.state.current_revision().config, document(6));
 }
 
 #[test]
@@ -103,8 +103,8 @@ fn the_error_for_a_missing_revision_names_the_nearest() {
     let before = "revision 1 is not in the history: the oldest revision kept is 2";
     assert_eq!(log.why_not(1), before);
     assert_eq!(
-        log.state.revised(Revision(1)),
-        Err(NotKept::Dropped { asked: Revision(1), oldest: Revision(2) })
+        log.state.find_revision(Revision(1)),
+        Err(RevisionNotFound::Dropped { asked: Revision(1), oldest: Revision(2) })
     );
 }
 
@@ -127,9 +127,9 @@ fn documents_are_shared_not_copied() {
     let first = log.change(1, note(1));
     let document = Arc::clone(&log.state.config);
     log.change(2, note(1));
-    assert!(Arc::ptr_eq(log.state.revised(first).unwrap().config, &document));
+    assert!(Arc::ptr_eq(log.state.find_revision(first).unwrap().config, &document));
     let copy = log.state.clone();
-    assert!(Arc::ptr_eq(copy.revised(first).unwrap().config, &document));
+    assert!(Arc::ptr_eq(copy.find_revision(first).unwrap().config, &document));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_recovered_cluster_keeps_the_history() {
     log.change(2, note(1));
     let recovered = log.state.clone().recovered(A, "new").unwrap();
     assert_eq!(recovered.history, log.state.history);
-    assert_eq!(recovered.in_force(), log.state.in_force());
+    assert_eq!(recovered.current_revision(), log.state.current_revision());
 }
 
 /// Pins the on-disk format of entries and snapshots, which every later version must read.
@@ -181,7 +181,7 @@ fn the_last_document_from_before_there_were_notes_is_kept() {
     let new = log.change(3, note(1));
     assert_eq!(log.kept(), [old.0, new.0]);
     assert_eq!(log.state.dropped(), Revision(old.0 - 1));
-    let past = log.state.revised(old).unwrap();
+    let past = log.state.find_revision(old).unwrap();
     assert_eq!((past.origin, &**past.config), (None, &document(2)));
 }
 
@@ -229,7 +229,7 @@ proptest! {
                 restored.state = serde_json::from_str(&written).unwrap();
             }
             prop_assert_eq!(&log.state, &restored.state);
-            let bytes = |view: Revised<'_>| view.origin.map_or(0, |origin| origin.note.bytes);
+            let bytes = |view: RevisionView<'_>| view.origin.map_or(0, |origin| origin.note.bytes);
             let past: Vec<_> = log.state.revisions().rev().skip(1).collect();
             prop_assert!(past.len() <= REVISIONS_KEPT);
             prop_assert!(past.iter().filter(|view| view.origin.is_none()).count() <= 1);
@@ -237,7 +237,7 @@ proptest! {
             let kept = log.kept();
             prop_assert!(kept.is_sorted_by(|previous, next| previous < next));
             for (revision, number) in &applied {
-                match log.state.revised(*revision) {
+                match log.state.find_revision(*revision) {
                     Ok(view) => prop_assert_eq!(&**view.config, &document(*number)),
                     Err(_) => prop_assert!(*revision <= log.state.dropped()),
                 }

@@ -1,14 +1,16 @@
 //! Tests of the events that are derived from log entries or recorded by members.
 
 use super::*;
-use crate::state::{Account, Act, EVENTS_KEPT, Event, Move, News, State, What};
+use crate::state::{
+    EVENTS_KEPT, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, State,
+};
 
 fn latest(log: &Log) -> Move {
     log.state.journal.moves().next().expect("a move").1.clone()
 }
 
-fn record(log: &mut Log, at: u64, what: What) {
-    log.apply(Command::Record { news: vec![News::Event(Event::new(at, what))] });
+fn record(log: &mut Log, at: u64, what: EventKind) {
+    log.apply(Command::Record { news: vec![JournalRecord::Event(Event::new(at, what))] });
 }
 
 #[test]
@@ -39,8 +41,9 @@ fn a_move_names_its_author_and_its_outage_is_counted_once() {
     log.apply(Command::Release { group: WEB, epoch, next: Some(b), cause: Cause::Moved });
     let Move { epoch, author, instances, .. } = latest(&log);
     assert_eq!(author.as_deref(), Some("client ops"));
-    let account = Account { why: None, silent_ms: Some(25) };
-    let news = News::Account { epoch, instance: instances[0].clone(), account: account.clone() };
+    let account = MoveDetails { why: None, silent_ms: Some(25) };
+    let news =
+        JournalRecord::Account { epoch, instance: instances[0].clone(), account: account.clone() };
     log.apply(Command::Record { news: vec![news.clone(), news] });
     let journal = &log.state.journal;
     assert_eq!(journal.moves().next().unwrap().0.account, account);
@@ -55,12 +58,13 @@ fn a_refused_command_is_no_event_and_a_member_is_lost_once() {
     let before = log.state.journal.events().count();
     log.apply(Command::Drain { node: NodeId(99), drained: true });
     for at in [1, 2] {
-        record(&mut log, at, What::MemberLost { node: "ds2".to_owned(), stopped: false });
+        record(&mut log, at, EventKind::MemberLost { node: "ds2".to_owned(), stopped: false });
     }
     assert_eq!(log.state.journal.events().count(), before + 1);
     assert_eq!(log.state.journal.absent["ds2"].since_unix_ms, 1);
     log.apply(Command::Remove { node: b });
-    let removed = What::Asked { author: None, act: Act::Remove { node: "ds2".to_owned() } };
+    let removed =
+        EventKind::Asked { author: None, act: OperatorAction::Remove { node: "ds2".to_owned() } };
     assert_eq!(log.state.journal.events().last().unwrap().what, removed);
     assert!(log.state.journal.absent.is_empty());
 }
@@ -71,18 +75,18 @@ fn the_journal_is_bounded_and_routine_events_evict_no_move() {
     log.grant(WEB, A);
     let node = || "ds1".to_owned();
     for at in 0..2000 {
-        record(&mut log, at, What::Omitted { node: node(), count: 1 });
+        record(&mut log, at, EventKind::Omitted { node: node(), count: 1 });
     }
     assert_eq!(log.state.journal.moves().count(), 1);
     for at in 0..2000 {
-        record(&mut log, at, What::QuorumBack { node: node(), lost_ms: 1 });
+        record(&mut log, at, EventKind::QuorumBack { node: node(), lost_ms: 1 });
     }
     assert_eq!(log.state.journal.events().count(), EVENTS_KEPT + 500);
     for at in 0..50 {
         record(
             &mut log,
             at,
-            What::Lapsed { instances: vec![node(); 500], node: node(), closed_ms: 1 },
+            EventKind::Lapsed { instances: vec![node(); 500], node: node(), closed_ms: 1 },
         );
     }
     assert_eq!(log.state.journal.events().count(), 40 + 500);
@@ -94,9 +98,9 @@ fn a_command_has_an_author_only_when_all_members_read_format_4() {
     let drain = Command::Drain { node: b, drained: true };
     log.apply(Command::Started { node: A, incarnation: 1, format: FORMAT });
     log.apply(Command::Started { node: b, incarnation: 1, format: 3 });
-    assert_eq!(log.state.signed("root", drain.clone()), drain);
-    assert!(log.state.not_understood(&Command::Record { news: vec![] }).is_some());
+    assert_eq!(log.state.with_author("root", drain.clone()), drain);
+    assert!(log.state.unsupported_reason(&Command::Record { news: vec![] }).is_some());
     assert_eq!(log.state.format(), FIRST, "the journal needs no later format of a snapshot");
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
-    assert!(matches!(log.state.signed("root", drain), Command::Asked { .. }));
+    assert!(matches!(log.state.with_author("root", drain), Command::Asked { .. }));
 }

@@ -30,11 +30,11 @@ impl Log {
         assert!(matches!(self.set(config), Outcome::Applied { .. }));
     }
 
-    fn say(&mut self, real_server: &RealName, word: Option<Override>) -> Outcome {
+    fn set_real_override(&mut self, real_server: &RealName, word: Option<Override>) -> Outcome {
         self.apply(Command::Override { real_server: real_server.clone(), word })
     }
 
-    fn said(&self) -> Vec<(String, Override)> {
+    fn overrides(&self) -> Vec<(String, Override)> {
         self.state.overrides.iter().map(|(name, word)| (name.to_string(), *word)).collect()
     }
 }
@@ -48,7 +48,7 @@ fn drained() -> (Log, VirtualServer, RealName) {
     let (web, mark) = (web(&REAL), Service::Fwmark(Fwmark { mark: 7, family: Family::Inet }));
     log.serve(&[web.clone(), server(mark, Protocol::Udp, &REAL)]);
     let nine = name(&web, REAL[1]);
-    assert_eq!(log.say(&nine, Some(Override::Drain)), Outcome::Done);
+    assert_eq!(log.set_real_override(&nine, Some(Override::Drain)), Outcome::Done);
     (log, web, nine)
 }
 
@@ -56,35 +56,38 @@ fn drained() -> (Log, VirtualServer, RealName) {
 fn the_latest_override_applies_and_enabling_clears_it() {
     let (mut log, _, nine) = drained();
     let of_web = "10.0.0.9:80 of 192.0.2.1:80".to_owned();
-    assert_eq!(log.said(), [(of_web.clone(), Override::Drain)], "in the one virtual server");
-    assert_eq!(log.say(&nine, Some(Override::Weight(3))), Outcome::Done);
-    assert_eq!(log.said(), [(of_web, Override::Weight(3))]);
-    assert_eq!(log.say(&nine, None), Outcome::Done);
-    assert_eq!(log.said(), []);
-    assert_eq!(log.say(&nine, None), Outcome::Done, "there is nothing to end");
+    assert_eq!(log.overrides(), [(of_web.clone(), Override::Drain)], "in the one virtual server");
+    assert_eq!(log.set_real_override(&nine, Some(Override::Weight(3))), Outcome::Done);
+    assert_eq!(log.overrides(), [(of_web, Override::Weight(3))]);
+    assert_eq!(log.set_real_override(&nine, None), Outcome::Done);
+    assert_eq!(log.overrides(), []);
+    assert_eq!(log.set_real_override(&nine, None), Outcome::Done, "there is nothing to end");
 }
 
 #[test]
 fn an_override_of_an_unknown_real_server_is_refused() {
     let (mut log, web, nine) = drained();
-    let before = log.said();
+    let before = log.overrides();
     let gone = name(&web, "10.0.0.7:80");
     let other_protocol = RealName { protocol: Protocol::Udp, ..nine };
     for real in [gone, other_protocol] {
         for word in [Some(Override::Disable), None] {
-            assert!(matches!(log.say(&real, word), Outcome::Refused(_)), "{real}");
+            assert!(matches!(log.set_real_override(&real, word), Outcome::Refused(_)), "{real}");
         }
     }
-    assert_eq!(log.said(), before);
+    assert_eq!(log.overrides(), before);
 }
 
 #[test]
 fn an_override_on_a_firewall_mark_is_found_whatever_its_protocol() {
     let (mut log, ..) = drained();
     let mark = log.state.config.virtual_servers[1].clone();
-    assert_eq!(log.say(&name(&mark, REAL[0]), Some(Override::Disable)), Outcome::Done);
+    assert_eq!(
+        log.set_real_override(&name(&mark, REAL[0]), Some(Override::Disable)),
+        Outcome::Done
+    );
     log.serve(&[mark]);
-    assert_eq!(log.said(), [("10.0.0.8:80 of fwmark 7".to_owned(), Override::Disable)]);
+    assert_eq!(log.overrides(), [("10.0.0.8:80 of fwmark 7".to_owned(), Override::Disable)]);
 }
 
 #[test]
@@ -94,15 +97,15 @@ fn an_override_is_dropped_only_with_its_real_server() {
     heavier.real_servers[1].weight = 100;
     heavier.real_servers.swap(0, 1);
     log.serve(&[heavier]);
-    assert_eq!(log.said().len(), 1, "it is the same real server");
+    assert_eq!(log.overrides().len(), 1, "it is the same real server");
     log.serve(&[self::web(&REAL[..1])]);
-    assert_eq!(log.said(), []);
+    assert_eq!(log.overrides(), []);
     log.serve(&[web]);
-    assert_eq!(log.said(), [], "another one of the same name");
+    assert_eq!(log.overrides(), [], "another one of the same name");
 
     let (mut log, ..) = drained();
     log.serve(&[]);
-    assert_eq!(log.said(), [], "the virtual server is gone");
+    assert_eq!(log.overrides(), [], "the virtual server is gone");
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn a_refused_configuration_drops_no_override() {
     let config = Arc::new(config(&[]));
     let stale = Command::Apply { config, if_revision: Some(Revision(1)), note: None };
     assert!(matches!(log.apply(stale), Outcome::Conflict { .. }));
-    assert_eq!(log.said().len(), 1);
+    assert_eq!(log.overrides().len(), 1);
 }
 
 #[test]
@@ -156,7 +159,7 @@ fn a_check_of_an_earlier_version_is_read_and_written_alike() {
 #[test]
 fn a_snapshot_without_overrides_omits_the_field() {
     let (mut log, _, nine) = drained();
-    log.say(&nine, None);
+    log.set_real_override(&nine, None);
     let written = serde_json::to_string(&log.state).unwrap();
     assert!(!written.contains("overrides"), "{written}");
     assert_eq!(serde_json::from_str::<State>(&written).unwrap(), log.state);

@@ -100,12 +100,12 @@ fn a_recovered_cluster_has_the_survivors_share_alone() {
 #[test]
 fn a_shared_instance_needs_every_member_to_read_format_4() {
     let (mut log, b) = log();
-    let whole = Command::whole(web(true), None, Note::default());
+    let whole = Command::apply_whole(web(true), None, Note::default());
     let part = Command::Revise(log.state.parts(&web(true), Note::default(), 9999).remove(0));
     log.apply(Command::Started { node: b, incarnation: 1, format: 3 });
-    assert!([&whole, &part].iter().all(|command| log.state.not_understood(command).is_some()));
+    assert!([&whole, &part].iter().all(|command| log.state.unsupported_reason(command).is_some()));
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
-    assert!([&whole, &part].iter().all(|command| log.state.not_understood(command).is_none()));
+    assert!([&whole, &part].iter().all(|command| log.state.unsupported_reason(command).is_none()));
     log.apply(part);
     assert_eq!(log.state.format(), 4);
     let stored = serde_json::to_string(&log.state).unwrap();

@@ -1,6 +1,6 @@
 //! Tests of timing changes.
 
-use super::super::Choice;
+use super::super::TimingSource;
 use super::{Command, Log, Outcome, State};
 use crate::lease::Profile::{Fast, Fastest, Relaxed, Wan};
 use crate::lease::{Profile, Timing};
@@ -10,7 +10,7 @@ fn log() -> Log {
 }
 
 /// A command that changes the timing of a cluster founded with the `relaxed` profile.
-fn retime(to: Profile, choice: Choice) -> Command {
+fn retime(to: Profile, choice: TimingSource) -> Command {
     let [from, to] = [Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
     Command::Retime { from, to, choice }
 }
@@ -24,9 +24,9 @@ fn profiles(log: &Log) -> [Profile; 2] {
 #[test]
 fn a_longer_ttl_counts_at_once() {
     let mut log = log();
-    log.apply(retime(Wan, Choice::Manual));
+    log.apply(retime(Wan, TimingSource::Manual));
     assert_eq!(profiles(&log), [Wan, Wan]);
-    let command = Box::new(retime(Wan, Choice::Manual));
+    let command = Box::new(retime(Wan, TimingSource::Manual));
     let signed = Command::Asked { author: "root".to_owned(), command };
     assert_eq!((log.state.format(), signed.format()), (5, 5));
 }
@@ -34,8 +34,8 @@ fn a_longer_ttl_counts_at_once() {
 #[test]
 fn the_longest_ttl_counts_until_the_latest_change_is_complete() {
     let mut log = log();
-    log.apply(retime(Fast, Choice::Manual));
-    log.apply(retime(Fastest, Choice::Manual));
+    log.apply(retime(Fast, TimingSource::Manual));
+    log.apply(retime(Fastest, TimingSource::Manual));
     assert_eq!(log.apply(Command::Shortened { index: 1 }), Outcome::Stale);
     assert_eq!(profiles(&log), [Fastest, Relaxed]);
     assert_eq!(log.apply(Command::Shortened { index: 2 }), Outcome::Done);
@@ -45,9 +45,9 @@ fn the_longest_ttl_counts_until_the_latest_change_is_complete() {
 #[test]
 fn an_operator_ends_automatic_changes() {
     let mut log = log();
-    log.apply(retime(Relaxed, Choice::Auto));
-    assert_eq!(log.apply(retime(Wan, Choice::Measured)), Outcome::Done);
-    log.apply(retime(Wan, Choice::Manual));
-    assert!(matches!(log.apply(retime(Fastest, Choice::Measured)), Outcome::Refused(_)));
+    log.apply(retime(Relaxed, TimingSource::Auto));
+    assert_eq!(log.apply(retime(Wan, TimingSource::Measured)), Outcome::Done);
+    log.apply(retime(Wan, TimingSource::Manual));
+    assert!(matches!(log.apply(retime(Fastest, TimingSource::Measured)), Outcome::Refused(_)));
     assert_eq!(profiles(&log), [Wan, Wan]);
 }

@@ -12,10 +12,10 @@ const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Refuses a configuration in which a VIP is a member's address: peers could not reach that member.
 pub(crate) fn refuse(config: &Config, state: &State) -> Option<String> {
-    let homes = config.homes();
+    let homes = config.vip_index();
     state.members.values().find_map(|member| {
         let address = member.address.parse::<SocketAddr>().ok()?.ip().to_canonical();
-        Some(taken(address, homes.of(address)?, &member.name))
+        Some(member_address_error(address, homes.of(address)?, &member.name))
     })
 }
 
@@ -25,7 +25,7 @@ pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<Str
     for member in
         state.members.values().filter(|member| member.address.parse::<SocketAddr>().is_err())
     {
-        let (homes, before) = (config.homes(), state.config.homes());
+        let (homes, before) = (config.vip_index(), state.config.vip_index());
         config
             .instances
             .values()
@@ -34,14 +34,14 @@ pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<Str
         let resolved = tokio::time::timeout(RESOLVED_WITHIN, lookup_host(&member.address)).await;
         for address in resolved.into_iter().flatten().flatten().map(|socket| socket.ip()) {
             if let Some(instance) = homes.of(address) {
-                return Some(taken(address, instance, &member.name));
+                return Some(member_address_error(address, instance, &member.name));
             }
         }
     }
     None
 }
 
-fn taken(address: IpAddr, instance: &str, member: &str) -> String {
+fn member_address_error(address: IpAddr, instance: &str, member: &str) -> String {
     format!(
         "VIP {address} of instance {instance} is the address at which the other members reach \
          {member}; choose an unused address for the VIP"
@@ -51,7 +51,7 @@ fn taken(address: IpAddr, instance: &str, member: &str) -> String {
 /// Refuses a VIP as a member's `address`, since a VIP moves with its instance.
 pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     let ip = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
-    let instance = config.homes().of(ip)?;
+    let instance = config.vip_index().of(ip)?;
     Some(format!("{ip} is a VIP of instance {instance}; use a permanent address of the machine"))
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn warn<'a>(
     state: &State,
     report: impl Fn(NodeId) -> Option<&'a Eligibility>,
 ) -> Vec<String> {
-    let homes = config.homes();
+    let homes = config.vip_index();
     let reports = state.members.iter().filter_map(|(node, member)| Some((member, report(*node)?)));
     let own = reports.flat_map(|(member, report)| {
         report.own_addresses.iter().filter_map(|address| {

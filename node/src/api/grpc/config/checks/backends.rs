@@ -9,14 +9,14 @@ use leasehold_raft::state::State;
 /// line searches for this text, to add line numbers.
 pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
 /// The most settings listed in an error. gRPC clients limit its size to a few kilobytes.
-const LISTED: usize = 12;
+const MAX_LISTED: usize = 12;
 
 /// Whether the configuration needs IPVS on every director.
 pub(crate) fn needs_ipvs(config: &Config) -> bool {
     match config.global.dataplane {
         Dataplane::Nftables => false,
         Dataplane::Ipvs => !config.virtual_servers.is_empty(),
-        Dataplane::Auto => what_nftables_lacks(config).is_some(),
+        Dataplane::Auto => unsupported_by_nftables(config).is_some(),
     }
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
             && report.is_some_and(|report| report.eligibility.ipvs == Some(false))
     });
     let (_, member) = without?;
-    Some(match what_nftables_lacks(config) {
+    Some(match unsupported_by_nftables(config) {
         Some(why) => format!("the kernel of {}{BEYOND_NFTABLES}\n{why}", member.name),
         None => format!(
             "the kernel of {} has no IPVS; install the module ip_vs, or set dataplane = \"auto\"",
@@ -37,10 +37,10 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
     })
 }
 
-fn what_nftables_lacks(config: &Config) -> Option<String> {
+fn unsupported_by_nftables(config: &Config) -> Option<String> {
     let faults = document::check_backend(config, Dataplane::Nftables);
     let mut errors = faults.into_iter().filter(|fault| fault.is_error()).map(|fault| fault.message);
-    let mut lines: Vec<_> = errors.by_ref().take(LISTED).collect();
+    let mut lines: Vec<_> = errors.by_ref().take(MAX_LISTED).collect();
     lines.extend(errors.next().map(|_| "and more".to_owned()));
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

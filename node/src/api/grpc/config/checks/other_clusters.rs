@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::wait::LOOK_AGAIN;
+use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// How long the response waits for the directors' probes. Later results appear in `status`.
 const PROBED_WITHIN: Duration = Duration::from_secs(3);
@@ -35,7 +35,7 @@ impl ControlService {
                 answer.get_mut().warnings.extend(warnings);
                 return Ok(Some(answer));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -1,0 +1,266 @@
+//! The log entries that a simulated daemon proposes at startup and on an operator's request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::{Config, GroupId, NodeId, Role};
+use leasehold_raft::Peer;
+use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::node::Proposed;
+use leasehold_raft::state::{Command, FORMAT, Note, Outcome, Part, State, TimingSource};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::{Parts, RaftNode};
+use crate::network::address_of;
+
+const PAUSE: Duration = Duration::from_millis(100);
+/// The `router_id` key that stores the change counter. Nothing else reads this key.
+const COUNTER: &str = "changes";
+
+/// An operator's request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OperatorRequest {
+    /// Apply the next change on top of the current configuration.
+    Configure,
+    /// Like `Configure`, but only if the current configuration lacks the address that moves between
+    /// groups.
+    RestoreAddress,
+    Drain(usize, bool),
+    /// Pin the group to a host.
+    Pin(GroupId, usize),
+    /// Transfer leadership to another voter.
+    Transfer,
+    /// Change the timing to this profile, or back to the initial profile if `None`.
+    Retime(Option<Profile>),
+}
+
+/// Results that the cluster has acknowledged to its clients.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// The node id of each host that has been admitted.
+    pub(crate) nodes: BTreeMap<usize, NodeId>,
+    /// Whether all members are voters and the first configuration is applied.
+    pub(crate) formed: bool,
+    /// The revision of each acknowledged change, by change number.
+    pub(crate) acknowledged: BTreeMap<u64, u64>,
+}
+
+pub(super) async fn run(
+    parts: Parts,
+    raft: RaftNode,
+    mut requests: mpsc::Receiver<OperatorRequest>,
+) {
+    if parts.founds {
+        while let Err(why) = form(&parts, &raft).await {
+            parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+    tokio::spawn(commit_incarnation(parts.clone(), raft.clone()));
+    while let Some(request) = requests.recv().await {
+        tokio::spawn(handle_request(parts.clone(), raft.clone(), request));
+    }
+}
+
+/// Commits this daemon's incarnation to the log, which ends the leases of earlier incarnations.
+async fn commit_incarnation(parts: Parts, raft: RaftNode) {
+    let (node, incarnation) = (parts.node, parts.life.1);
+    loop {
+        let known = raft.state().borrow().members.get(&node).map(|member| member.incarnation);
+        if known >= Some(incarnation) {
+            return;
+        }
+        if let Ok(proposed) =
+            raft.propose(Command::Started { node, incarnation, format: FORMAT }).await
+        {
+            let mut state = raft.state();
+            if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn propose(raft: &RaftNode, command: Command) -> Result<Proposed, String> {
+    raft.propose(command).await.map_err(|error| error.to_string())
+}
+
+/// Founds the cluster, admits every other host and makes it a voter.
+async fn form(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    if raft.state().borrow().cluster.is_empty() {
+        // Ignore the error: an earlier attempt may have initialised Raft already.
+        drop(raft.found().await);
+        let (name, address) = ("host-0".to_owned(), address_of(0));
+        propose(raft, Command::Found { cluster: "simulated".to_owned(), name, address }).await?;
+    }
+    for host in 1..parts.hosts {
+        let name = format!("host-{host}");
+        let peer = Peer { name: name.clone(), address: address_of(host) };
+        let known = parts.ledger.lock().ok().and_then(|ledger| ledger.nodes.get(&host).copied());
+        let node = match known {
+            Some(node) => node,
+            None => {
+                let node = admit(raft, name, peer.address.clone()).await?;
+                parts
+                    .ledger
+                    .lock()
+                    .map_err(|_| "the ledger's lock is poisoned")?
+                    .nodes
+                    .insert(host, node);
+                node
+            }
+        };
+        raft.add_learner(node, peer).await.map_err(|error| error.to_string())?;
+        raft.promote(node).await.map_err(|error| error.to_string())?;
+    }
+    configure(parts, raft).await?;
+    parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?.formed = true;
+    Ok(())
+}
+
+async fn admit(raft: &RaftNode, name: String, address: String) -> Result<NodeId, String> {
+    let hash = format!("token-{name}");
+    let (role, expires_unix_ms) = (Role::Director, u64::MAX);
+    propose(raft, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
+    let admission = propose(raft, Command::Admit { token_hash: hash, name, address }).await?;
+    let Outcome::Admitted { node, .. } = admission.outcome else {
+        return Err(format!("{:?}", admission.outcome));
+    };
+    Ok(node)
+}
+
+async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) {
+    let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
+    let result = match request {
+        OperatorRequest::RestoreAddress if !changes(&raft.state().borrow()).is_multiple_of(4) => {
+            return;
+        }
+        OperatorRequest::Configure | OperatorRequest::RestoreAddress => {
+            configure(&parts, &raft).await
+        }
+        OperatorRequest::Drain(host, drained) => match node(host) {
+            Some(node)
+                if raft
+                    .state()
+                    .borrow()
+                    .members
+                    .get(&node)
+                    .is_some_and(|member| member.drained == drained) =>
+            {
+                return;
+            }
+            Some(node) => propose(&raft, Command::Drain { node, drained }).await.map(drop),
+            None => Ok(()),
+        },
+        OperatorRequest::Pin(group, host) => match node(host) {
+            Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
+            None => Ok(()),
+        },
+        OperatorRequest::Retime(profile) => {
+            let to = profile.map_or(parts.timing, Timing::profile);
+            if raft.state().borrow().timing(parts.timing) == to {
+                return;
+            }
+            let (from, to) = (Box::new(parts.timing), Box::new(to));
+            let done =
+                propose(&raft, Command::Retime { from, to, choice: TimingSource::Manual }).await;
+            done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
+        }
+        OperatorRequest::Transfer => match raft.successor() {
+            Some(to) => raft.transfer_leadership(to).await.map_err(|error| error.to_string()),
+            None => Ok(()),
+        },
+    };
+    let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
+    parts.world.lock().note(parts.host(), "errand", &event);
+}
+
+/// The number of configuration changes that `state` has applied.
+pub(crate) fn changes(state: &State) -> u64 {
+    let counter = state.config.global.router_id.get(COUNTER);
+    counter.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Proposes each changed item as a separate log entry, so that faults and other writers can
+/// interleave.
+async fn in_parts(raft: &RaftNode, base: &State, config: &Config) -> Result<Proposed, String> {
+    let mut last: Option<Proposed> = None;
+    for part in base.parts(config, Note::default(), 1) {
+        let follows = last.map(|last| last.index);
+        last = Some(propose(raft, Command::Revise(Part { follows, ..part })).await?);
+    }
+    last.ok_or_else(|| "the revision has no parts".to_owned())
+}
+
+/// Proposes the next configuration, which increments the change counter and moves an address.
+async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    let state = raft.state().borrow().clone();
+    let number = changes(&state) + 1;
+    let floor = highest(parts);
+    let config = document(number)?;
+    // All hosts restore the address at the same time. Unlike real daemons they do not take turns,
+    // so multi-entry drafts would keep replacing each other. Use a single entry for that change.
+    let restores_address = number % 4 == 1;
+    let done = if number.is_multiple_of(3) && !restores_address {
+        in_parts(raft, &state, &config).await?
+    } else {
+        propose(raft, Command::apply_whole(config, Some(state.revision), Note::default())).await?
+    };
+    let Outcome::Applied { revision, changed: true } = done.outcome else {
+        return Err(format!("{:?}", done.outcome));
+    };
+    let twice = match parts.ledger.lock() {
+        Ok(mut ledger) => ledger.acknowledged.insert(number, revision.0),
+        Err(_) => None,
+    };
+    let mut world = parts.world.lock();
+    world.note(parts.host(), "configured", &json!({"number": number, "revision": revision}));
+    if let Some(earlier) = twice {
+        world.report_violation(format!(
+            "change {number} was acknowledged twice, as revisions {earlier} and {revision}"
+        ));
+    }
+    if number <= floor {
+        world.report_violation(format!("change {number} was acknowledged after change {floor}"));
+    }
+    Ok(())
+}
+
+/// The number of the latest acknowledged change.
+fn highest(parts: &Parts) -> u64 {
+    let ledger = parts.ledger.lock();
+    ledger.ok().and_then(|ledger| ledger.acknowledged.keys().next_back().copied()).unwrap_or(0)
+}
+
+/// The configuration after `number` changes: four instances with one address each. An extra address
+/// moves from VI_1 to VI_2 to VI_3, and is then absent for one change. In every second cycle it
+/// goes to VI_4 instead of VI_2. VI_1 prefers the first host. VI_4 is shared in two of every three
+/// configurations.
+fn document(number: u64) -> Result<Config, String> {
+    let mut instances = serde_json::Map::new();
+    let visited = if number % 8 == 6 { 4 } else { number % 4 };
+    for vrid in 1..=4_u64 {
+        let mut vips = vec![vip(vrid)];
+        if visited == vrid {
+            vips.push(vip(9));
+        }
+        instances.insert(
+            format!("VI_{vrid}"),
+            json!({"virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": vips}),
+        );
+    }
+    instances["VI_1"]["director"] = json!({"host-0": {"priority": 150}});
+    instances["VI_4"]["interface"] = json!("lo");
+    instances["VI_4"]["shared"] = json!(number % 3 != 2);
+    let text = json!({
+        "global": {"router_id": {COUNTER: number.to_string()}},
+        "instance": instances,
+    });
+    serde_json::from_value(text).map_err(|error| error.to_string())
+}
+
+fn vip(last: u64) -> serde_json::Value {
+    json!({"address": format!("192.0.2.{last}"), "prefix": 32})
+}

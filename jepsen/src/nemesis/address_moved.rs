@@ -1,0 +1,116 @@
+//! Moves an address to another group while the holder of its old group is cut off.
+//!
+//! The new group's holder must wait for the old one, which does not learn of the move and answers
+//! for the address until its lease expires. Without the partition, a missing wait would show only
+//! for as long as the two holders take to apply one entry.
+
+use std::time::{Duration, Instant};
+
+use leasehold_lab::LabError;
+use leasehold_random::Random;
+
+use super::{InjectionResult, Injector, Site, Skipped, Target, World, network};
+use crate::history::{Effect, Outcome};
+use crate::workload::document::{Change, QueuedChange};
+
+/// How often to poll whether the address has reached the source instance.
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+pub(super) fn address(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let from = random.below(site.instances);
+    let to = (from + 1) % site.instances.max(1);
+    Box::new(Moved { from, to, serve_for: site.ttl, phase: Phase::Begun })
+}
+
+/// Puts the wandering VIP in instance `from`, cuts off its holder, then moves the VIP to `to`.
+#[derive(Debug)]
+struct Moved {
+    from: usize,
+    to: usize,
+    /// How long the first holder serves the address before it is cut off.
+    serve_for: Duration,
+    phase: Phase,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Begun,
+    Ordered(QueuedChange),
+    Served(Instant),
+    /// The holder was cut off from its peers; `order` is the queued move, or an error.
+    CutOff {
+        paths: Vec<(usize, usize)>,
+        order: Result<QueuedChange, String>,
+    },
+    /// Why the fault could not be injected.
+    Failed(String),
+}
+
+impl Moved {
+    fn cut_off(&self, world: &mut World) -> Phase {
+        let paths = match network::paths_of(Target::Holder(self.from), world) {
+            Ok(paths) => paths,
+            Err(why) => return Phase::Failed(why),
+        };
+        let order = world.cut(&paths).map_err(|error| error.to_string()).and_then(|()| {
+            let orders = world.orders.as_ref();
+            let order = orders.and_then(|all| all.push(Change::Wander { to: Some(self.to) }));
+            order.ok_or_else(|| "too many changes wait already".to_owned())
+        });
+        Phase::CutOff { paths, order }
+    }
+}
+
+impl Injector for Moved {
+    fn legend(&self) -> String {
+        let (from, to) = (self.from + 1, self.to + 1);
+        format!("holder of instance {from} cut off, then its address to instance {to}")
+    }
+
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        let Some(orders) = &world.orders else { return Err(Skipped::because("nobody changes it")) };
+        match orders.push(Change::Wander { to: Some(self.from) }) {
+            Some(order) => self.phase = Phase::Ordered(order),
+            None => return Err(Skipped::because("too many changes wait already")),
+        }
+        Ok(InjectionResult::installed(Vec::new(), Effect::default()))
+    }
+
+    fn every(&self) -> Option<Duration> {
+        Some(POLL_EVERY)
+    }
+
+    fn tick(&mut self, world: &mut World) {
+        match &self.phase {
+            Phase::Ordered(order) if order.is_done() => {
+                self.phase = Phase::Served(Instant::now());
+            }
+            Phase::Served(since) if since.elapsed() >= self.serve_for => {
+                self.phase = self.cut_off(world);
+            }
+            Phase::Begun
+            | Phase::Ordered(_)
+            | Phase::Served(_)
+            | Phase::CutOff { .. }
+            | Phase::Failed(_) => {}
+        }
+    }
+
+    fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
+        let reason = match std::mem::replace(&mut self.phase, Phase::Begun) {
+            Phase::CutOff { paths, order } => {
+                world.restore_paths(&paths)?;
+                match order {
+                    Ok(order) if order.is_done() => return Ok(Outcome::Installed),
+                    Ok(_) => "the address did not move meanwhile".to_owned(),
+                    Err(why) => why,
+                }
+            }
+            Phase::Failed(why) => why,
+            Phase::Begun | Phase::Ordered(_) | Phase::Served(_) => {
+                "the address did not come to be served in time".to_owned()
+            }
+        };
+        Ok(Outcome::Indeterminate { reason })
+    }
+}

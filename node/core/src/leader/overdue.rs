@@ -1,0 +1,106 @@
+//! Detects holders that keep renewing but do not apply the log.
+//!
+//! Renewals need no disk access. A director whose log is stuck would therefore keep its leases for
+//! ever, and never learn that it should hand a lease over or drop an address. A director whose
+//! kernel is stuck would keep a lease that it can't open. After a grace period the leader stops
+//! confirming such a lease, which then expires as if its holder were unreachable.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
+use leasehold_raft_core::state::{Lease, State};
+
+/// For each lease, since when its holder has failed to act on a log entry.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OverdueHolders(BTreeMap<(GroupId, Epoch), BootNanos>);
+
+impl OverdueHolders {
+    /// Records the leases whose holder has not yet acted on a grant, a handover or a retiring
+    /// address. `programmed` has the log index that each member's kernel reflects, from its last
+    /// report.
+    pub(super) fn update(
+        &mut self,
+        state: &State,
+        programmed: &BTreeMap<NodeId, u64>,
+        now: BootNanos,
+    ) {
+        let behind = |lease: &Lease| {
+            let index = lease.holder.and_then(|holder| programmed.get(&holder));
+            index.is_some_and(|index| *index < lease.epoch.0)
+        };
+        let asks = |lease: &Lease| lease.handover.is_some() || behind(lease);
+        let asked = state.leases.iter().filter(|(_, lease)| asks(lease));
+        let asked = asked.map(|(group, lease)| (*group, lease.epoch));
+        let retiring = state.retiring.iter().map(|item| (item.group, item.epoch));
+        let owed: BTreeMap<_, _> = asked
+            .chain(retiring)
+            .map(|name| (name, self.0.get(&name).copied().unwrap_or(now)))
+            .collect();
+        self.0 = owed;
+    }
+
+    /// False if the lease's holder has failed to act on the log for longer than `limit`.
+    pub(super) fn may_renew(
+        &self,
+        lease: (GroupId, Epoch),
+        limit: Duration,
+        now: BootNanos,
+    ) -> bool {
+        self.0.get(&lease).is_none_or(|since| now.since(*since) <= limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(4);
+
+    fn at(seconds: u64) -> BootNanos {
+        BootNanos(seconds * 1_000_000_000)
+    }
+
+    const NAME: (GroupId, Epoch) = (GroupId(1), Epoch(7));
+
+    fn held() -> State {
+        let lease = Lease { holder: Some(NodeId(1)), epoch: NAME.1, ..Lease::default() };
+        State { leases: [(NAME.0, lease)].into(), ..State::default() }
+    }
+
+    fn kept(overdue: &OverdueHolders, now: BootNanos) -> bool {
+        overdue.may_renew(NAME, LIMIT, now)
+    }
+
+    #[test]
+    fn a_holder_that_ignores_a_handover_is_confirmed_for_a_while_only() {
+        let mut state = held();
+        let programmed = BTreeMap::from([(NodeId(1), 7)]);
+        let mut overdue = OverdueHolders::default();
+        overdue.update(&state, &programmed, at(10));
+        assert!(kept(&overdue, at(1000)), "nothing is asked of it");
+        state.leases.get_mut(&NAME.0).expect("inserted above").handover = Some(NodeId(2));
+        overdue.update(&state, &programmed, at(1000));
+        overdue.update(&state, &programmed, at(1003));
+        assert!(kept(&overdue, at(1004)));
+        assert!(!kept(&overdue, at(1005)));
+        state.leases.get_mut(&NAME.0).expect("inserted above").handover = None;
+        overdue.update(&state, &programmed, at(1006));
+        assert!(kept(&overdue, at(1006)));
+    }
+
+    #[test]
+    fn a_holder_whose_kernel_is_behind_its_grant_is_confirmed_for_a_while_only() {
+        let state = held();
+        let mut overdue = OverdueHolders::default();
+        overdue.update(&state, &BTreeMap::new(), at(10));
+        assert!(kept(&overdue, at(1000)), "it was not heard of");
+        let behind = BTreeMap::from([(NodeId(1), 6), (NodeId(2), 9)]);
+        overdue.update(&state, &behind, at(1000));
+        overdue.update(&state, &behind, at(1003));
+        assert!(kept(&overdue, at(1004)));
+        assert!(!kept(&overdue, at(1005)));
+        overdue.update(&state, &BTreeMap::from([(NodeId(1), 7)]), at(1006));
+        assert!(kept(&overdue, at(1006)));
+    }
+}

@@ -1,0 +1,83 @@
+//! Schedules the leader's placement rounds.
+//!
+//! A round visits every group and director. It therefore runs only when something has changed or is
+//! due, and is followed by a pause longer than the round itself. Otherwise, with thousands of
+//! groups, rounds that trigger further rounds would starve renewals.
+
+use std::time::Duration;
+
+use leasehold_model::BootNanos;
+
+/// Placement uses at most `1 / TIME_DIVISOR` of the leader's time.
+const TIME_DIVISOR: u32 = 4;
+/// A round shorter than this needs no pause after it.
+const QUICK: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PlacementSchedule {
+    due: BootNanos,
+    pause_until: BootNanos,
+    begun: Option<BootNanos>,
+}
+
+impl PlacementSchedule {
+    /// Schedules a round for the end of the current pause, because something has changed.
+    pub(super) fn trigger(&mut self) {
+        self.due = BootNanos::default();
+    }
+
+    pub(super) fn due(&self) -> BootNanos {
+        self.due.max(self.pause_until)
+    }
+
+    pub(super) fn is_due(&self, now: BootNanos) -> bool {
+        self.due() <= now
+    }
+
+    /// Records that a round began at `begun`. The next round is due at `again`, even if nothing
+    /// changes.
+    pub(super) fn handle_started(&mut self, again: Option<BootNanos>, begun: BootNanos) {
+        self.due = again.unwrap_or(BootNanos(u64::MAX));
+        self.begun = Some(begun);
+    }
+
+    /// Starts the pause, once the commands of the last round have been executed.
+    pub(super) fn handle_finished(&mut self, ended: BootNanos) {
+        let Some(begun) = self.begun.take() else { return };
+        let took = ended.since(begun);
+        self.pause_until =
+            if took < QUICK { ended } else { ended.after(took * (TIME_DIVISOR - 1)) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(millis: u64) -> BootNanos {
+        BootNanos(millis * 1_000_000)
+    }
+
+    #[test]
+    fn a_round_is_due_after_a_change_or_at_its_timer() {
+        let mut schedule = PlacementSchedule::default();
+        assert!(schedule.is_due(at(10)));
+        schedule.handle_started(Some(at(50)), at(10));
+        schedule.handle_finished(at(10));
+        assert!(!schedule.is_due(at(49)) && schedule.is_due(at(50)));
+        schedule.trigger();
+        assert!(schedule.is_due(at(11)));
+        schedule.handle_started(None, at(11));
+        schedule.handle_finished(at(11));
+        assert!(!schedule.is_due(at(1_000_000)));
+    }
+
+    #[test]
+    fn a_long_round_is_followed_by_a_longer_pause() {
+        let mut schedule = PlacementSchedule::default();
+        schedule.handle_started(None, at(10));
+        schedule.handle_finished(at(15));
+        schedule.trigger();
+        assert!(!schedule.is_due(at(29)) && schedule.is_due(at(30)));
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks that run after a takeover and are not urgent. They detect sysctls that are unsuitable for
+//! VIPs, other nodes' fences on this machine, and other machines that use a VIP.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::Fence;
+use leasehold_dataplane::links::Link;
+use leasehold_dataplane::plan::Binding;
+use leasehold_dataplane::{probe, sysctl};
+use leasehold_model::Zoned;
+use leasehold_node_core::member::Desired;
+use tokio::sync::{mpsc, watch};
+
+/// How long to wait for replies to an ARP request or a neighbour solicitation.
+const DUPLICATE_REPLY_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// VIPs that other nodes' fences drop on this machine, each with a message for the operator.
+type Fenced = BTreeMap<Zoned, String>;
+
+pub(crate) struct TakeoverChecks {
+    desired: watch::Receiver<Desired>,
+    /// Where this node's fence is pinned, if it has one.
+    pin_dir: Option<PathBuf>,
+    /// Interfaces whose sysctls were checked already.
+    checked: BTreeSet<String>,
+    /// Carries the results of scans for other fences. Its capacity of 1 limits the pending scans to
+    /// one.
+    found: mpsc::Sender<Fenced>,
+    fenced: mpsc::Receiver<Fenced>,
+}
+
+impl TakeoverChecks {
+    pub(crate) fn new(desired: watch::Receiver<Desired>, pin_dir: Option<PathBuf>) -> Self {
+        let (found, fenced) = mpsc::channel(1);
+        Self { desired, pin_dir, checked: BTreeSet::new(), found, fenced }
+    }
+
+    pub(crate) fn begin(&mut self, taken: &[Binding], links: &BTreeMap<String, Link>) {
+        let has_neighbours = |binding: &&Binding| {
+            links.get(&binding.interface).is_none_or(|link| link.has_neighbours)
+        };
+        let heard: Vec<Binding> = taken.iter().filter(has_neighbours).cloned().collect();
+        self.check_sysctls(&heard);
+        self.probe_for_duplicates(&heard);
+        self.scan_for_other_fences();
+    }
+
+    /// Resolves with the result of a scan for other fences.
+    pub(crate) async fn fenced(&mut self) -> Option<Fenced> {
+        self.fenced.recv().await
+    }
+
+    /// Warns, once per interface, about sysctls that are unsuitable for VIPs.
+    fn check_sysctls(&mut self, taken: &[Binding]) {
+        for binding in taken {
+            if self.checked.insert(binding.interface.clone()) {
+                for sysctl::Finding { name, is, should_be, why } in
+                    sysctl::check(&binding.interface)
+                {
+                    tracing::warn!("{name} is {is}, but should be {should_be}: {why}");
+                }
+            }
+        }
+    }
+
+    /// Starts a scan for fences that former nodes left on this machine. Such a fence drops our
+    /// VIPs' traffic, whoever holds the lease.
+    pub(crate) fn scan_for_other_fences(&self) {
+        let Some(pin_dir) = self.pin_dir.clone() else { return };
+        // If a scan is pending already, don't start another.
+        let Ok(found) = self.found.clone().try_reserve_owned() else { return };
+        let vips = self.desired.borrow().owned.clone();
+        let ours = move |vip: &Zoned| vips.contains(vip);
+        // Slow: the scan lists every BPF program in the kernel.
+        let scan = move || {
+            Fence::replace_stopped(&pin_dir).and_then(|()| Fence::obstructing(&pin_dir, ours))
+        };
+        tokio::task::spawn_blocking(move || match scan() {
+            Ok(fences) => {
+                let mut fenced = Fenced::new();
+                for (path, addresses) in fences {
+                    let path = path.display();
+                    let why = format!(
+                        "another node's fence ({path}) is attached on this machine and drops the \
+                         traffic of {}; if that node no longer exists, run `leasehold doctor \
+                         --remove-fence {path}`",
+                        addresses.first().map(ToString::to_string).unwrap_or_default()
+                    );
+                    fenced.extend(addresses.into_iter().map(|vip| (vip, why.clone())));
+                }
+                drop(found.send(fenced));
+            }
+            Err(error) => tracing::warn!(%error, "could not scan for other nodes' fences"),
+        });
+    }
+
+    /// Logs machines outside the cluster that reply to ARP or neighbour solicitations for these
+    /// VIPs. The other directors are fenced by now, but the fence can't stop other machines.
+    fn probe_for_duplicates(&self, taken: &[Binding]) {
+        let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+        for binding in taken {
+            by_interface.entry(binding.interface.clone()).or_default().push(binding.address);
+        }
+        for (interface, addresses) in by_interface {
+            let desired = self.desired.clone();
+            tokio::task::spawn_blocking(move || {
+                let heard = probe::who_answers(&interface, &addresses, DUPLICATE_REPLY_TIMEOUT);
+                // Clone: logging may be slow, and a held borrow would block the lease thread.
+                let desired = desired.borrow().clone();
+                for (address, macs) in heard.unwrap_or_default() {
+                    // The VIP may have moved to another director during the probe.
+                    if desired.bindings.iter().any(|binding| binding.address == address) {
+                        let macs: Vec<_> = macs.iter().map(ToString::to_string).collect();
+                        tracing::error!(
+                            "VIP {address} on {interface} is also in use by {}, outside the \
+                             cluster; remove the address there",
+                            macs.join(" and ")
+                        );
+                    }
+                }
+            });
+        }
+    }
+}

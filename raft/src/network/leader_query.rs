@@ -1,0 +1,47 @@
+//! Asks a peer which leader it follows.
+
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_proto::peer::RaftMessage;
+use leasehold_proto::peer::raft_client::RaftClient;
+use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::type_config::alias::VoteOf;
+use tonic::Code;
+
+use super::{Lane, Peers, wire};
+use crate::TypeConfig;
+
+/// A peer's reply to a leader query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LeaderReply {
+    /// The peer's current vote. It names an elected leader if it is committed.
+    Follows(VoteOf<TypeConfig>),
+    /// The node that asked has been removed from the cluster.
+    Removed,
+}
+
+/// Asks `peer` which leader it follows; `None` if it does not reply. The query is a pre-vote in
+/// term 0, which no candidate uses. A pre-vote changes no Raft state, and in every version its
+/// reply carries the peer's vote.
+pub(crate) async fn query_leader(
+    peers: &Peers,
+    me: NodeId,
+    peer: NodeId,
+    address: &str,
+    limit: Duration,
+) -> Option<LeaderReply> {
+    let channel = peers.channel(peer, address, Lane::Urgent).ok()?;
+    let question = VoteRequest::<TypeConfig>::new(VoteOf::<TypeConfig>::new(0, me.0), None);
+    let message = RaftMessage { to: peer.0, payload: wire::encode(&question), parcel: None };
+    let mut service = RaftClient::new(channel);
+    let answer = match tokio::time::timeout(limit, service.pre_vote(message)).await.ok()? {
+        Ok(answer) => answer.into_inner(),
+        Err(refusal) if refusal.code() == Code::PermissionDenied => {
+            return Some(LeaderReply::Removed);
+        }
+        Err(_) => return None,
+    };
+    let answer: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
+    Some(LeaderReply::Follows(answer.vote))
+}
