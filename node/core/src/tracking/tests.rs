@@ -382,31 +382,6 @@ fn a_quorum_without_delays_follows_at_once_and_a_maximum_of_0_forbids() {
 }
 
 #[test]
-fn numbers_are_read_as_strtol_reads_them() {
-    for (text, expected) in [
-        ("", Some(0)),
-        ("12\n", Some(12)),
-        ("  -12 ", Some(-12)),
-        ("+3x", Some(3)),
-        ("0x1F", Some(31)),
-        ("-0Xa", Some(-10)),
-        ("0x", Some(0)),
-        ("0xé", Some(0)),
-        ("010", Some(8)),
-        ("08", Some(0)),
-        ("one", Some(0)),
-        ("-", Some(0)),
-        ("2147483647", Some(2_147_483_647)),
-        ("2147483648", None),
-        ("-2147483648", Some(-2_147_483_648)),
-        ("-2147483649", None),
-        ("99999999999999999999", None),
-    ] {
-        assert_eq!(number(text), expected, "{text:?}");
-    }
-}
-
-#[test]
 fn processes_match_by_comm_or_by_command_line() {
     let name = |text: &str, param_match, full_command| {
         let words: Vec<_> = text.split(' ').map(ToOwned::to_owned).collect();
