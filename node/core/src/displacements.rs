@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-/// Two displacements at the same hook within this time count as a problem. The problem is reported
-/// for this time after the last displacement.
+/// Two displacements at the same hook within this time count as a problem. The report is withdrawn
+/// this long after the last displacement.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
@@ -57,8 +57,8 @@ impl Displacements {
 mod tests {
     use super::*;
 
-    /// Whether a problem is reported at second `asked`, after displacements at these seconds and
-    /// hooks.
+    /// Whether a problem is reported at second `asked`. Each displacement is given as its second
+    /// and its hook.
     fn is_contested(displacements: &[(u64, &str)], asked: u64) -> bool {
         let at = |seconds| BootNanos::default().after(Duration::from_secs(seconds));
         let mut history = Displacements::default();

@@ -39,7 +39,8 @@ impl Gateways {
         }
     }
 
-    /// The faults of `director`: one per VIP network of each instance whose gateways are all down.
+    /// The faults of `director`. If all gateways of an instance are down, each network of the
+    /// instance's VIPs gets one fault.
     #[must_use]
     pub fn faults(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();

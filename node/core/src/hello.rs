@@ -14,9 +14,9 @@ pub const ROUNDS: u32 = 5;
 /// After this many consecutive rounds without a hello, a director is reported neither as reachable
 /// nor as lost.
 ///
-/// When a switch fails, all directors reach this state before the first reports another as lost, so
-/// none appears to be cut off alone. One missed hello is tolerated, because rounds on a busy
-/// machine can be slightly longer.
+/// When a switch fails, all directors become uncertain before any director is reported as lost. No
+/// single director therefore appears to be cut off. One missed hello is tolerated, because rounds
+/// on a busy machine can be slightly longer.
 const UNCERTAIN_AFTER: u32 = 2;
 
 /// Tracks the hellos received on one link.
@@ -58,8 +58,8 @@ impl Debounced {
 }
 
 impl HelloMonitor {
-    /// Records a hello from run `start` of the daemon of `from`. A restarted director counts as
-    /// reachable at once.
+    /// Records a hello from the director `from`. `start` identifies the run of that director's
+    /// daemon. A restarted director counts as reachable at once.
     pub fn handle_hello(&mut self, from: NodeId, start: u32) {
         let fresh = Neighbour { start, received: true, reachable: Debounced::new(true) };
         let neighbour = self.neighbours.entry(from).or_insert(fresh);

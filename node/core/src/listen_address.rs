@@ -1,8 +1,8 @@
-//! Reconciles the address that a member listens on with the address that the cluster has recorded.
+//! Reconciles a member's listen address with the address that the cluster has recorded for it.
 //!
-//! An operator can change either address: the listen address on the machine itself, and the
-//! recorded address with a command on any other member. The address that changed since both were
-//! last equal wins. If both changed, the recorded address wins.
+//! An operator can change the listen address on the member's own machine, or change the recorded
+//! address with a command on any other member. If only one address has changed since the two were
+//! last equal, that address wins. If both have changed, the recorded address wins.
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +15,9 @@ pub enum Step {
     Listen(String),
 }
 
-/// `listens` is this member's address and `recorded` the cluster's record of it. `agreed` is the
-/// record when the two were last equal, or as this member knew it at startup.
+/// Chooses the next step. `listens` is this member's listen address, and `recorded` is the address
+/// that the cluster has recorded. `agreed` is the value of `recorded` when the two were last equal.
+/// Initially, `agreed` is the recorded address that this member knew at startup.
 #[must_use]
 pub fn next(listens: &str, agreed: Option<&str>, recorded: &str) -> Step {
     if listens == recorded {
@@ -45,7 +46,7 @@ mod tests {
     #[test]
     fn a_changed_listen_address_is_recorded() {
         assert_eq!(next(NEW, Some(OLD), OLD), Step::Record);
-        // Moved between its join and its first start.
+        // The member's address changed between its join and its first start.
         assert_eq!(next(NEW, None, OLD), Step::Record);
     }
 

@@ -1,8 +1,8 @@
 //! Chooses the next Raft membership change from the desired members and the reachable nodes.
 //!
-//! Changes are made one at a time, and each needs a majority of both the old and the new voters.
-//! Without that majority a change would leave the cluster leaderless, and the promotion of a node
-//! that is down would never finish. Such changes wait without blocking the others.
+//! Changes are made one at a time, and each needs a majority of both the old and the new voters. A
+//! change without that majority would leave the cluster leaderless. Promoting a node that is down
+//! would never finish. Both kinds of change wait, and do not block other changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -52,7 +52,7 @@ pub struct Steps {
 }
 
 impl MembershipView {
-    /// The steps toward `wanted`, which maps each desired member to whether it should vote.
+    /// The steps toward the membership `wanted`. In that map, the value is true for a voter.
     #[must_use]
     pub fn steps(&self, wanted: &BTreeMap<NodeId, bool>) -> Steps {
         let voters = match self.voter_sets.as_slice() {
@@ -108,7 +108,7 @@ impl MembershipView {
         }
     }
 
-    /// The unreachable nodes among `voters`, if the reachable ones are no majority.
+    /// If the reachable `voters` are not a majority, returns the unreachable voters.
     fn no_majority(&self, voters: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let missing: BTreeSet<_> = voters.difference(&self.answering).copied().collect();
         (voters.len() - missing.len() <= voters.len() / 2).then_some(missing)

@@ -47,7 +47,7 @@ pub struct Transition {
     pub state: State,
     /// The director's effective priority for the instance; 0 for a group.
     pub priority: u8,
-    /// The epoch of the current or last lease at this director; 0 if it had none since its start.
+    /// The epoch of this director's current or last lease; 0 if it has held no lease since startup.
     pub epoch: Epoch,
     /// A human-readable reason.
     pub cause: String,
@@ -210,8 +210,8 @@ impl Notifier {
         }
     }
 
-    /// Updates the stored priorities. A change gets its own notification only if the state stays
-    /// the same, because a state change carries the priority anyway.
+    /// Updates the stored priorities. A priority change gets its own notification only if the state
+    /// stays the same. The notification of a state change already includes the priority.
     fn notify_priorities(&mut self, keys: &[((Kind, String), MemberFacts)], target: &Target) {
         for (key, member) in keys {
             if self.stopped.contains(key) {

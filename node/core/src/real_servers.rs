@@ -97,8 +97,8 @@ pub fn disagreements(
     disputed.iter().filter_map(disagreement).collect()
 }
 
-/// The maximum number of disagreements that `explain` prints. A director that is cut off from all
-/// real servers would otherwise fill the screen.
+/// The maximum number of disagreements that `explain` prints. Without a limit, the output would
+/// fill the screen when one director is cut off from all real servers.
 const LINES_MAX: usize = 10;
 
 /// The text for `explain`: one line per disagreement up to a limit, then the number of the rest.
@@ -109,7 +109,8 @@ pub fn text(disagreements: &[Disagreement]) -> String {
         text += &format!("  {}: {disagreement}\n", disagreement.virtual_server);
     }
     if let Some(more) = disagreements.len().checked_sub(LINES_MAX).filter(|more| *more > 0) {
-        text += &format!("  and {more} more that the directors disagree on; --json lists all\n");
+        text +=
+            &format!("  and {more} more on which the directors disagree; --json lists them all\n");
     }
     text
 }

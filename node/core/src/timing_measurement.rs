@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_raft_core::lease::{Profile, Timing};
 use serde::{Deserialize, Serialize};
 
-/// The round trips and disk syncs between the loss of a leader and the next confirmed renewal. The
+/// How many round trips and disk syncs it takes to confirm a renewal after the leader is lost. The
 /// round trips are pre-vote, vote, first entry, renewal and quorum confirmation. The syncs are two
 /// votes and the first entry.
 const ROUND_TRIPS: u32 = 5;
@@ -15,7 +15,7 @@ const SYNCS: u32 = 3;
 
 /// The interval between measurements when the timing is automatic.
 pub const MEASURE_EVERY: Duration = Duration::from_secs(15);
-/// This many consecutive measurements (ten minutes) must allow a shorter ttl before it is used.
+/// The ttl is shortened only after this many consecutive measurements (ten minutes) allow it.
 const STABLE_MEASUREMENTS: usize = 40;
 
 /// A disk that takes this long for a sync is stalled.
@@ -61,9 +61,10 @@ impl TimingMeasurement {
         round_trip * ROUND_TRIPS + sync * SYNCS + late
     }
 
-    /// The fastest profile that has enough slack and that every member can run. If none has enough
-    /// slack, the usable profile with the most slack. Never [`Profile::Fastest`]: a large
-    /// configuration change overloads it, which measurements can't predict.
+    /// The fastest profile that has enough slack and that every member can run. If no profile has
+    /// enough slack, returns the usable profile with the most slack. Never returns
+    /// [`Profile::Fastest`]: a large configuration change can overload a cluster with that profile,
+    /// and measurements can't predict this.
     #[must_use]
     pub fn recommended(&self) -> Profile {
         let slack = |profile: &Profile| Timing::profile(*profile).slack;
@@ -128,8 +129,8 @@ impl Tuner {
     ) -> Option<Profile> {
         let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
         let recommended = measurement.recommended();
-        // Change nothing while a disk is stalled: VIPs survive that only while the log is idle, and
-        // a timing change is a log entry.
+        // Change nothing while a disk is stalled. VIPs survive a stalled disk only while the log is
+        // idle, and a timing change would add a log entry.
         let [_, sync, _] = measurement.worst();
         if sync >= STALLED {
             self.recent.clear();

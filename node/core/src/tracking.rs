@@ -9,10 +9,10 @@
 //! - A script that can't be started at all is ignored.
 //! - A file adds its number times its weight; a product of -254 or less is a fault.
 //!
-//! A script does not affect the priority before its first result. If its weight is 0, a new
-//! instance waits for that result, while an instance that already had no fault stays eligible, as
-//! on a keepalived reload. With `init_fail` the script starts as failed instead. A new instance
-//! waits in the same way for the first count of a process and the first read of a file.
+//! A script does not affect the priority before its first result. If the script's weight is 0, a
+//! new instance waits for that result. An existing instance without a fault stays eligible, as it
+//! does when keepalived reloads. With `init_fail` the script starts as failed instead. A new
+//! instance also waits for the first count of a process and the first read of a file.
 
 mod debounce;
 mod parse;
@@ -72,7 +72,7 @@ pub struct Verdict {
     pub priority_delta: i16,
     /// Why the director must not hold the instance.
     pub fault: Option<String>,
-    /// The only fault is a missing first result, which is no reason to release a lease.
+    /// The only fault is that a first result is missing. This is no reason to release a lease.
     pub pending: bool,
     /// For display only: ignored scripts, failed scripts with a weight, and files with invalid
     /// content.
@@ -83,11 +83,12 @@ pub struct Verdict {
 const FILE_FAULT: i64 = -254;
 const FILE_MAX: i64 = 253;
 
-/// The maximum number of remarks for one instance. It is small because every renewal carries them.
+/// The maximum number of remarks for one instance. Kept small, because remarks are sent with every
+/// renewal.
 const REMARKS_MAX: usize = 3;
 
-/// The verdict for each instance, by name. `before` has the previous verdicts: a missing first
-/// result does not fault an instance that had no fault.
+/// The verdict for each instance, by name. `before` has the previous verdicts. An instance that had
+/// no fault before does not get one just because a first result is missing.
 #[must_use]
 pub fn evaluate(
     config: &Config,
@@ -99,8 +100,8 @@ pub fn evaluate(
 }
 
 /// Predicts the report that `director` would send after a configuration change. Only tracked
-/// interfaces are evaluated, because the results of new scripts are unknown. Self-checks that the
-/// director is still running are assumed to pass.
+/// interfaces are evaluated, because the results of new scripts are unknown. The director's
+/// unfinished self-checks are assumed to pass.
 #[must_use]
 pub fn predict_report(
     before: &Config,
@@ -148,8 +149,8 @@ fn evaluate_part(
     verdicts
 }
 
-/// Everything that an instance, a sync group or a `FILE_CHECK` tracks. Definitions that nothing
-/// refers to are neither run nor read.
+/// All items that are tracked by an instance, a sync group or a `FILE_CHECK`. Unused definitions
+/// are left out, so they are neither run nor read.
 #[must_use]
 pub fn tracked_items(config: &Config) -> Tracking {
     let mut all = Tracking::default();
@@ -169,8 +170,9 @@ pub fn tracked_items(config: &Config) -> Tracking {
     all
 }
 
-/// Adds a sync group's tracking to that of one of its instances. If both track an item, the group's
-/// weight wins, unless the instance has weight 0 and therefore treats a failure as a fault.
+/// Combines an instance's tracking with its sync group's tracking. If both track an item, the
+/// group's weight wins. The exception is an instance weight of 0, which is kept so that a failure
+/// remains a fault.
 fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
     type Tracked = BTreeMap<String, Weight>;
     let Some(group) = group else { return own.clone() };
@@ -205,7 +207,8 @@ struct Evaluator<'a> {
     was_fit: bool,
 }
 
-/// One tracked item's change of priority, or the reason why it forbids holding the instance.
+/// The effect of one tracked item: a change of priority, or why the director must not hold the
+/// instance.
 type Effect = Result<i64, Blocker>;
 
 enum Blocker {
@@ -249,7 +252,8 @@ impl Evaluator<'_> {
         });
         let files = tracking.files.iter().filter_map(|(name, entry)| {
             let file = self.config.files.get(name)?;
-            // The address owner's priority is fixed, so its default weight is 0: a fault.
+            // The address owner's priority is fixed. Its default weight is therefore 0, which makes
+            // a failure a fault.
             let default = if self.owner { 0 } else { 1 };
             let number = self.facts.files.get(name).copied();
             Some(self.file(name, number, weight(*entry, file.weight, default)))

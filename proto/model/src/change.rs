@@ -24,12 +24,12 @@ pub enum Change {
     Process(String, Option<Box<TrackProcess>>),
     File(String, Option<Box<TrackFile>>),
     Group(String, Option<Box<VirtualServerGroup>>),
-    /// Adds a virtual server, or changes the settings of an existing one and keeps its real
+    /// Adds a virtual server, or changes its settings. An existing virtual server keeps its real
     /// servers.
     Server(Box<VirtualServer>),
     RemoveServer(ServerKey),
-    /// Replaces `remove` real servers from position `at`. Their order matters to the kernel's
-    /// hashing schedulers.
+    /// Replaces `remove` real servers, starting at position `at`. The order of real servers matters
+    /// to the kernel's hashing schedulers.
     RealServers {
         of: ServerKey,
         at: usize,
@@ -112,8 +112,8 @@ impl Config {
         Self { virtual_servers: self.virtual_servers.only(keys), ..self.clone() }
     }
 
-    /// The virtual servers, removed ones included, that may be checked or served differently than
-    /// under `before`.
+    /// The virtual servers whose checks or forwarding may have changed since `before`. Includes
+    /// removed virtual servers.
     #[must_use]
     pub fn affected_since(&self, before: &Self) -> BTreeSet<ServerKey> {
         let changed =
@@ -124,7 +124,7 @@ impl Config {
         changed.chain(self.virtual_servers.iter().map(VirtualServer::key)).collect()
     }
 
-    /// Whether everything that virtual servers depend on is the same in `other`.
+    /// Whether `other` has the same values for all settings that virtual servers depend on.
     #[must_use]
     pub fn has_same_dependencies(&self, other: &Self) -> bool {
         let mut pairs = self.instances.values().zip(other.instances.values());

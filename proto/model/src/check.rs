@@ -181,8 +181,8 @@ pub enum Trust {
     /// Any certificate is accepted, even an expired one, as in keepalived.
     #[default]
     Any,
-    /// The certificate must be valid for the SNI name, or without one for the address, and issued
-    /// by a CA in the system's trust store.
+    /// The certificate must be issued by a CA in the system's trust store. It must be valid for the
+    /// SNI name, or for the server's address if no SNI name is sent.
     System,
     /// Like `System`, with the CAs in this PEM file.
     File(String),

@@ -75,7 +75,7 @@ pub struct Global {
     pub lvs_sync_daemon: Option<SyncDaemon>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lvs_timeouts: Option<LvsTimeouts>,
-    /// How long a real server that left the configuration keeps its connections, in
+    /// How long a real server keeps its connections after it is removed from the configuration, in
     /// milliseconds. Default: a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_timeout_ms: Option<u32>,
@@ -102,7 +102,7 @@ pub struct Instance {
     pub advert_int_ms: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Auth>,
-    /// A director of higher priority takes the instance from a healthy holder.
+    /// Whether a director of higher priority takes the instance from a healthy holder.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
     pub preempt: bool,
     /// How long a director of higher priority must have been eligible before it preempts, in
@@ -112,7 +112,7 @@ pub struct Instance {
     /// The VIPs, in the order of the configuration file. The first is the primary address. May be
     /// empty.
     pub virtual_ipaddress: Vec<Vip>,
-    /// VIPs that adverts do not list, of either family.
+    /// VIPs that are not listed in adverts. They may be IPv4 or IPv6.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub virtual_ipaddress_excluded: Vec<Vip>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,8 +130,8 @@ pub struct Instance {
     /// Do not treat it as a fault when the instance's own interface is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dont_track_primary: bool,
-    /// Gateways on the instance's interface. A director that reaches none of them does not hold the
-    /// instance as long as another director reaches one.
+    /// Gateways on the instance's interface. A director that reaches no gateway does not hold the
+    /// instance, unless the other directors reach no gateway either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub track_gateway: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -327,7 +327,8 @@ impl Instance {
         own.unwrap_or(&self.interface)
     }
 
-    /// The notify settings of `director`: its overrides, completed from the instance's.
+    /// The notify settings of `director`: its own overrides, with the instance's settings as
+    /// defaults.
     #[must_use]
     pub fn notify_at(&self, director: &str) -> Notify {
         let own = self
@@ -338,8 +339,8 @@ impl Instance {
         own.or(&self.notify)
     }
 
-    /// The address family of the adverts and of all VIPs that they list. Without VIPs, the
-    /// adverts' destination decides.
+    /// The address family of the adverts and of the VIPs in them. If there are no VIPs, the family
+    /// of the adverts' destination address is used.
     #[must_use]
     pub fn family(&self) -> Family {
         let vip = self.virtual_ipaddress.first().map(|vip| vip.address);

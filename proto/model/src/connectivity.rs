@@ -24,8 +24,8 @@ pub struct Connectivity {
     pub hearing: BTreeMap<String, HelloResults>,
 }
 
-/// A missing address, a missing route or a firewall rule that keeps a director from replying to the
-/// clients of the VIPs in one network.
+/// A reason why a director can't reply to clients: a missing address, a missing route or a firewall
+/// rule. The fault applies to the VIPs of one network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectivityFault {
     /// The interface and network of the affected VIPs.

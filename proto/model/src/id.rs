@@ -27,11 +27,12 @@ id! {
     NodeId(u64)
 }
 id! {
-    /// What one lease covers: a sync group or a lone instance. Also its slot in the fence.
+    /// Identifies the sync group or lone instance that one lease covers. The id is also the group's
+    /// slot in the fence.
     GroupId(u32)
 }
 id! {
-    /// The number of a grant: the index of the log entry that made it. It serves as a fencing
+    /// The number of a grant: the index of the grant's log entry. An epoch serves as a fencing
     /// token.
     Epoch(u64)
 }

@@ -63,12 +63,13 @@ impl Down {
 /// A director's report on the VIPs that another cluster already serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherClusters {
-    /// The latest revision whose VIPs the director has all checked.
+    /// The latest revision for which the director has checked all VIPs.
     pub checked: Revision,
     /// The instances whose VIPs are all in use, each with a message for the operator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub blocked: BTreeMap<String, String>,
-    /// The instances with only some VIPs in use, each with a message. Their other VIPs are served.
+    /// The instances with only some VIPs in use, each with a message. The remaining VIPs are
+    /// served.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub partly_blocked: BTreeMap<String, String>,
 }
@@ -103,20 +104,21 @@ pub struct Eligibility {
     /// VRRP routers outside the cluster, per instance.
     #[serde(default)]
     pub foreigners: BTreeMap<String, ForeignRouter>,
-    /// The instances that the director took over and failed to serve, with the reason. The leader
-    /// does not grant them to it again while they are listed.
+    /// The instances that the director took over and failed to serve, with the reason. While an
+    /// instance is listed, the leader does not grant it to this director again.
     #[serde(default)]
     pub unable: BTreeMap<String, String>,
-    /// The instances for which the director has not yet run a bind probe, or checked for other
-    /// clusters. It must not take these from a healthy holder.
+    /// The instances whose bind probe or check for other clusters is still pending. The director
+    /// must not take these instances from a healthy holder.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub untried: BTreeSet<String>,
-    /// The instances whose VIPs the director can bind, but for which it can't program every virtual
-    /// server, with the reason. It gets them only if no other director does better.
+    /// The instances that the director can serve only in part, with the reason: it can bind the
+    /// VIPs, but can't program every virtual server. The director gets such an instance only if no
+    /// other director does better.
     #[serde(default)]
     pub impaired: BTreeMap<String, String>,
-    /// The latest revision whose virtual servers `impaired` accounts for. `None` if unknown, as in
-    /// a report from an older version.
+    /// The latest revision whose virtual servers were checked to compute `impaired`. `None` if
+    /// unknown, as in a report from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub services_checked: Option<Revision>,
     /// The first few permanent addresses of the director's machine. Using one as a VIP would cause
@@ -132,8 +134,8 @@ pub struct Eligibility {
     /// Whether the director can reach clients. `None` from witnesses and older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ways: Option<Connectivity>,
-    /// The VIPs that other clusters serve. `None` if no link has hellos from another cluster, and
-    /// from witnesses and older versions.
+    /// The VIPs that other clusters serve. `None` if no link has hellos from another cluster.
+    /// Witnesses and older versions always report `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_clusters: Option<OtherClusters>,
     /// Advice for the operator if another BPF program keeps getting ahead of the fence.

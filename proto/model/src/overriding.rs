@@ -28,7 +28,7 @@ pub enum Override {
     Drain,
     /// Treat the server as down.
     Disable,
-    /// Use this weight instead of any other.
+    /// Use this weight instead of the weight from the configuration or the health checks.
     Weight(u16),
 }
 

@@ -1,4 +1,4 @@
-//! Expands a virtual server into kernel services, and finds the instance that each belongs to.
+//! Expands a virtual server into kernel services, and finds the instance of each service.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -61,7 +61,7 @@ impl<'a> VipIndex<'a> {
         self.by_address.get(&address).copied()
     }
 
-    /// Every match of a virtual server, each with the instance whose holder serves it.
+    /// Pairs each [`ServiceMatch`] of a virtual server with the instance that it belongs to.
     #[must_use]
     pub fn of_server(&self, server: &VirtualServer) -> Vec<(ServiceMatch, Option<&'a str>)> {
         let matches = self.config.service_matches(server);
@@ -69,8 +69,11 @@ impl<'a> VipIndex<'a> {
         matches.into_iter().zip(instances).collect()
     }
 
-    /// The instance whose holder serves each of the `matches`: the server's `instance` setting, or
-    /// else the instance that has the address, or else the only instance.
+    /// Finds the instance that each of the `matches` belongs to. That instance's holder serves the
+    /// match.
+    ///
+    /// The server's `instance` setting wins. Without it, the instance that has the address is used.
+    /// The last fallback is the only instance, if there is just one.
     #[must_use]
     pub fn of_matches(
         &self,

@@ -29,11 +29,11 @@ pub trait Keyed: Clone + Eq {
 pub struct Sorted<T> {
     /// No chunk is empty.
     chunks: Vec<Arc<Vec<Arc<T>>>>,
-    /// The order in which the items were deserialized, if they were not sorted. It is used for
-    /// comparison and serialization until the list changes.
+    /// The items in their deserialized order, if that order was not sorted. Comparison and
+    /// serialization use this order until the list changes.
     ///
     /// Version 0.1.0 logged documents in the order that API clients sent, and counted a change of
-    /// order as a new revision. Its log must replay to the same revisions.
+    /// order as a new revision. A log from that version must replay to the same revisions.
     as_read: Option<Arc<[Arc<T>]>>,
 }
 

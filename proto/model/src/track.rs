@@ -35,8 +35,9 @@ impl Tracking {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Weight {
-    /// A positive weight is added while the item is healthy, a negative one while it is unhealthy.
-    /// With 0, an unhealthy item is a fault. Default: the weight in the item's definition.
+    /// A positive weight is added while the item is healthy. A negative weight is added while the
+    /// item is unhealthy. With 0, an unhealthy item is a fault. Default: the weight in the item's
+    /// definition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<i16>,
     /// Negates the change of priority. With weight 0, a healthy item is the fault.
@@ -99,7 +100,7 @@ impl TrackScript {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TrackProcess {
-    /// The name of the program, or its path, and with `param_match` its parameters.
+    /// The program's name or path. With `param_match`, the program's parameters follow.
     pub process: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub param_match: ParamMatch,

@@ -38,7 +38,7 @@ pub struct VirtualServer {
     /// The default `Host` header of HTTP checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
-    /// A real server is down until a check of it has passed.
+    /// A real server counts as down until it has passed a check.
     #[serde(default, skip_serializing_if = "is_not")]
     pub alpha: bool,
     /// Also run `notify_down` and `quorum_down` when a director stops serving the virtual server.
@@ -216,7 +216,8 @@ pub enum TunnelChecksum {
 pub struct Persistence {
     /// How long the affinity outlasts the client's last connection, in seconds; 1 or more.
     pub timeout_s: u32,
-    /// Clients that share a prefix of this length count as one. Default: each address alone.
+    /// Clients that share a prefix of this length count as one client. Default: each address is a
+    /// separate client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub granularity: Option<u8>,
     /// `sip` keys the affinity on the SIP Call-ID instead of the client's address.

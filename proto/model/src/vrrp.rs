@@ -27,7 +27,7 @@ pub struct Adverts {
     /// Default: the global multicast group of the address family.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mcast_dst_ip: Option<IpAddr>,
-    /// If not empty, adverts are unicast to these addresses, except the sender's own.
+    /// If not empty, adverts are unicast to these addresses. The sender skips its own address.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unicast_peer: Vec<IpAddr>,
     /// Default: 255 (RFC 9568, 5.1.1.3).

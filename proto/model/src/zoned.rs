@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// An address and, if it is IPv6 link-local, its link.
+/// An IP address. An IPv6 link-local address also identifies its link.
 ///
 /// Routers often have the same link-local address, such as `fe80::1`, on every VLAN. RFC 4007
-/// distinguishes these by a zone. Here the zone is a hash of the interface's name, or 0 for any
-/// other address.
+/// distinguishes such addresses by a zone. Here the zone is a hash of the interface's name. The
+/// zone is 0 if the address is not link-local.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Zoned {
     pub address: IpAddr,

@@ -1,5 +1,6 @@
-//! Detects lapses: leases that closed on this director and reopened without a new grant, as when a
-//! quorum returns. The VIPs were down meanwhile, but the Raft log shows nothing of it.
+//! Detects lapses. A lapse is a lease that closes on this director and reopens without a new grant,
+//! for example when a quorum returns. The VIPs are down during a lapse, but the Raft log does not
+//! show it.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ pub struct Lapses {
 }
 
 impl Lapses {
-    /// Whether `open`, sorted by group, equals the open leases of the last call of `handle_open`.
+    /// Whether `open` equals the leases last passed to `handle_open`. `open` must be sorted by
+    /// group.
     pub fn is_unchanged(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
         open.eq(self.open.iter().map(|(group, epoch)| (*group, *epoch)))
     }

@@ -51,8 +51,8 @@ impl Outbox {
         due.take(ITEMS_PER_ENTRY).take_while(fits).cloned().collect()
     }
 
-    /// Removes the committed items from the queue. If `node` dropped events, queues an event with
-    /// their number.
+    /// Removes the committed items from the queue. If `node` dropped events, queues a new event
+    /// that reports how many.
     pub fn handle_recorded(&mut self, recorded: &[JournalRecord], node: &str, unix_ms: u64) {
         self.queue.retain(|news| !recorded.contains(news));
         let count = std::mem::take(&mut self.omitted);

@@ -1,4 +1,4 @@
-//! Distinguishes a lost quorum from an election by how long this member has no leader.
+//! Detects a lost quorum: this member has had no leader for longer than an election takes.
 
 use std::fmt;
 use std::time::Duration;

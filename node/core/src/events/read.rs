@@ -22,7 +22,7 @@ pub fn known_events(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<
     all
 }
 
-/// The `events` that are not in `seen`. Details that the leader added later are not compared.
+/// The `events` that are not in `seen`. The comparison ignores details that the leader added later.
 #[must_use]
 pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
     let seen: BTreeSet<_> = seen.iter().map(|event| (event.at_unix_ms, &event.what)).collect();
@@ -35,8 +35,8 @@ pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
 
 fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {
     let empty = Config::default();
-    // If no revision was dropped, the oldest is the very first, so compare it with an empty
-    // configuration.
+    // If no revision was dropped, the oldest stored revision is the cluster's first. Compare that
+    // revision with an empty configuration.
     let mut previous = (state.dropped() == Revision(0)).then_some(&empty);
     let mut events = Vec::new();
     for stored in state.revisions() {
@@ -60,8 +60,8 @@ fn changed(before: &Config, after: &Config) -> Vec<String> {
     names.into_iter().filter(differs).cloned().collect()
 }
 
-/// Selects the events for one instance or sync group: events that name it or its virtual servers,
-/// and all events about members and the quorum.
+/// Selects the events for one instance or sync group. An event matches if it names the instance or
+/// group, or one of their virtual servers. Events about members and the quorum always match.
 #[derive(Debug)]
 pub struct Filter {
     instances: BTreeSet<String>,

@@ -39,16 +39,17 @@ struct Term {
     elected: BootNanos,
     /// When the cluster last had a leader before this one.
     led_until: BootNanos,
-    /// Each member's last confirmed renewal, or its start.
+    /// For each member, the time of its last confirmed renewal or of its daemon's start.
     last_renewal: BTreeMap<NodeId, BootNanos>,
     /// Each member's last confirmed renewal that contained a lease.
     last_lease_renewal: BTreeMap<NodeId, BootNanos>,
     /// The groups that no director serves, each with the start of its outage.
     outages: BTreeMap<GroupId, OutageStart>,
-    /// The moves whose reason and outage are not reported yet, by the group of their first
-    /// instance.
+    /// The moves whose reason and outage are not reported yet. The key is the group of the move's
+    /// first instance.
     pending_moves: BTreeMap<GroupId, UnreportedMove>,
-    /// The last event about each member: whether it reported the member as absent, and when.
+    /// For each member: whether the last event reported the member as absent, and that event's
+    /// time.
     last_reported: BTreeMap<NodeId, (bool, BootNanos)>,
 }
 
@@ -75,8 +76,10 @@ impl EventRecorder {
         Self { timing, state: Arc::default(), term: None, news: VecDeque::new() }
     }
 
-    /// Records that this node leads in `term`, or does not lead. The leadership often moves right
-    /// after a grant, so pending moves are reported here, as if their new holders had just renewed.
+    /// Records that this node leads in `term`, or does not lead.
+    ///
+    /// Also reports all pending moves, because the leadership often changes right after a grant.
+    /// Each move is reported as if its new holder had just renewed.
     pub fn handle_leadership(
         &mut self,
         term: Option<u64>,
@@ -258,8 +261,8 @@ impl EventRecorder {
         for (node, member) in state.members.iter().filter(|(_, member)| member.incarnation > 0) {
             let Some(term) = &mut self.term else { return };
             let is_absent = state.journal.absent.contains_key(&member.name);
-            // The journal has the last event. Forget it, as the same event may be due again at
-            // once.
+            // Once the last reported event is in the journal, clear it from `last_reported`. The
+            // same event may be due again at once.
             if term.last_reported.get(node).is_some_and(|(said, _)| *said == is_absent) {
                 term.last_reported.remove(node);
             }

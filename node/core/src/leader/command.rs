@@ -30,7 +30,7 @@ pub struct Contact {
 #[derive(Clone, Debug)]
 pub struct Settled {
     /// False if the entry may still be applied later. The entry's groups then stay blocked until
-    /// this node is elected again, because all older entries are applied by then.
+    /// this node is elected again. By that time all older entries are applied.
     pub definite: bool,
     /// The reply to the holder, if the proposal was a release.
     pub reply: Reply,

@@ -45,8 +45,8 @@ pub(super) struct Proposal {
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
-    /// The number of the last proposal. It is kept across terms, so that a late result is not
-    /// mistaken for that of a newer proposal.
+    /// The number of the last proposal. The count continues across terms, so that a late result is
+    /// never matched to a newer proposal.
     last: u64,
     /// The number of pending changes for each subject.
     subjects: BTreeMap<Subject, usize>,

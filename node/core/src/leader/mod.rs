@@ -40,8 +40,8 @@ pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use placement_input::PlacementInput;
 pub use reports::{Report, Reports};
 
-/// The number of ttls for which renewals are still confirmed while the holder fails to apply a log
-/// entry.
+/// If a holder fails to apply a log entry, the leader keeps confirming the holder's renewals for
+/// this many ttls.
 const GRACE_TTLS: u32 = 4;
 
 /// After this many stalls in a row, the leader steps down.
@@ -55,8 +55,8 @@ pub struct Leader {
     node: NodeId,
     /// The timing with the longest ttl that any holder may still use.
     timing: Timing,
-    /// The log index of a change to a shorter ttl, and the time by which all holders had applied
-    /// it.
+    /// After a change to a shorter ttl: the change's log index, and the time by which all holders
+    /// had applied the change.
     adopted: Option<(u64, BootNanos)>,
     /// The last index of this node's log when it was elected.
     inherited: u64,
@@ -119,9 +119,10 @@ impl Leader {
         }
     }
 
-    /// Records the last index of this node's log. Call this before each change of leadership. A new
-    /// leader runs no placement until it has applied that index, because an earlier leader may have
-    /// set a longer ttl.
+    /// Records the last index of this node's log. Call this before each change of leadership.
+    ///
+    /// An earlier leader may have set a longer ttl. A new leader therefore runs no placement until
+    /// it has applied `index`.
     pub fn handle_inherited(&mut self, index: u64) {
         self.inherited = index;
     }
@@ -325,16 +326,16 @@ impl Leader {
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
     }
 
-    /// Moves the leadership to the voter with the fewest leases, so that one crash seldom costs
-    /// both a lease and the leader.
+    /// Moves the leadership to the voter with the fewest leases. A single crash is then unlikely to
+    /// take down both a holder and the leader.
     fn balance_leadership(&mut self, now: BootNanos) {
         let quiet = self.timing.election_max * 8;
         if now.since(self.last_transfer) < quiet || self.in_flight.any() {
             return;
         }
         let state = &self.state;
-        // Wait for handovers. The next leader might get the release before it has a report from the
-        // director that should take over.
+        // Wait until all handovers are finished. Otherwise the next leader might receive a release
+        // before it has a report from the intended successor.
         if state.leases.values().any(|lease| lease.handover.is_some()) {
             return;
         }

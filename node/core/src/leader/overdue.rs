@@ -11,14 +11,14 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_raft_core::state::{Lease, State};
 
-/// For each lease, since when its holder has failed to act on a log entry.
+/// For each lease, the time since which its holder has been failing to act on a log entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OverdueHolders(BTreeMap<(GroupId, Epoch), BootNanos>);
 
 impl OverdueHolders {
     /// Records the leases whose holder has not yet acted on a grant, a handover or a retiring
-    /// address. `programmed` has the log index that each member's kernel reflects, from its last
-    /// report.
+    /// address. `programmed` has each member's last reported log index: the index that the member's
+    /// kernel reflects.
     pub(super) fn update(
         &mut self,
         state: &State,

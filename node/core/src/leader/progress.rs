@@ -1,9 +1,9 @@
 //! Tracks whether members keep up with the log, from the log index in their renewals.
 //!
-//! Heartbeats and renewals are small packets. A director whose link drops full-sized packets, or
-//! which applies entries too slowly, therefore keeps reporting itself as eligible but never learns
-//! of a grant in time. If it has the highest priority, each grant expires and goes to it again, and
-//! the VIP stays down.
+//! A director may apply entries too slowly, or its link may drop full-sized packets. Heartbeats and
+//! renewals are small and still get through. Such a director stays eligible, but never learns of a
+//! grant in time. If it has the highest priority, the lease expires and is granted to the same
+//! director again and again, and the VIP stays down.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) struct Progress {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct MemberProgress {
-    /// While the member is behind: its log index, and since when that has not advanced.
+    /// Set while the member is behind: its log index, and when that index was first seen.
     behind: Option<(u64, BootNanos)>,
     /// The member has missed a grant since it fell behind.
     missed: bool,

@@ -27,8 +27,8 @@ impl Leader {
         self.schedule.trigger();
     }
 
-    /// Runs placement and proposes the decisions that are not in flight yet. Returns when to run
-    /// again if nothing changes before.
+    /// Runs placement and proposes the decisions that are not in flight yet. Returns the time of
+    /// the next round, assuming that nothing changes.
     pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
         let state = &self.state.clone();
         self.retire(state, now);
@@ -44,8 +44,8 @@ impl Leader {
             .filter(|slot| slot.owner.is_some() && !slot.over)
             .map(|slot| slot.name)
             .collect();
-        // No director takes over an expired share, so end it once other directors serve the
-        // instance.
+        // No director takes over an expired share. End the share's lease once other directors serve
+        // the instance.
         let is_lost = |slot: &Slot<'_>| {
             slot.over && slot.owner.and(slot.holder).is_some() && served.contains(slot.name)
         };
@@ -115,7 +115,8 @@ impl Leader {
             if active.is_none() && !retiring.contains(&(group, epoch, from)) {
                 return None;
             }
-            // For a requested handover, record the cause of the handover instead of the holder's.
+            // If a handover was requested, record the handover's cause, not the cause the holder
+            // sent.
             let asked = active.filter(|current| current.handover.is_some());
             let cause = asked.map_or(cause, |current| current.cause);
             let next = active.and_then(|_| next.get(&group).copied());
@@ -137,9 +138,8 @@ impl Leader {
         let programmed = self.reports.programmed();
         let done: BTreeSet<Retiring> =
             self.grantor.retired(state, &programmed, now).into_iter().collect();
-        // An expired lease can be confirmed again while its epoch is current, and its holder may
-        // not know that it lost an address. The epoch must therefore end before the address is
-        // free.
+        // End the epoch before freeing the address. An expired lease can be confirmed again while
+        // its epoch is current, and the holder may not know that it has lost the address.
         let mut over = BTreeSet::new();
         for item in state.retiring.iter().filter(|item| !done.contains(item)) {
             let (group, epoch) = (item.group, item.epoch);
@@ -154,8 +154,8 @@ impl Leader {
         }
     }
 
-    /// Proposes these changes, batched if all members can read batches. `request` gets its reply
-    /// when the outcome of the last entry is known.
+    /// Proposes these changes. They are batched if all members can read batches. `request` gets its
+    /// reply when the outcome of the last entry is known.
     pub(super) fn propose(&mut self, changes: &[Change], request: Option<u64>) {
         let Some(term) = self.term else { return };
         for change in changes {
@@ -196,11 +196,11 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     Change { subject: Subject::EndEpoch(group), command }
 }
 
-/// Whether the lease has expired while some director reports that it failed to serve the group.
+/// Whether the lease has expired, and some director reports that it failed to serve the group.
 ///
 /// That director backs off as long as the log names a holder, so the leader must commit a release.
-/// Instances with `foreign_master = yield` are excluded: without a holder, their VIPs would be
-/// removed from the fence.
+/// Instances with `foreign_master = yield` are excluded, because a release would remove their VIPs
+/// from the fence.
 fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
     let reports = || directors.iter().filter_map(|director| director.report);
     slot.over

@@ -22,7 +22,7 @@ pub struct Report {
 pub struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
-    /// Stores a report. True if its eligibility or contact differs from the last one.
+    /// Stores a report. Returns true if the member's eligibility or contact has changed.
     pub(super) fn record(
         &mut self,
         node: NodeId,
@@ -37,8 +37,8 @@ impl Reports {
         // Renewals may arrive out of order: keep the highest index. Only a restart resets it to 0.
         let earlier =
             known.filter(|_| !is_news && programmed > 0).map_or(0, |last| last.programmed);
-        // A returning member often renews before it responds to heartbeats. Set its lag here, so
-        // that no warning is logged.
+        // A returning member often renews before it responds to heartbeats. Start such a member at
+        // `Lag::Unreached`, because a later change to that state would log a warning.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
         let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |last| last.lag));
         self.0.insert(node, Report { eligibility, programmed, received_at: now, contact, lag });

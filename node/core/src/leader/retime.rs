@@ -13,8 +13,7 @@ impl Leader {
         self.progress.handle_ttl(self.timing.ttl);
     }
 
-    /// Proposes [`Command::Shortened`] once every lease that was renewed with the longer ttl has
-    /// run out.
+    /// Proposes [`Command::Shortened`] once all renewals under the old, longer ttl have expired.
     pub(super) fn shorten_timing(&mut self, now: BootNanos) {
         let Some(TimingChange { index, longer: Some(longer), .. }) = self.state.retimed else {
             return;

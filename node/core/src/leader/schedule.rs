@@ -1,8 +1,8 @@
 //! Schedules the leader's placement rounds.
 //!
-//! A round visits every group and director. It therefore runs only when something has changed or is
-//! due, and is followed by a pause longer than the round itself. Otherwise, with thousands of
-//! groups, rounds that trigger further rounds would starve renewals.
+//! A round visits every group and director, so it runs only when something has changed or is due.
+//! After a round comes a pause that is longer than the round. One round can trigger the next, so
+//! with thousands of groups the leader would otherwise have no time for renewals.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The kernel's desired state: the lease thread computes it, and other threads reconcile to it.
+//! The kernel's desired state. The lease thread computes it, and other threads apply it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,20 +26,20 @@ pub struct Desired {
     pub open: BTreeMap<GroupId, Epoch>,
     /// The replicated state, [as this node sees it](State::seen_by), with the virtual servers.
     pub state: Arc<State>,
-    /// The last serial that unbinds a VIP that left the configuration. The kernel thread must not
-    /// skip the reconcile pass for this serial.
+    /// The serial of the latest change that unbinds a VIP removed from the configuration. The
+    /// kernel thread must not skip the reconcile pass for this serial.
     pub awaited: u64,
 }
 
-/// VIPs that left the configuration, each with the serial that unbinds it. They stay behind the
-/// fence until the kernel thread has reported that serial.
+/// Maps each VIP that was removed from the configuration to the serial that unbinds the VIP. A VIP
+/// stays behind the fence until the kernel thread has reported that serial.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lingering(BTreeMap<Zoned, u64>);
 
 impl Lingering {
-    /// Adds the `fenced` VIPs that are missing from the configuration (`wanted`); the serial `next`
-    /// will unbind them. Drops VIPs that are configured again, or were unbound by a serial up to
-    /// `done`.
+    /// Adds each VIP that is in `fenced` but not in `wanted`, the configured VIPs. The serial
+    /// `next` will unbind the added VIPs. Drops each VIP that is configured again, or whose serial
+    /// is at most `done`.
     pub(super) fn update<'a, Of>(
         &mut self,
         fenced: impl Iterator<Item = &'a Zoned>,
@@ -102,8 +102,8 @@ impl Desired {
     }
 }
 
-/// Whether another program on this machine, such as keepalived, may serve the instance. Its VIPs
-/// are then neither unbound nor fenced. False while any director holds the lease.
+/// Whether another program on this machine, such as keepalived, may serve the instance. If so, this
+/// node neither unbinds nor fences the instance's VIPs. False while any director holds the lease.
 pub fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
     yields(instance) && lease.holder.is_none()
 }
@@ -114,7 +114,7 @@ pub fn yields(instance: &Instance) -> bool {
 }
 
 /// Where the director `name` may bind an instance's VIPs. With a virtual MAC address there are two
-/// places: the macvlan, and its parent interface for a bind probe.
+/// places: the macvlan and its parent interface. The bind probe uses the parent.
 pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&'a Vip, Zoned)> {
     let macvlan = Macvlan::of(instance, name);
     instance.vips().flat_map(move |vip| {
@@ -124,7 +124,8 @@ pub fn places<'a>(instance: &'a Instance, name: &str) -> impl Iterator<Item = (&
     })
 }
 
-/// Maps each VIP, at each of its [`places`] on the director `name`, to its instance's name.
+/// Maps each VIP to the name of its instance. A VIP has one entry for each of its [`places`] on the
+/// director `name`.
 pub fn instances_of<'a>(config: &'a Config, name: &str) -> BTreeMap<Zoned, &'a str> {
     let all = config.instances.iter();
     all.flat_map(|(of, instance)| places(instance, name).map(|(_, vip)| (vip, of.as_str())))

@@ -1,5 +1,5 @@
-//! With connection sync, delays a release until the connections have been sent to the other
-//! directors.
+//! Delays a release until the connections have been sent to the other directors. Used only with
+//! connection sync.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use crate::leader::Leases;
 pub struct Handover {
     /// Increases with each request.
     pub serial: u64,
-    /// Includes the groups of earlier requests that still wait, because only the latest request is
-    /// read.
+    /// The groups to send. Groups that still wait from earlier requests are included, because only
+    /// the latest request is read.
     groups: BTreeMap<GroupId, Waiting>,
     pub state: Arc<State>,
 }
 
 impl Handover {
-    /// The groups that still need to be sent after the request `done`, each with the deadline for
-    /// its release. The remaining groups may have a new holder, whose connection entries must not
-    /// be overwritten.
+    /// The groups whose connections still need to be sent, each with the deadline for its release.
+    /// `done` is the last completed request. Any other group may already have a new holder, whose
+    /// connection entries must not be overwritten.
     #[must_use]
     pub fn remaining(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
         let left = self.groups.iter().filter(|(_, wait)| !wait.is_over(done, now));
@@ -59,9 +59,9 @@ impl Handovers {
         self.waiting.insert(lease, Waiting { until, requested_in: None });
     }
 
-    /// Removes the leases that must wait for their connections from `closed`, the leases whose
-    /// addresses have stopped serving. Returns a request if any removed lease was not requested
-    /// before.
+    /// Removes each lease from `closed` that must wait until its connections are sent. `closed` has
+    /// the leases whose addresses have stopped serving. Returns a new request if some removed lease
+    /// was in no earlier request.
     pub(super) fn hold_back(
         &mut self,
         closed: &mut Leases,
@@ -85,8 +85,8 @@ impl Handovers {
         self.done = serial;
     }
 
-    /// Ends the wait of the leases whose connections were sent or whose deadline has passed.
-    /// Returns the leases whose release was being delayed.
+    /// Stops waiting for a lease once its connections are sent or its deadline has passed. Returns
+    /// the leases whose delayed release can be sent.
     pub(super) fn finish(&mut self, now: BootNanos) -> Leases {
         let over = self.waiting.extract_if(.., |_, wait| wait.is_over(self.done, now));
         over.filter(|(_, wait)| wait.requested_in.is_some()).map(|(lease, _)| lease).collect()

@@ -35,11 +35,13 @@ pub const CLOSED: GroupId = GroupId(0);
 pub const UPDATE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the fence keeps dropping packets for a released VIP. Such packets arrive until the next
-/// holder has announced the VIP, and clients retransmit the dropped ones. If this machine routed
-/// them instead, ICMP errors or untranslated NAT replies could end the clients' connections.
+/// holder has announced the VIP. Dropping is safe, because clients retransmit. If this machine
+/// routed the packets instead, ICMP errors or untranslated NAT replies could end the clients'
+/// connections.
 pub const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
 
-/// A release waits for its connections to be sent for at most this time, and at most half a ttl.
+/// The longest time that a release waits for connection sync. The wait is also limited to half a
+/// ttl.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 /// Addresses behind the fence, each with the group whose deadline opens it.
@@ -133,11 +135,12 @@ pub struct Member {
     /// The last desired state that was published, and when.
     desired: Desired,
     desired_at: BootNanos,
-    /// When to publish a change of virtual servers that is delayed by [`UPDATE_INTERVAL`].
+    /// When to publish a delayed change of virtual servers; see [`UPDATE_INTERVAL`].
     postponed: Option<BootNanos>,
     /// The last serial that the kernel thread has applied.
     done: u64,
-    /// For each serial that is not in effect yet, the log index that it reflects.
+    /// Maps each serial that the kernel has not applied yet to the log index that the serial
+    /// reflects.
     pending_indices: BTreeMap<u64, u64>,
     /// The log index that this node's fence and addresses reflect.
     reflected: u64,
@@ -298,9 +301,9 @@ impl Member {
         own.is_some_and(|own| own.incarnation == self.settings.incarnation)
     }
 
-    /// Assigns every configured address to its group's fence slot, or to [`CLOSED`] if another
-    /// director may still serve it. An address that left the configuration stays fenced until it is
-    /// unbound. Returns whether the fence changed.
+    /// Assigns every configured address to its group's fence slot. An address that another director
+    /// may still serve goes to [`CLOSED`] instead. An address that was removed from the
+    /// configuration stays fenced until it is unbound. Returns whether the fence changed.
     fn fence_addresses(&mut self) -> bool {
         if !self.binds() {
             return false;
@@ -374,8 +377,10 @@ impl Member {
     }
 
     /// Delays the release until the connections are sent. The VIP is down meanwhile, so the wait is
-    /// short and ends by the lease's deadline. There is no wait for a share, which has no
-    /// successor, or for a yielded lease, whose successor already serves.
+    /// short and ends by the lease's deadline.
+    ///
+    /// A share does not wait, because it has no successor. A yielded lease does not wait either,
+    /// because its successor already serves.
     fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
         if self.state.config.global.lvs_sync_daemon.is_some()
             && self.state.owner(group).is_none()
@@ -433,10 +438,11 @@ impl Member {
         }
     }
 
-    /// The cause to send with a release: this node's own reason, or else the cause of the requested
-    /// handover. The leader needs the latter because a follower can apply the handover before it
-    /// does. `Yielded` is sent only as this node's own reason, because the leader picks no
-    /// successor for that cause.
+    /// The cause to send with a release. This node's own reason comes first. Without one, the cause
+    /// of the requested handover is sent, because the leader may not have applied the handover yet.
+    ///
+    /// `Yielded` is never copied from a handover, because the leader picks no successor for that
+    /// cause.
     fn cause_of_release(&self, (group, epoch): (GroupId, Epoch)) -> Cause {
         let asked = self.state.leases.get(&group).filter(|lease| {
             lease.epoch == epoch && lease.handover.is_some() && lease.cause != Cause::Yielded

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use leasehold_model::{Epoch, GroupId};
 
-/// Each lease with the serial of the [`Desired`](super::Desired) that unbinds its addresses.
+/// Maps each lease to the serial of the [`Desired`](super::Desired) that unbinds the lease's
+/// addresses.
 #[derive(Debug, Default)]
 pub(super) struct PendingReleases(BTreeMap<(GroupId, Epoch), u64>);
 

@@ -99,8 +99,8 @@ impl Bench {
         self.commands()
     }
 
-    /// The pending commands as text. The number of addresses follows a colon, and the reported log
-    /// index follows an @.
+    /// The pending commands as text. `:N` is a number of addresses, and `@N` is the reported log
+    /// index.
     fn commands(&mut self) -> String {
         let word = |command| match command {
             MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),

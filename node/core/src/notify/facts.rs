@@ -28,7 +28,7 @@ pub struct UnitFacts {
     pub held: Option<Held>,
 }
 
-/// A lease that this director holds, or has lost while its addresses are still bound.
+/// A lease that this director holds. A lost lease counts too while its addresses are still bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
     pub epoch: Epoch,
@@ -131,8 +131,8 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
     unit.members.iter().map(facts).collect()
 }
 
-/// Whether this reason for ineligibility is reported as FAULT. The others, such as a drain, leave
-/// the instance in BACKUP.
+/// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a drain,
+/// leave the instance in BACKUP.
 fn is_fault(bar: &Bar) -> bool {
     match bar {
         Bar::InterfaceDown(_)

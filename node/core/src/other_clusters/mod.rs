@@ -2,13 +2,13 @@
 //!
 //! Leases exclude only the directors of one cluster, so a VIP must be *cleared* before this
 //! director first binds it. Every director sends a hello on its VIPs' links once per round. On a
-//! link without hellos from another cluster, every VIP is cleared at once. On other links the VIP
-//! is probed. It is in use if the reply comes from a machine that sends hellos for another cluster.
-//! Any other reply, such as an ARP proxy's or a real server's, does not block the VIP.
+//! link without hellos from another cluster, every VIP is cleared at once. On other links each VIP
+//! is probed. A VIP is in use if the reply comes from a machine that sends hellos for another
+//! cluster. Any other reply, such as an ARP proxy's or a real server's, does not block the VIP.
 //!
-//! A cleared VIP that this cluster holds is not checked again, so later failovers do not wait. The
-//! exception is a VIP that was once seen in use: the other cluster may only have been unreachable,
-//! and gets the VIP back if it replies again.
+//! Once this cluster holds a cleared VIP, the VIP is not checked again, so later failovers do not
+//! wait. The exception is a VIP that was once seen in use, because the other cluster may only have
+//! been unreachable. If that cluster replies again, it gets the VIP back.
 
 #[cfg(test)]
 mod tests;
@@ -27,19 +27,19 @@ use crate::member::yields;
 /// The number of rounds to listen after a link comes up: enough for two hellos from each director.
 const LISTENING_ROUNDS: u32 = 2;
 
-/// A VIP is cleared after this many unanswered probes. They take longer than a failover in a
-/// cluster with default timing.
+/// A VIP is cleared after this many unanswered probes. Together, the probes last longer than a
+/// failover with the default timing.
 const FIRST_PROBES: u32 = 3;
 
-/// The number of unanswered probes that clear a VIP which was in use. It is higher because the
-/// other cluster still sends hellos, and may only be failing over.
+/// A VIP that was in use is cleared after this many unanswered probes. The number is higher than
+/// [`FIRST_PROBES`] because the other cluster still sends hellos, and may only be failing over.
 const LATER_PROBES: u32 = 25;
 
 /// The maximum number of probes per round. More replies might overflow the socket's buffer, and a
 /// dropped reply would make a VIP look free.
 const PROBES_PER_ROUND: usize = 128;
 
-/// A VIP, and the name of the interface on whose link it is served.
+/// The name of an interface, and a VIP that is served on that interface's link.
 pub type LinkedVip = (String, IpAddr);
 
 /// What was received on a link in one round.
@@ -248,8 +248,8 @@ impl ConflictDetector {
         let Some((check, link)) = self.unserved.get_mut(vip).zip(self.links.get(&vip.0)) else {
             return;
         };
-        // No hellos come from a virtual MAC address, and both clusters may use the same one. It
-        // counts as ours while this cluster holds the instance.
+        // No hellos come from a virtual MAC address, and both clusters may use the same address.
+        // The address counts as this cluster's while this cluster holds the instance.
         let is_own = |mac: &Mac| match link.hello_senders.get(mac) {
             Some((is_own, _)) => Some(*is_own),
             None => (check.virtual_mac == Some(*mac)).then(|| is_held(&check.instance)),
@@ -264,7 +264,7 @@ impl ConflictDetector {
         }
     }
 
-    /// Clears the VIPs that are free, and stops checking the free VIPs that this cluster holds.
+    /// Clears the VIPs that are free. Stops checking a free VIP once this cluster holds it.
     fn decide(&mut self, is_held: impl Fn(&str) -> bool) {
         self.unserved.retain(|vip, check| {
             let link = self.links.get(&vip.0);

@@ -10,8 +10,7 @@ use leasehold_model::{BootNanos, Cause, Eligibility, NodeId, Revision};
 
 use super::Director;
 
-/// The maximum delay. It is limited because a check may hang while the holder really is the worse
-/// director.
+/// The maximum delay. Without a limit, a hanging check could keep the VIP on the worse director.
 pub(super) const CHECKED_WITHIN: Duration = Duration::from_secs(3);
 
 /// A pending move: another director ranks above a holder that still serves.

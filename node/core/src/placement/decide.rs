@@ -12,20 +12,21 @@ use super::shares::{AGREES_WITHIN, Step};
 use super::standing::{Bar, Soundness, Standing};
 use super::{Cause, Decision, Director, Placement, Reach, Slot};
 
-/// How long a director must have been eligible before groups move to it just to balance the load: a
-/// flapping director should not take VIPs along.
+/// How long a director must have been eligible before groups move to it just to balance the load.
+/// The delay keeps VIPs away from a flapping director.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a group stays free after it was yielded to a foreign master.
 const YIELD_SETTLES: Duration = Duration::from_secs(1);
 
-/// How long a new group waits for directors that have not finished their first checks. Without
-/// preemption the first holder keeps the group. With tracking, an early choice might have to move
-/// again at once.
+/// How long a new group waits for directors that have not finished their first checks. The first
+/// choice matters. Without preemption, the first holder keeps the group. With tracking, a group
+/// that is placed too early might have to move again at once.
 const FIRST_RESULTS: Duration = Duration::from_secs(3);
 
-/// How long a new group with preemption waits for first checks. The wait is shorter because a wrong
-/// choice costs only one move, and the VIPs may have been in service under another name.
+/// How long a new group with preemption waits for first checks. This wait is shorter, because a
+/// wrong choice costs only one move. Also, the VIPs may already have been in service under another
+/// name.
 const FIRST_RESULTS_PREEMPTING: Duration = Duration::from_secs(1);
 
 /// Decides placement, and remembers since when each director has been eligible for each group. A
@@ -33,20 +34,20 @@ const FIRST_RESULTS_PREEMPTING: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct Placer {
     tenure: BTreeMap<(GroupId, NodeId), Tenure>,
-    /// The groups that were yielded and have no holder, each with the time when that was first
-    /// seen.
+    /// The yielded groups that have no holder, and when each was first seen in that state.
     yielded: BTreeMap<GroupId, BootNanos>,
-    /// The new groups that wait for first check results, each with the time when it was first seen.
+    /// The new groups that wait for first check results, and when each group was first seen.
     fresh: BTreeMap<GroupId, BootNanos>,
-    /// Each pinned director's best condition since it was pinned. If its condition gets worse, the
-    /// group moves despite the pin. A pin to a director that was already impaired is respected.
+    /// The best [`Condition`] that each pinned director has had since the pin was set. If the
+    /// condition gets worse, the group moves despite the pin. If the director was already impaired
+    /// when the pin was set, the group stays.
     pinned_as: BTreeMap<(GroupId, NodeId), Condition>,
-    /// The groups that the last round wanted to move from a holder that still serves.
+    /// The pending moves of the last round. In each, the current holder still serves.
     pub(super) contests: BTreeMap<GroupId, Contest>,
 }
 
-/// Whether a director can program all of a group, and how many connectivity faults it reports.
-/// Other directors are not considered. Greater is better.
+/// A director's health for a group: whether it can program the whole group, and how many
+/// connectivity faults it reports. The value does not depend on other directors. Greater is better.
 type Condition = (bool, Reverse<usize>);
 
 /// Since when a director has been eligible with at least its current fitness.
@@ -127,8 +128,8 @@ fn seen(
     matching.map(|group| (group, before.get(&group).copied().unwrap_or(now))).collect()
 }
 
-/// The next holder of each of `groups`, if their holder `not` releases them now. Shares, and groups
-/// that no other director can hold, are left out.
+/// The next holder of each of `groups`, if the current holder releases them now. `not` is the
+/// current holder. The result omits shares, and groups that no other director can hold.
 #[must_use]
 pub fn successors(
     directors: &[Director<'_>],
@@ -198,8 +199,8 @@ impl<'a> Board<'a> {
         self.standing(slot, node).is_some_and(Standing::eligible)
     }
 
-    /// Whether the director is eligible, and is up to date enough with the log to take a lease from
-    /// a holder that still serves.
+    /// Whether the director may take a lease from a holder that still serves. The director must be
+    /// eligible, and must not lag too far behind the log.
     fn is_ready(&self, slot: usize, node: NodeId) -> bool {
         self.standing(slot, node)
             .is_some_and(|standing| standing.eligible() && standing.soundness > Soundness::Behind)
@@ -305,7 +306,8 @@ impl Round<'_> {
 
     /// The earliest time at which a free group may be granted, if that time is in the future.
     fn not_before(&self, slot: &Slot<'_>) -> Option<BootNanos> {
-        // After a yield, wait: the foreign master is unknown here until a director reports it.
+        // Wait after a yield: the leader learns of the foreign master only from a director's
+        // report.
         let yielded = self.placer.yielded.get(&slot.group).map(|since| since.after(YIELD_SETTLES));
         let is_awaited =
             |director: &Director<'_>| director.is_undecided(slot.revision) && !director.drained;
@@ -359,7 +361,7 @@ impl Round<'_> {
         is_decided
     }
 
-    /// The director that should take the group from a holder that is still eligible, if any.
+    /// The director, if any, that should take over the group even though the holder is eligible.
     fn better(
         &mut self,
         index: usize,

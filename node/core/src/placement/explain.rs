@@ -204,8 +204,8 @@ impl Teller<'_> {
         }
         if let Some(rival) = rival.map(|rival| self.name(rival)) {
             return vec![format!(
-                "it moves to {rival} if {rival} still ranks above the holder after both have \
-                 checked the new configuration"
+                "it moves to {rival} if {rival} still ranks above the holder after both \
+                 directors have checked the new configuration"
             )];
         }
         self.next_of_held(holder)
@@ -236,7 +236,7 @@ impl Teller<'_> {
         next
     }
 
-    /// For each director that ranks above the holder, why it does not hold the instance.
+    /// Explains why each director that ranks above the holder does not hold the instance.
     fn challenge(&self, held_with: (Soundness, u8), holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());

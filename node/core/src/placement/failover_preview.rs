@@ -19,7 +19,8 @@ pub struct FailoverPreview {
     pub prospects: Vec<(Successor, Vec<GroupId>)>,
     /// The problems of each member, by name.
     pub troubles: BTreeMap<String, BTreeSet<String>>,
-    /// Risks that two machines serve one VIP: other clusters, and BPF programs ahead of the fence.
+    /// Warnings that two machines may serve one VIP, because of another cluster or a BPF program
+    /// ahead of the fence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -74,7 +75,7 @@ impl FailoverPreview {
     }
 }
 
-/// A line for each of the first few instances with a VIP that another cluster serves.
+/// One line per instance whose VIP another cluster serves. Only the first few are listed.
 pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a Eligibility>) -> Vec<String> {
     let others = reports.filter_map(|report| report.other_clusters.as_ref());
     let by_instance: BTreeMap<_, _> =

@@ -4,9 +4,10 @@
 //! the last [`Placement::wake`] is due. Decisions become log entries, which have no effect if the
 //! lease has changed in the meantime.
 //!
-//! A director is eligible if it sends reports, is neither drained nor stopping, has every interface
-//! of the instance up, has not reported that it can't serve the instance, keeps up with the log
-//! ([`Lag`]), and is not cut off from clients that another director reaches ([`Reach`]).
+//! An eligible director sends reports, keeps up with the log ([`Lag`]), and has every interface of
+//! the instance up. A director is not eligible if it is drained or stopping, or has reported that
+//! it can't serve the instance. Nor is it eligible if it is cut off from clients that another
+//! director reaches ([`Reach`]).
 //!
 //! Eligible directors rank by: an operator's pin, [`Soundness`], priority, being the holder, fewest
 //! leases, not being the leader, lowest node id.
@@ -99,8 +100,8 @@ pub struct Slot<'a> {
     pub cause: Cause,
     /// How long ago the lease last changed holder.
     pub changed_ago: Duration,
-    /// The priority and address of the router outside the cluster to yield to, if any director
-    /// receives its adverts.
+    /// The priority and address of the foreign master that the group must yield to. Set if any
+    /// director receives that router's adverts.
     pub foreign: Option<(u8, IpAddr)>,
 }
 

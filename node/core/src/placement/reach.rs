@@ -34,11 +34,11 @@ type Trouble = (Grade, String);
 #[derive(Clone, Debug)]
 pub struct Reach<'a> {
     directors: &'a [Director<'a>],
-    /// All directors report the same faults and none has lost another, so there is nothing to
-    /// compare.
+    /// There is nothing to compare: all directors report the same faults, and no director misses
+    /// another's hellos.
     alike: bool,
-    /// Each director's problem on each link. The key is the link's interface name at each director.
-    /// Empty unless some director misses the hellos of another.
+    /// Each director's problem on each link. A link is identified by the list of its interface
+    /// names, one per director. Empty unless some director misses the hellos of another.
     links: BTreeMap<Vec<&'a str>, Vec<Trouble>>,
 }
 
@@ -97,7 +97,7 @@ impl<'a> Reach<'a> {
         let members = &slot.members;
         let own = |director: &Director<'_>| {
             let ways = ways(director)?;
-            // A director that is still checking is ranked down, except for groups that it holds.
+            // A director that is still checking ranks lower, except for groups that it holds.
             if ways.looking && slot.holder != Some(director.node) {
                 return Some((
                     Grade::Worse,
@@ -135,7 +135,7 @@ impl<'a> Reach<'a> {
         })
     }
 
-    /// The links that the instance needs, each as its interface name at every director.
+    /// The links that the instance needs. Each link is a list of interface names, one per director.
     fn links_of<'b>(&self, instance: &'b Instance) -> BTreeSet<Vec<&'b str>> {
         let names = |name: &dyn Fn(&str) -> &'b str| -> Vec<&'b str> {
             self.directors.iter().map(|director| name(director.name)).collect()
@@ -149,9 +149,10 @@ impl<'a> Reach<'a> {
         links
     }
 
-    /// Each director's problem on one link. `names` has the link's interface at each director. For
-    /// example, C is cut off if A and B receive each other's hellos, but hellos between them and C
-    /// have stopped in either direction.
+    /// Each director's problem on one link. `names` has each director's interface on that link.
+    ///
+    /// For example, suppose that A and B receive each other's hellos. C is then cut off if hellos
+    /// between C and A or B have stopped in either direction.
     fn apart(&self, names: &[&str]) -> Vec<Trouble> {
         let hearing = |(director, name): (&Director<'a>, &&str)| {
             Some((director.node, ways(director)?.hearing.get(*name)))
@@ -205,14 +206,14 @@ impl<'a> Reach<'a> {
     }
 }
 
-/// The director's connectivity report. `None` for an unreachable director, a witness or an older
-/// version, which are not compared.
+/// The director's connectivity report. `None` if the member is unreachable, is a witness, or runs
+/// an older version. Such members are left out of the comparison.
 fn ways<'a>(director: &Director<'a>) -> Option<&'a Connectivity> {
     director.report?.ways.as_ref()
 }
 
-/// The instance's VIPs, each with its interface on `director` and the network that must be
-/// reachable through that interface.
+/// The instance's VIPs. Each VIP comes with its interface on `director`, and with the network that
+/// this interface must reach.
 pub fn networks<'a>(
     instance: &'a Instance,
     director: &'a str,

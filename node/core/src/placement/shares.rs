@@ -15,8 +15,8 @@ use leasehold_model::{Cause, NodeId, RealName, Service};
 use super::decide::{Board, Unfit, why_not};
 use super::{Director, Lag, Soundness, Standing};
 
-/// How long a director waits for its real server checks to match those of a serving director. A
-/// longer difference is not caused by timing, and the joining director may be right.
+/// How long a director waits for its real server checks to match those of a serving director. If
+/// the results differ for longer, timing is not the cause, and the joining director may be right.
 pub(super) const AGREES_WITHIN: Duration = Duration::from_secs(30);
 
 /// The next action for one share.
@@ -95,8 +95,9 @@ impl Board<'_> {
         if agrees { Step::Join } else { Step::Disagrees }
     }
 
-    /// The failed real servers that may belong to the instance, according to this director, and the
-    /// number of further failures that did not fit in its report. `None` until it has reported.
+    /// The real servers that the share's director reports as failed, limited to servers that may
+    /// belong to the instance. The number counts further failures that did not fit in the report.
+    /// `None` until the director has reported.
     fn down(&self, share: &Share<'_>) -> Option<(Vec<&RealName>, u32)> {
         let director = Director::find(self.directors, share.node)?;
         let down = director.report?.down.as_ref()?;

@@ -76,7 +76,7 @@ pub struct Standing {
     pub delta: i16,
     /// The priority that placement uses.
     pub effective: u8,
-    /// A router outside the cluster whose adverts for the instance this director receives.
+    /// A router outside the cluster, if this director receives its adverts for the instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign: Option<String>,
     /// Why `soundness` is less than `Whole`.
@@ -101,15 +101,14 @@ impl Standing {
         (self.soundness, self.effective)
     }
 
-    /// Lowers the soundness. The worst reason is kept, or the first of equally bad reasons.
+    /// Lowers the soundness. Keeps the worst reason; among equally bad reasons, keeps the first.
     pub(super) fn impair(&mut self, soundness: Soundness, why: String) {
         if soundness < self.soundness {
             (self.soundness, self.impaired) = (soundness, Some(why));
         }
     }
 
-    /// Applies the effect of `lag`. `serves` is true if the director holds the lease and it has not
-    /// expired.
+    /// Applies the effect of `lag`. `serves` is true if the director holds an unexpired lease.
     fn with_lag(mut self, lag: Lag, serves: bool) -> Self {
         match lag {
             Lag::None => {}
@@ -155,8 +154,8 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
             };
             let (faults, unable) = (of(&report.faults), of(&report.unable));
             bars.extend(faults.into_iter().map(Bar::Fault));
-            // A director with no entry does not know the instance yet. It counts as still listening
-            // for a foreign master.
+            // If `foreigners` has no entry, the director does not know the instance yet. Treat the
+            // director as still listening for a foreign master.
             let listens = |(name, instance): &&(&str, &Instance)| {
                 instance.adverts.foreign_master == ForeignMaster::Yield
                     && report.foreigners.get(*name).is_none_or(|router| router.listens)
@@ -194,7 +193,8 @@ pub fn standing(director: &Director<'_>, slot: &Slot<'_>) -> Standing {
         .with_lag(director.lag, slot.holder == Some(director.node) && !slot.over)
 }
 
-/// The first interface of the instance's VIPs that is up on the director and has neighbours there.
+/// Among the interfaces of the instance's VIPs on the director, finds the first that is up and has
+/// neighbours.
 #[must_use]
 pub fn wire_of<'a>(
     instance: &'a Instance,

@@ -33,8 +33,8 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     all
 }
 
-/// Both configurations without the sections that are equal, so that a small change to a large
-/// configuration serializes little.
+/// Returns both configurations with their equal sections removed. After a small change to a large
+/// configuration, little is then left to serialize.
 fn differing(before: &Config, after: &Config) -> (Config, Config) {
     let servers = after.virtual_servers.since(&before.virtual_servers);
     let servers: Vec<_> = servers.map(|difference| difference.key).collect();

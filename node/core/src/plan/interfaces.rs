@@ -1,4 +1,4 @@
-//! Finds interfaces that a configuration names but no director has, as when a name is mistyped.
+//! Finds configured interfaces that no director has, for example because of a typo.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
     let (mut fatal, mut others) = (BTreeMap::new(), BTreeMap::new());
     let mut named = |interface: &str, by: &str| {
         if is_nowhere(interface) {
-            let effect = || format!("no running director can use {by}");
+            let effect = || format!("no running director could use {by}");
             others.entry(interface.to_owned()).or_insert_with(effect);
         }
     };

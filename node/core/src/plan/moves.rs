@@ -36,9 +36,9 @@ struct SettledLease {
     decided: Option<(Cause, BootNanos)>,
 }
 
-/// The instances that would change holder, sorted by name, followed by the VIPs that would change
-/// director because they move to another instance. The flag is true if the list is incomplete
-/// because placement did not settle within the round limit.
+/// Lists the instances that would change holder, sorted by name. Then lists the VIPs that would
+/// move to another instance and thereby change director. The flag is true if the list is
+/// incomplete, because placement did not settle within the round limit.
 #[must_use]
 pub fn moves(before: &Config, after: &Config, cluster: &ClusterView<'_>) -> (Vec<Move>, bool) {
     let report = |director: &Director<'_>| {
@@ -168,8 +168,8 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
             now = later.unwrap_or(now);
         }
     };
-    // Placement leaves an instance with an ineligible holder if no other director can take it, but
-    // that holder releases the lease by itself.
+    // If no other director can take an instance, placement does not move it off an ineligible
+    // holder. That holder still releases the lease by itself.
     let serves = |slot: &Slot<'_>, node: NodeId| {
         let director = Director::find(cluster.directors, node);
         director.is_some_and(|director| standing(director, slot).eligible())
@@ -213,7 +213,7 @@ fn why(
         | Cause::Yielded
         | Cause::Unserviceable => from
             .and_then(bars)
-            .unwrap_or_else(|| format!("it is free, and {to} is the best eligible director")),
+            .unwrap_or_else(|| format!("it has no holder, and {to} is the best eligible director")),
     };
     match at.since(BootNanos(0)).as_millis() {
         0 => reason,

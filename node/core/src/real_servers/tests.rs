@@ -125,6 +125,6 @@ fn many_disagreements_do_not_fill_the_screen() {
     let all = down(&names.iter().collect::<Vec<_>>(), 0);
     let printed = explained(&config, &[("ds1", all), ("ds2", down(&[], 0))]);
     assert_eq!(printed.lines().count(), 11);
-    let last = "  and 20 more that the directors disagree on; --json lists all\n";
+    let last = "  and 20 more on which the directors disagree; --json lists them all\n";
     assert!(printed.ends_with(last), "{printed}");
 }

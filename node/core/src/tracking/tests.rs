@@ -251,7 +251,7 @@ fn a_sync_groups_tracking_applies_to_each_member() {
     assert!(followed.scripts.contains_key("chk") && followed.files.is_empty());
 }
 
-/// keepalived's counter, which runs from 0 to rise + fall - 1 and is healthy from `rise` up.
+/// keepalived's counter. It runs from 0 to rise + fall - 1, and values from `rise` up are healthy.
 struct Counter {
     result: i64,
     first: bool,

@@ -7,7 +7,8 @@ use super::*;
 
 const ALL: [NodeId; 3] = [DS1, DS2, DS3];
 
-/// A site in which V0 is shared. Its interface has no neighbours on the directors in `routed`.
+/// A site in which instance V0 is shared. On the directors in `routed`, V0's interface has no
+/// neighbours.
 fn sharing(routed: &[NodeId]) -> Site {
     let mut site = Site::new(1);
     for node in routed {

@@ -62,7 +62,8 @@ fn a_director_whose_hellos_are_lost_is_cut_off_even_just_after_its_start() {
 
 #[test]
 fn nothing_moves_while_hello_results_are_uncertain() {
-    // The switch fails and ds2 and ds3 notice last. Or it recovers and they notice first.
+    // First the switch fails, and ds2 and ds3 are the last to notice. Then the switch recovers, and
+    // ds2 and ds3 are the first to notice.
     let mut world = cut();
     hears(&mut world, 2, &[], &[1]);
     hears(&mut world, 3, &[], &[1]);
