@@ -9,7 +9,7 @@ use std::process::Command;
 
 use toml::Table;
 
-/// A crate may only use crates of a lower rank. If `only` is set, it may only use those listed.
+/// A crate may only use crates of a lower rank. If `only` is set, it lists the allowed crates.
 struct Layer {
     name: &'static str,
     rank: i8,
@@ -38,7 +38,7 @@ const LAYERS: &[Layer] = &[
     layer(3, "leasehold-node-lease"),
     layer(4, "leasehold"),
     layer(4, "leasehold-sim"),
-    // The core crates are for the models and the simulation. The real cluster runs as a binary.
+    // The models and the simulation use the core crates. Tests of a real cluster run the binary.
     Layer {
         name: "leasehold-jepsen",
         rank: 5,
@@ -88,7 +88,7 @@ const IMPURE: [&str; 16] = [
 ];
 
 /// The command types of the lease protocol's inner state machines. Only the code in `DRIVE_INNER`
-/// may use them, because a second driver loop would diverge from the one in the product.
+/// may use these types, because a second driver loop would diverge from the product's loop.
 const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
 const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
@@ -190,7 +190,7 @@ fn sources_follow_the_project_rules() {
     report(&faults);
 }
 
-/// Any other `KillMode` kills the guard when the daemon exits, which is when the guard is needed.
+/// Any other `KillMode` kills the guard when the daemon exits, just when the guard is needed.
 #[test]
 fn the_unit_leaves_the_guard_alone_and_waits_for_it() {
     let unit = read("node/systemd", "leasehold.service");
@@ -226,8 +226,9 @@ fn layer_faults(folder: &str, manifest: &Table) -> Vec<String> {
         .collect()
 }
 
-/// Finds uses of modules of the same or a higher rank. `main` declares the modules in paragraphs,
-/// one per rank, highest first. `path` is relative to the folder of `main`.
+/// Finds the places where a file uses a module of the same or a higher rank. `main` declares the
+/// modules in one paragraph per rank, highest rank first. `path` is relative to the folder of
+/// `main`.
 fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
     let depth =
         |name: &str| main.split("\n\n").position(|rank| rank.contains(&format!("mod {name};")));

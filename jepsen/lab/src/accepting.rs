@@ -21,7 +21,7 @@ impl AcceptingProgram {
         numbers.collect::<Vec<u32>>() >= vec![6, 6]
     }
 
-    /// Attaches the program ahead of all others on `interface`, so that they see no packets.
+    /// Attaches the program to `interface` in first position, so later programs see no packets.
     pub fn attach_first(host: &Host, interface: &str) -> Result<AcceptingProgram> {
         let attached = host.enter(|| -> std::io::Result<_> {
             let (index, program) = (if_nametoindex(interface)?, load_accepting_program()?);

@@ -1,4 +1,5 @@
-//! Finds the binary under test: the path in `LEASEHOLD_BIN`, or else a build made on first use.
+//! Finds the binary under test. Uses `LEASEHOLD_BIN` if set, or else builds the binary on first
+//! use.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -54,8 +55,8 @@ pub fn wrap_binary(path: &Path, lines: &str) -> Result<PathBuf> {
     Ok(path.to_owned())
 }
 
-/// The full name of the calling test, for a test that runs itself again with `--exact`. The test
-/// harness gives this name to the test's thread.
+/// The full name of the calling test, which a test needs to run itself again with `--exact`. The
+/// test harness names each test's thread after the test.
 #[must_use]
 pub fn test_name() -> String {
     std::thread::current().name().expect("called on the test's own thread").to_owned()

@@ -33,7 +33,7 @@ struct Wiring {
     ports: BTreeMap<String, Plug>,
     cuts: BTreeSet<Cut>,
     losses: Vec<Loss>,
-    /// Paths that a relay carries and the bridge therefore blocks: one entry per relay and path.
+    /// The bridge blocks these paths because a relay carries them. One entry per relay and path.
     relayed: Vec<Cut>,
     down: BTreeSet<(String, End)>,
 }
@@ -158,7 +158,7 @@ impl Lan {
     }
 
     /// Like `observe`, for replies that take up to `delay`. Probes slowly enough that no sender
-    /// address is reused in that time, or two replies would seem to belong to one probe.
+    /// address is reused in that time. Otherwise two replies could seem to belong to one probe.
     pub fn observe_delayed(
         &self,
         host: &Host,
@@ -274,8 +274,8 @@ impl Lan {
         self.program(&wiring)
     }
 
-    /// Sends traffic from one host to others through a relay that impairs it, until the relay is
-    /// passed to [`bypass`](Self::bypass).
+    /// Routes traffic from one host to other hosts through a relay, which impairs the traffic. Pass
+    /// the relay to [`bypass`](Self::bypass) to end this.
     pub fn relay(
         &self,
         from: &Host,

@@ -1,8 +1,9 @@
-//! Identifies the test process that owns a resource, so that a later run can check if it is alive.
+//! Identifies the test process that owns a resource, so that a later run can check whether that
+//! process is alive.
 //!
 //! A pid can be reused, so the owner's tag combines the pid with the process's start time. The tag
-//! is part of every namespace's name. It is also in an environment variable (the cookie) that every
-//! started program and its children inherit, so that orphaned processes can be found too.
+//! is part of every namespace's name. The tag is also in an environment variable, the cookie. Every
+//! started program and its children inherit the cookie, so orphaned processes can be found too.
 
 use std::fs;
 use std::path::PathBuf;
@@ -99,7 +100,8 @@ fn start_time(pid: u32) -> Option<u64> {
     stat_fields(pid)?.split_ascii_whitespace().nth(19)?.parse().ok()
 }
 
-/// The fields of `/proc/PID/stat` after the program's name, which may contain spaces and brackets.
+/// The fields of `/proc/PID/stat` after the program's name. The name may contain spaces and
+/// brackets.
 fn stat_fields(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(')')?.1.to_owned())

@@ -147,7 +147,7 @@ impl Process {
         &self.host
     }
 
-    /// The pids of the program and its descendants, as far as they are still running.
+    /// The pids of the program and its descendants. Processes that have exited are left out.
     pub fn tree(&self) -> Vec<i32> {
         marked(&self.cookie).iter().map(|process| process.pid).collect()
     }
@@ -186,7 +186,7 @@ impl Process {
     }
 
     /// Sends a signal to the program and its descendants, microseconds apart. The program is
-    /// signalled last, so that no child can react to its death.
+    /// signalled last, so that no child can react to the program's death.
     pub fn signal_tree(&self, signal: Signal) -> Vec<i32> {
         let mut tree = marked(&self.cookie);
         tree.sort_by_key(|process| process.pid == self.pid);
@@ -199,7 +199,7 @@ impl Process {
 
     /// Kills the program and its descendants, and returns when none is left.
     pub fn kill_tree(&self) -> Result<()> {
-        // A process in exec briefly has no environment, hence no cookie: require two empty scans.
+        // A process briefly has no cookie during exec, so wait for two scans that find nothing.
         let mut unseen = 0;
         until(&format!("all processes of {} to exit", self.label), END_LIMIT, || {
             let gone = self.signal_tree(Signal::SIGKILL).is_empty();
@@ -289,8 +289,8 @@ impl Process {
 }
 
 /// Whether the process is stopped or dead. Uninterruptible sleep (`D`) counts as stopped, because
-/// SIGSTOP takes effect before the process runs its own code again. Waiting longer could hang: the
-/// vfork parent of a stopped child never leaves `D`.
+/// SIGSTOP takes effect before the process runs its own code again. Waiting for state `T` could
+/// hang: a parent in vfork stays in `D` while its child is stopped.
 fn is_stopped(now: ProcessState) -> bool {
     matches!(now.state, 'T' | 't' | 'D' | 'Z' | 'X')
 }

@@ -1,9 +1,9 @@
 //! A relay that delays, duplicates, reorders and drops frames between two ports of a bridge.
 //!
-//! This does the job of netem, which not every kernel has. The bridge blocks the frames that enter
-//! at one port. A thread reads them there, and sends each out of another port after its delay.
-//! Frames keep the sender's checksum and segmentation offload header, so the receiver sees them as
-//! it would without the relay.
+//! The relay replaces netem, which not every kernel has. The bridge blocks the frames that enter at
+//! one port. A thread reads each frame at that port, delays it, and sends it out of another port.
+//! Frames keep the sender's offload header for checksums and segmentation, so the receiver gets the
+//! same frames as without the relay.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,8 +28,8 @@ use crate::{Host, LabError, Mac, Result, now_ns};
 pub struct Impairments {
     /// The minimum delay.
     pub delay: Duration,
-    /// The maximum extra delay, random per frame. Frames are reordered if this exceeds the time
-    /// between them.
+    /// The maximum extra delay, random per frame. Frames are reordered if the jitter exceeds the
+    /// time between two frames.
     pub jitter: Duration,
     /// The percentage of frames that are sent twice.
     pub repeated_percent: u8,
@@ -67,7 +67,7 @@ impl fmt::Display for Impairments {
 struct Line {
     impairments: Impairments,
     random: Random,
-    /// When the last queued byte will have passed the rate limit.
+    /// The time at which all queued bytes will have been sent at the rate limit.
     free_ns: u64,
     losing: bool,
 }
@@ -263,7 +263,7 @@ impl Forwarder {
         }
     }
 
-    /// Queues a frame, with its send time, for each port that it goes to.
+    /// Queues a copy of the frame for each destination port, with the time to send it.
     fn take(&mut self, frame: &[u8], shared: &Shared) {
         let Some(destination) = frame.get(OFFLOAD_HEADER..OFFLOAD_HEADER + 6) else { return };
         let to_many = destination[0] & 1 == 1;

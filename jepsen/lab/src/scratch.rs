@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::owner::{Owner, next_number};
 use crate::{LabError, Result};
 
-/// A new temporary directory, removed when dropped. In a struct, declare it after the processes
-/// that use it, so that they end first.
+/// A new temporary directory, removed when dropped. In a struct, declare this field after the
+/// processes that use the directory, so that they are dropped first.
 #[derive(Debug)]
 pub struct Scratch(PathBuf);
 

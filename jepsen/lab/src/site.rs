@@ -63,8 +63,8 @@ fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
     made.map(drop)
 }
 
-/// A plan for three directors on this subnet. In the virtual machine, all three share one slow CPU.
-/// They get longer leases there, or the VIP would move in the middle of a test.
+/// A plan for three directors on this subnet. In the virtual machine, all three share one slow CPU,
+/// so they get longer leases. Otherwise the VIP would move in the middle of a test.
 pub fn plan(subnet: &'static str, interface: &'static str) -> Result<Plan> {
     let profile = if inside() { "wan" } else { "relaxed" };
     Ok(Plan { subnet, interface, profile, ..Plan::new(find_binary()?) })
@@ -113,8 +113,8 @@ pub fn rows(lines: &[(&str, &str, &str)]) -> Vec<Row> {
     rows
 }
 
-/// Waits until the instance's holder has this table and no other director has any service, and
-/// returns the holder. The holder may change meanwhile if the first one is slow.
+/// Waits until the instance's holder has the table `wanted` and no other director has any service.
+/// Returns the holder. A slow holder may lose the lease during the wait.
 pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row]) -> Result<usize> {
     let up: Vec<usize> = (0..cluster.nodes().len()).filter(|index| cluster.is_up(*index)).collect();
     let mut last = Vec::new();
@@ -132,8 +132,8 @@ pub fn wait_for_holders_table(cluster: &Cluster, instance: &str, wanted: &[Row])
     })
 }
 
-/// Directors with a second network, which has three real servers behind NAT. That network's gateway
-/// address moves with the VIP.
+/// Directors with a second network, which has three real servers behind NAT. The gateway address of
+/// the second network moves with the VIP.
 #[derive(Debug)]
 pub struct NatSite {
     pub cluster: Cluster,

@@ -14,7 +14,7 @@ use crate::netns::{NAMES, PREFIX, remove_namespace};
 use crate::owner::{Owner, PIN_RECORDS, cookie, marked};
 use crate::{LabError, Result};
 
-/// The only place below which recorded pins are removed.
+/// Recorded pins are removed only if they are below this directory.
 const PINS: &str = "/sys/fs/bpf/leasehold";
 const BPFFS: &str = "/sys/fs/bpf";
 
@@ -34,7 +34,8 @@ pub struct Swept {
     pub disks: Vec<PathBuf>,
 }
 
-/// Kills the processes, and removes the disks, namespaces and pins, of dead test processes.
+/// Cleans up after dead test processes: kills the programs that they started, and removes their
+/// disks, namespaces and pins.
 pub fn sweep() -> Swept {
     let mut swept = Swept::default();
     for process in marked("") {
@@ -121,7 +122,7 @@ impl Drop for PinDir {
         let line = self.0.display().to_string();
         let noted = fs::read_to_string(&note).unwrap_or_default();
         let kept: Vec<&str> = noted.lines().filter(|noted| *noted != line).collect();
-        // If this fails, a later sweep finds the stale entry, whose pins are already gone.
+        // A failure leaves a stale entry for a later sweep. The entry's pins are already gone.
         let _ = if kept.is_empty() {
             fs::remove_file(note)
         } else {

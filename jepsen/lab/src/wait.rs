@@ -52,8 +52,8 @@ pub fn until<T>(
         if start.elapsed() >= limit {
             return Err(LabError::Timeout { what: what.to_owned(), limit });
         }
-        // Pause in proportion to the cost of a poll, so that slow polls do not saturate a CPU. Keep
-        // the pause small relative to the time waited so far, because callers measure that time.
+        // Pause longer after a slow poll, so that polling does not saturate a CPU. Callers measure
+        // the total wait, so limit the pause to a fraction of the time waited so far.
         let pause = (polled.elapsed() * 4).min(start.elapsed() / 8);
         std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
     }

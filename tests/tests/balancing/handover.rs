@@ -44,7 +44,8 @@ fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
 }
 
 /// Connects to each VIP, runs `change` to move the VIPs, and only then sends the requests. The
-/// kernel syncs a connection at its third packet, and these connections have had only two.
+/// kernel syncs a connection at its third packet, and each connection has had only two packets
+/// before the move.
 fn survive(
     cluster: &mut Cluster,
     what: &str,

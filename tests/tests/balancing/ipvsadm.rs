@@ -209,7 +209,7 @@ fn ipvsadm_lists_exactly_the_configured_services() -> Result<()> {
         let count = ours["services"].as_array().map_or(0, Vec::len);
         assert_eq!(count, services.len());
 
-        // A service that another program created stays when Leasehold removes its own services.
+        // Leasehold removes only its own services, and keeps those of other programs.
         let host = &cluster.nodes()[0].host;
         host.run("ipvsadm", &["-A", "-t", "192.168.1.200:80", "-s", "rr"])?;
         cluster.apply("toml", &instance("VI_1", 51, &[v4]))?;

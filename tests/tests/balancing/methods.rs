@@ -52,8 +52,8 @@ fn restart_real_server(case: &Case, cluster: &Cluster, real: &mut RealServer) ->
     Ok(holder)
 }
 
-/// Checks that the service survives a restart of a real server, a kill of the holder, a move, and a
-/// kill of the new holder's daemon.
+/// Checks that the service survives four events: a real server restarts, the holder is killed, the
+/// VIP is moved, and the new holder's daemon is killed.
 fn survives(case: &Case, cluster: &mut Cluster, real: &mut [RealServer]) -> Result<()> {
     let client = cluster.client.clone();
     let holder = restart_real_server(case, cluster, &mut real[0])?;
@@ -89,7 +89,7 @@ fn start(case: &Case, subnet: &'static str, interface: &'static str) -> Result<C
     Ok(cluster)
 }
 
-/// Waits for a first reply, then returns the next `times` replies. None may fail, because a
+/// Waits for a first reply, then returns the next `times` replies. No request may fail, because a
 /// director programs its services before it binds the VIP.
 fn answers_of(cluster: &Cluster, client: &Host, vip: &str, times: usize) -> Result<Vec<String>> {
     cluster.wait_longer_for("an answer", LATER, || ask(client, vip))?;

@@ -4,8 +4,8 @@ use leasehold_lab::cluster::Cluster;
 use leasehold_lab::site::{LATER, NatSite, ask, ask_often};
 use leasehold_lab::{Result, until};
 
-/// A configuration with these real servers. Each has a TCP check with default settings, as is
-/// common.
+/// A configuration with these real servers. Each has a TCP check with default settings, like most
+/// real configurations.
 fn config(real: &[&str]) -> String {
     let entry = |at: &&str| format!("{{ address = \"{at}\", check = [{{ type = \"tcp\" }}] }}");
     let real: Vec<String> = real.iter().map(entry).collect();
@@ -34,8 +34,8 @@ fn a_new_real_server_gets_no_traffic_until_its_check_passes() -> Result<()> {
     };
     answered("rs3")?;
 
-    // Add one server that refuses connections, and one that never replies, so its check is slow to
-    // fail.
+    // Add two servers. The first refuses connections. The second never replies, so its check takes
+    // long to fail.
     let (refuses, unresponsive) = ("10.9.0.1:81", "10.9.0.77:80");
     site.cluster.apply("toml", &config(&["10.9.0.1:80", refuses, unresponsive]))?;
     let answers = ask_often(&client, NatSite::VIP, 40)?;
@@ -50,7 +50,7 @@ fn a_new_real_server_gets_no_traffic_until_its_check_passes() -> Result<()> {
     let answers = ask_often(&client, NatSite::VIP, 20)?;
     assert!(answers.iter().all(|answer| answer == "rs2"), "{answers:?}");
 
-    // A real server that starts after it was added must come up without a wait of a whole minute.
+    // Start a real server that was added earlier. It must come up in well under a minute.
     site.real[0].start_again()?;
     site.cluster.wait_for("the one that was started to be up", |cluster| {
         (state(cluster, holder, "10.9.0.1:80")? == "up").then_some(())

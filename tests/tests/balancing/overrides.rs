@@ -1,5 +1,4 @@
-//! Operator overrides of real servers, and reports of which director sees which real server as
-//! down.
+//! Operator overrides of real servers, and each director's view of which real servers are down.
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::peers::nginx::Nginx;
@@ -94,8 +93,7 @@ fn an_override_reaches_all_directors_and_survives_restarts() -> Result<()> {
     let output = cluster.cli(follower, &["rs", "enable", WEB, nine])?;
     assert!(output.contains("the override (disable) is removed"), "{output}");
     wait_for_override(&cluster, nine, None)?;
-    // An override survives a new configuration that keeps the real server, but not one that removes
-    // it.
+    // An override survives a new configuration, unless that configuration removes the real server.
     cluster.apply("toml", &config(&[nine, eight]))?;
     wait_for_override(&cluster, eight, Some("weight 65535"))?;
     let output = cluster.apply("toml", &config(&[nine]))?;
@@ -123,8 +121,8 @@ fn an_unknown_name_is_refused_with_a_suggestion() -> Result<()> {
     Ok(())
 }
 
-/// The directors that see the real server as down, and those that see it as up, according to the
-/// leader.
+/// Returns two lists from the leader: the directors that see the real server as down, and the
+/// directors that see it as up.
 fn seen(cluster: &Cluster, leader: usize, address: &str) -> Option<(Vec<String>, Vec<String>)> {
     let real = real_server(cluster, leader, address)?;
     let down = real["down_for"].as_array()?.iter().map(|entry| entry["director"].as_str());

@@ -61,7 +61,7 @@ impl Drop for Site {
     }
 }
 
-/// Asserts that the real server accepts packets for the VIP, but does not reply to ARP for it.
+/// Asserts that the real server accepts packets for the VIP, but ignores ARP requests for the VIP.
 fn accepts_packets_without_arp(site: &Site) -> Result<()> {
     assert!(!site.gets_arp_reply(), "nobody may answer for the VIP");
     let port = site.host.ip("-o link show dev eth0")?;

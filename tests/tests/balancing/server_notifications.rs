@@ -17,8 +17,8 @@ use serde_json::Value;
 const VIP: &str = "192.168.1.100";
 const REAL: &str = "192.168.1.9";
 
-/// Writes a script that reports its first argument, the number of further arguments, its
-/// `LEASEHOLD_*` variables and its user to `sink`.
+/// Writes a script that reports to `sink`. The script reports its first argument, the number of
+/// further arguments, the `LEASEHOLD_*` variables and the user name.
 fn script(folder: &Folder, sink: &Path) -> String {
     let text = format!(
         "#!/bin/sh\nwho=$1\nshift\n\
@@ -164,7 +164,7 @@ fn each_state_change_of_a_real_server_reaches_every_sink_once() -> Result<()> {
     assert_eq!(next(&lines), format!("VS {vs} UP"));
     assert!(next(&scripts).starts_with(&format!("quorum_up 0 VS {VIP}:80 - UP ds1 ")));
     assert_eq!(next(&mails), format!("[ds1] Virtualserver {vs} - UP"));
-    // Wait for the MASTER line: a granted lease does not mean that the fence is open yet.
+    // Wait for the MASTER line, because the fence may still be closed just after a grant.
     let master = "INSTANCE \"VI_1\" MASTER 100";
     let mut every = Vec::new();
     while every.last().is_none_or(|line| line != master) {
@@ -199,8 +199,8 @@ fn each_state_change_of_a_real_server_reaches_every_sink_once() -> Result<()> {
     cluster.cli(0, &["rs", "enable", &format!("{VIP}:80"), &format!("{REAL}:80")])?;
     check(true, "its checks pass");
 
-    // Without `omega`, a stop sends no notifications about servers. Also check that nothing was
-    // sent twice.
+    // Without `omega`, stopping the daemon sends no notifications about servers. Also check that
+    // nothing was sent twice.
     cluster.daemon(0)?.kill(Signal::SIGTERM)?;
     cluster.daemon(0)?.wait(SOON)?;
     cluster.mark_down(0);
@@ -237,7 +237,7 @@ fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Res
     );
     cluster.apply("toml", &text)?;
     let holder = cluster.wait_for_holder("VI_1")?;
-    // Wait for the MASTER line: a granted lease does not mean that the fence is open yet.
+    // Wait for the MASTER line, because the fence may still be closed just after a grant.
     let master = "INSTANCE \"VI_1\" MASTER ";
     assert!(std::iter::repeat_with(|| next(&lines)).any(|line| line.starts_with(master)));
     let name = |index: usize| cluster.nodes()[index].name.clone();
@@ -263,7 +263,7 @@ fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Res
     let wanted: BTreeSet<_> = down(&first, began).into_iter().chain([up(&second, moved)]).collect();
     assert_eq!(three, wanted);
 
-    // A stop also releases the service, and the daemon waits for the scripts before it exits.
+    // A daemon that stops also releases the service, and waits for the scripts before it exits.
     cluster.daemon(1 - holder)?.kill(Signal::SIGTERM)?;
     cluster.daemon(1 - holder)?.wait(SOON)?;
     let mut all = several(&scripts, 4);
@@ -280,7 +280,7 @@ fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Res
     Ok(())
 }
 
-/// There are more real servers than scripts may run at once, and each server's script hangs.
+/// Each real server's script hangs, and there are more such scripts than may run at once.
 #[test]
 fn hung_scripts_delay_no_check_lease_or_instance_notification() -> Result<()> {
     const MANY: u16 = 70;

@@ -49,8 +49,8 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     renumber(&cluster, 2, first, 203)?;
     let problem =
         format!("this machine no longer has 192.168.1.{first}, the address of member ds3");
-    // A poll between the removal and the addition finds no address to suggest, so wait for the next
-    // poll.
+    // ds3 has no address to suggest if it polls between the removal of the old address and the
+    // addition of the new one. Wait for its next poll.
     let remedy = "`leasehold member address ds3 192.168.1.203:7400`";
     cluster.wait_for("ds3 to say what is wrong", |this| {
         this.cli(2, &["status"])
@@ -63,7 +63,8 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     wait_for(&cluster, "ds3", &listen(203))?;
     assert!(!cluster.cli(2, &["status"])?.contains("no longer has"));
 
-    // Second: `join` while the daemon is down, as for a new member. The token stays valid.
+    // Second: `join` while the daemon is down, the same way a new member joins. The token stays
+    // valid.
     stop(&mut cluster, 2)?;
     renumber(&cluster, 2, 203, 204)?;
     let token = cluster.cli(0, &["token", "create"])?;

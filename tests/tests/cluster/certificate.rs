@@ -48,8 +48,8 @@ fn a_certificate_is_renewed_long_before_it_expires() -> Result<()> {
             examine(this, index).filter(|(verdict, _)| verdict == "ok")
         })?;
     }
-    // A director renews its own certificate at startup. A witness loads its new one only on this
-    // restart.
+    // A director renews its own certificate at startup. The witness needs another restart to load
+    // its new certificate.
     cluster.daemon(witness)?.kill_tree()?;
     cluster.mark_down(witness);
     cluster.run(witness)?;

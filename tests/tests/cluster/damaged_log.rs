@@ -1,5 +1,5 @@
-//! A log so damaged that the storage engine panics. Every command that reads the log must print a
-//! remedy.
+//! The log is damaged so badly that the storage engine panics. Every command that reads the log
+//! must print a remedy.
 
 use std::fs;
 use std::net::IpAddr;
@@ -59,8 +59,8 @@ fn refusal(cluster: &Cluster, args: &[&str]) -> Result<String> {
     Ok(stderr)
 }
 
-/// Returns a copy of the stopped member's log that makes the storage engine panic. Corrupts the
-/// entry count of each page in turn until the engine panics.
+/// Returns a damaged copy of the stopped member's log. Corrupts the entry count of each page in
+/// turn, until the copy makes the storage engine panic.
 fn damaged_copy(cluster: &Cluster) -> Result<Vec<u8>> {
     let whole = fs::read(log_of(cluster)).expect("a log");
     let used = whole.chunks(PAGE).enumerate().filter(|(_, page)| page[0] != 0);

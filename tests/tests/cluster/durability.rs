@@ -1,5 +1,5 @@
-//! Acknowledged changes are durable: they survive repeated kills of all members at once, failed
-//! syncs and full disks.
+//! Acknowledged changes survive failed syncs, full disks, and repeated kills of all members at
+//! once.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -44,8 +44,8 @@ fn acknowledged_changes_survive_a_kill_of_all_members() -> Result<()> {
     Ok(())
 }
 
-/// Applies a configuration that fills many database pages, so that later ones do not overwrite its
-/// pages. Returns its VIP.
+/// Applies a configuration and returns its VIP. The configuration fills many database pages, so
+/// that later configurations do not overwrite these pages.
 fn apply(cluster: &Cluster, last: u8) -> Result<String> {
     let vip = IpAddr::from([192, 168, 1, last]);
     let mut text = instance("VI_1", 88, &[vip]);
@@ -59,8 +59,8 @@ fn apply(cluster: &Cluster, last: u8) -> Result<String> {
     Ok(vip.to_string())
 }
 
-/// The disk behaves as on Linux: after a failed sync the data can still be read, but is lost at a
-/// power failure.
+/// The disk behaves like Linux after a failed sync: the data can still be read, but a power failure
+/// loses it.
 #[test]
 fn data_from_a_failed_sync_is_not_trusted_after_a_restart() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 64)), ..Plan::new(find_binary()?) };
@@ -69,8 +69,8 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() -> Result<()> {
         let victim = usize::from(round % 3);
         set_syncs(&cluster, victim, Syncs::FailPermanently)?;
         cluster.wait_longer_for("a daemon to find that its disk fails", SOON, || {
-            // The result is ignored: it is uncertain if the victim leads. The victim only has to
-            // attempt a write.
+            // Ignore the result: the victim only has to attempt a write. If the victim is the
+            // leader, the change may or may not succeed.
             let _ = apply(&cluster, 100 + round * 10);
             cluster.daemon(victim).ok()?.ended()
         })?;
@@ -98,8 +98,8 @@ fn data_from_a_failed_sync_is_not_trusted_after_a_restart() -> Result<()> {
     Ok(())
 }
 
-/// With full disks, no lease moves by itself, `move` still works, and changes are refused with a
-/// reason until space is freed.
+/// While the disks are full, no lease moves by itself and `move` still works. Changes are refused
+/// with a reason until space is freed.
 #[test]
 fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
     let plan = Plan { disk: Some((Make::Ext4, 64)), ..Plan::new(find_binary()?) };
@@ -125,7 +125,7 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
         cluster.cli(0, &["move", "VI_1", "--to", &cluster.nodes()[next].name])?;
         cluster.wait_for("the move", |this| (this.holder("VI_1") == Some(next)).then_some(()))?;
     }
-    // A member that is killed has to rewrite its log at startup, on the full disk.
+    // After a kill, the member has to rewrite its log at startup, although the disk is full.
     cluster.daemon(holder)?.kill_tree()?;
     cluster.mark_down(holder);
     cluster.run(holder)?;

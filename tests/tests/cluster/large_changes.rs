@@ -8,8 +8,8 @@ use leasehold_lab::{Result, Returns};
 use leasehold_tests::{INSTANCE, serving};
 use serde_json::Value;
 
-/// A document with 4000 virtual servers. No director has the interface of their instance, so they
-/// are never programmed into a kernel.
+/// A document with 4000 virtual servers. Their instance uses an interface that no director has, so
+/// no director programs them into its kernel.
 fn document(vip: IpAddr, host: &str) -> String {
     let idle = instance("idle", 9, &[[192, 0, 2, 1].into()]).replace("eth0", "none");
     let server = |port| {

@@ -43,7 +43,7 @@ fn an_unreachable_leader_transfers_leadership() -> Result<()> {
         let explained = cluster.cli(index, &["explain", INSTANCE])?;
         assert!(explained.contains("is held by"), "{explained}");
     }
-    // Watch long enough for leadership to be rebalanced, and for a second attempt at that.
+    // Watch for as long as two attempts to rebalance the leadership would take.
     observer.wait_for_outage(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
     let status = cluster.status(others[0]).expect("it answers");
     assert_ne!(leader(&status), Some(name.as_str()), "after {next}");
@@ -57,7 +57,7 @@ fn an_unreachable_leader_transfers_leadership() -> Result<()> {
 #[test]
 fn members_are_added_and_removed_while_one_is_down() -> Result<()> {
     let (mut cluster, _) = serving()?;
-    // A member that joined but never started does not keep later members from becoming voters.
+    // ds4 joins but never starts. Members that join later must still become voters.
     let late = cluster.admit("ds4", "director", "relaxed")?;
     let after = cluster.admit("ds5", "director", "relaxed")?;
     cluster.run(after)?;

@@ -14,7 +14,8 @@ const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const CROWD: usize = 200;
 
-/// The holder is not the leader, so its lease depends on the network and its calls are forwarded.
+/// The holder is not the leader, so its lease depends on the network, and it forwards calls to the
+/// leader.
 const HOLDER: usize = 0;
 
 /// A document with `servers` virtual servers. Their address is not a VIP, so they get no traffic.
@@ -94,7 +95,8 @@ fn two_hundred_callers_at_once_and_ten_that_never_read() -> Result<()> {
                 editor.wait_for_line("nothing was changed; try again", SOON)?;
             }
         }
-        // Each editor tries 32 times, and an attempt fails only if another editor succeeded.
+        // Each editor tries 32 times, and an attempt fails only if another editor succeeded. So at
+        // least 32 editors succeed.
         assert!(acknowledged.iter().filter(|done| **done).count() >= 32);
         drop(editors);
 
@@ -129,8 +131,8 @@ fn clocks_that_are_set_back_and_forward_by_an_hour() -> Result<()> {
 
 #[test]
 fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
-    // The stderr of ds1 (the holder) is a full pipe, that of ds2 is a pipe without a reader, and
-    // that of ds3 is closed.
+    // ds1 (the holder) has a full pipe as its stderr. ds2 has a pipe without a reader. ds3 has a
+    // closed stderr.
     let script = r#"case "$*" in
         */ds1\ run) mkfifo "$2.log"; exec 2<>"$2.log"; head -c 65536 /dev/zero >&2 ;;
         */ds2\ run) exec 2> >(true) ;;
@@ -148,7 +150,7 @@ fn a_standard_error_that_is_closed_or_not_read() -> Result<()> {
 
 #[test]
 fn a_change_that_affects_all_directors_alike() -> Result<()> {
-    // The script adds 100 to each director's priority. On the holder it passes last.
+    // The script adds 100 to each director's priority. The holder's script is the last to succeed.
     let script = "track_script = { well = 100 }\n\
                   [script.well]\nscript = '/bin/true'\ntimeout_ms = 5000\ninterval_ms = 100\n\
                   init_fail = true\nrise = 2\nscript_at.ds1 = '/bin/sleep 0.3'\n";
@@ -159,7 +161,7 @@ fn a_change_that_affects_all_directors_alike() -> Result<()> {
                 (explained.matches(what).count() == count).then_some(())
             })
         };
-        // Without forwarding, a NAT service impairs each director.
+        // With IP forwarding off, a NAT service makes every director impaired.
         cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "0"))?;
         for (servers, impaired) in [(1, 3), (0, 0)].repeat(3) {
             cluster.apply("toml", &document(servers))?;

@@ -55,8 +55,8 @@ fn a_survivor_becomes_a_new_cluster_after_confirmation() -> Result<()> {
 
     let error = refused(&recover(&cluster, 0, "ds2 ds3\n"));
     assert!(error.contains("is in use by pid"), "{error}");
-    // The other members continue without the survivor, and grant leases that are missing from its
-    // log.
+    // The other members continue without the future survivor, so its log lacks the leases that they
+    // grant.
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     for _ in 0..30 {
@@ -107,7 +107,7 @@ fn a_survivor_becomes_a_new_cluster_after_confirmation() -> Result<()> {
     // A lost member returns. It is not a member of the new cluster, and has no quorum in the old
     // one.
     cluster.run(1)?;
-    // The only voter stays leader, although no peer has replied to it for a long time.
+    // The only voter stays leader, although it has had no reply from a peer for a long time.
     let status = cluster.status(0).expect("status");
     assert_eq!(status["cluster"]["leader"], status["nodes"][0]["name"], "{status}");
     // A new member can join.

@@ -11,8 +11,8 @@ fn json(cluster: &Cluster, index: usize, args: &[&str]) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.cli(index, args)?).expect("JSON"))
 }
 
-/// Waits until every running member has restarted Raft with `profile`, and no earlier, longer ttl
-/// still applies.
+/// Waits until every running member has restarted Raft with `profile`, and any longer ttl from an
+/// earlier profile has stopped applying.
 fn wait_for(cluster: &Cluster, profile: &str) -> Result<()> {
     cluster.wait_longer_for(&format!("the profile {profile}"), Duration::from_secs(60), || {
         let has = |index| {
@@ -67,7 +67,7 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
         let mut all = this.nodes().iter().map(|node| settings(&node.data_dir));
         all.all(|stored| stored["timing"]["ttl"]["secs"] == 6).then_some(())
     })?;
-    // A daemon whose systemd unit still names the initial profile can start.
+    // A daemon can start even if its systemd unit still names the initial profile.
     cluster.stop(2)?;
     cluster.run_with(2, &["--profile", "relaxed", "--fence", "address-lifetime"])?;
     cluster.wait_for("ds3 to answer, and to object", |this| {

@@ -84,13 +84,13 @@ fn a_python_client_can_use_the_api() -> Result<()> {
     client.run(&cluster, 1, &["tls", &address, &name, &file])?;
     client.run(&cluster, 1, &["stranger", &address, &name, &file])?;
 
-    // A member that is left alone has no leader, and reports that.
+    // A member whose peers are all down reports that it has no leader.
     for director in (0..3).filter(|index| *index != follower) {
         cluster.daemon(director)?.kill_tree()?;
     }
     client.run(&cluster, follower, &["health", &own, "NOT_SERVING"])?;
     let alone = cluster.status(follower).expect("a status")["cluster"].clone();
-    // Any member may have been the last leader: it depends on elections and on who held the
+    // Any member may have been the last leader, depending on elections and on which member held the
     // instance.
     let was = alone["last_leader"].as_str().expect("the last one that led");
     assert_eq!(alone["leader"], Value::Null, "{alone}");
@@ -133,7 +133,7 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
             assert_eq!(verdict == "allowed", is_listed, "{call} is {verdict} for {role}");
         }
     }
-    // A member that forwards a call passes on the client's name and role, not its own rights.
+    // A forwarded call carries the client's name and role, not the rights of the forwarding member.
     let r#move = |role: &str| {
         let file = client.work.join(format!("{role}.pem")).display().to_string();
         cluster

@@ -19,7 +19,7 @@ fn examine(cluster: &Cluster, index: usize) -> (Vec<Value>, String) {
         Ok(_) => String::new(),
         Err(error) => error.to_string(),
     };
-    // The lab returns no output from a command that fails, so `true` hides the exit status.
+    // The lab discards the output of a failed command, so append `true` to hide the exit status.
     let script = format!("{binary} --data-dir {data_dir} doctor --json; true");
     let json = node.host.run("sh", &["-c", &script]).expect("JSON");
     let mut found: Vec<Value> = serde_json::from_str(json.trim()).expect("JSON");
@@ -114,8 +114,8 @@ fn the_fence_of_a_former_node_is_reported_and_removed() -> Result<()> {
 
     let old = pin_dir(&lost);
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-    // The result is ignored: ds1 may get the lease and lose it again before it reports that it is
-    // not eligible.
+    // Ignore the result: ds1 may get the lease and lose it again before reporting itself as not
+    // eligible.
     let _ = cluster.cli(1, &["move", "VI_1", "--to", "ds1"]);
     daemon.wait_for_line(&format!("leasehold doctor --remove-fence {old}"), SOON)?;
     let here = cluster.nodes()[0].port.mac;

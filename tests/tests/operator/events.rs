@@ -1,4 +1,4 @@
-//! The event history that every member reports, and all the places that show a lost quorum.
+//! The event history on every member, and every output that reports a lost quorum.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
         })?;
     }
 
-    // The isolated member holds the VIP, and will get it back without a new grant.
+    // The member to be isolated holds the VIP, and will get the VIP back without a new grant.
     let mark = cluster.daemon(holder)?.mark();
     Fault::Partition.inject(&cluster, INSTANCE, holder)?;
     let status = wait_for_status(&cluster, holder, |text| text.contains("1 of 3 voters"))?;
@@ -131,7 +131,7 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let logged = log[mark..].iter().take_while(|line| !line.contains("quorum is back"));
     let logged: Vec<_> = logged.filter(|line| line.contains("quorum lost")).collect();
     assert!(logged.len() == 1 && logged[0].contains("ERROR"), "{logged:#?}");
-    // The events that the member recorded while it was isolated reach the other members.
+    // The member recorded events while it was isolated. These events now reach the other members.
     let alone = name(&cluster, holder);
     wait_for_event(&cluster, others[1], &[&format!("{alone} has no quorum")])?;
     wait_for_event(&cluster, others[1], &[&format!("{alone} has a quorum again")])?;
@@ -162,8 +162,8 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
     wait_for_event(&cluster, 1, &["applied revision", "track the application"])?;
 
     cluster.wait_for("a repair", |this| {
-        // Retry: the deletion fails before the address is bound, and is not reported as a repair
-        // while the binding is in progress.
+        // Retry the deletion. It fails if the address is not bound yet, and no repair is reported
+        // if the daemon is still binding the address.
         let _ = this.nodes()[0].host.ip("addr del 192.168.1.100/24 dev eth0");
         this.cli(1, &["events"]).ok().filter(|all| all.contains("ds1: 192.168.1.100 was removed"))
     })?;

@@ -1,6 +1,6 @@
 //! Debian's keepalived accepts the output of `export --keepalived`. The inputs are the documents of
-//! the conformance tests and those generated from fixed seeds. Each is exported for every director
-//! that it names.
+//! the conformance tests, and documents generated from fixed seeds. Each document is exported once
+//! for every director named in it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,8 +10,8 @@ use std::process::Command;
 use leasehold_lab::{Host, LabError, Result, find_binary};
 use toml::{Table, Value};
 
-/// Warnings that keepalived 2.2.7 prints for a correct file, each with the reason why it is
-/// harmless.
+/// Warnings that keepalived 2.2.7 prints for a correct file. Each entry also says why the warning
+/// is harmless.
 const EXPECTED: [(&str, &str); 24] = [
     ("No VIP specified; at least one is sensible", "nor has the document any"),
     ("Unknown keyword 'v3_checksum_as_v2'", "a word of 2.4"),
@@ -160,8 +160,8 @@ fn export(binary: &Path, document: &Path, director: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Replaces script users with root. keepalived 2.2.7 kills itself with SIGTERM when it tests a
-/// script of another user, because it mistakes the shell for a dead parent (`check_script_secure`).
+/// Replaces script users with root. keepalived 2.2.7 kills itself with SIGTERM when it tests
+/// another user's script: its `check_script_secure` mistakes the shell for a dead parent.
 fn as_root(text: &str) -> String {
     let line = |line: &str| {
         let words = line.split(' ').map(|word| match word {
@@ -186,7 +186,8 @@ fn verdict(host: &Host, file: &Path) -> Result<Vec<String>> {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     match output.status.code() {
         Some(0) => Ok(Vec::new()),
-        // keepalived would run, but ignores or changes part of the file. Status 6 concerns scripts.
+        // keepalived would run, but would ignore or change part of the file. Status 6 is about
+        // scripts.
         Some(5 | 6) => Ok(stderr.lines().map(str::to_owned).collect()),
         code => Ok(vec![format!("keepalived ended with {code:?}: {stderr}")]),
     }

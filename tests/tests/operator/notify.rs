@@ -95,9 +95,9 @@ fn a_stop_is_notified_after_the_lease_is_released() -> Result<()> {
     Ok(())
 }
 
-/// A fake `aws` command with just what the example needs: a table that rejects older epochs, and
-/// the interface that has the address. The file `late` simulates a newer claim that arrives while
-/// the address moves.
+/// A fake `aws` command with just what the example needs. It keeps a table that rejects older
+/// epochs, and records which interface has the address. If the file `late` exists, a newer claim
+/// arrives while the address is being moved.
 const AWS: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" || exit 1
 echo "$1 $2" >> calls

@@ -51,7 +51,8 @@ impl Session {
         Ok(json(&output)["revisions"].clone())
     }
 
-    /// Runs a command that must fail, and returns its error message without the lab's additions.
+    /// Runs a command that must fail. Returns the command's error message, without the text that
+    /// the lab adds.
     fn refused(&self, director: usize, args: &[&str]) -> String {
         let error = self.cluster.cli(director, args).expect_err("it is refused").to_string();
         let line = error.lines().find_map(|line| line.split_once("leasehold: "));

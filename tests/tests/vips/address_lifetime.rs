@@ -76,8 +76,8 @@ fn close_unbinds_leftover_vips_even_if_pins_are_missing() -> Result<()> {
     }
     let host = &cluster.nodes()[0].host;
     let bound = format!("{vip}/24");
-    // Bind the address with a lifetime, as a director does. A permanent address counts as the
-    // machine's own.
+    // Bind the address with a lifetime, as a director does. The daemon would treat a permanent
+    // address as the machine's own.
     host.ip(&format!("addr replace {bound} dev eth0 valid_lft 30 preferred_lft 30"))?;
     cluster.cli(0, &["close"])?;
     let left = host.run("ip", &["addr", "show", "dev", "eth0"])?;

@@ -12,7 +12,7 @@ const BUSY_FOR: Duration = Duration::from_secs(8);
 fn busy_processors_cost_no_lease() -> Result<()> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip = "192.168.1.100".parse().expect("an address");
-    // Starting a script forks the daemon, which pauses the whole daemon during the fork.
+    // The daemon forks to start a script, and the whole daemon pauses during the fork.
     let scripts: String = (0..4)
         .map(|nth| format!("[script.s{nth}]\ninterval_ms = 100\nscript = '/bin/sleep 0.01'\n"))
         .collect();

@@ -1,4 +1,4 @@
-//! A director that clients cannot reach hands its VIPs to a director that they can reach.
+//! When clients cannot reach the holder, its VIPs move to a director that clients can reach.
 
 use std::time::Duration;
 
@@ -61,9 +61,9 @@ fn an_unreachable_gateway_counts_only_if_another_director_reaches_it() -> Result
     let site = Site::new("track_gateway = [\"ROUTER\"]\n")?;
     let directors: Vec<&Host> = site.cluster.nodes().iter().map(|node| &node.host).collect();
     let cut_router_from = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
-    // The router replies to no director, so no other director could serve better.
+    // No director can reach the router, so moving the VIP would not help.
     cut_router_from(&directors)?;
-    // Sleeps for longer than a director takes to give up a VIP for an unreachable gateway.
+    // Sleep for longer than a director needs to give up a VIP when its gateway is unreachable.
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(site.cluster.wait_for_holder("web")?, 0);
     site.lan.heal_all()?;

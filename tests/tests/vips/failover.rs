@@ -1,8 +1,8 @@
 //! Only one director replies for a VIP, whatever happens to the holder. A client on the link checks
 //! this.
 //!
-//! Duplicate replies are asserted exactly. The limits on outages are loose, so that a loaded
-//! machine with two cores passes. The benchmarks measure the real figures.
+//! No duplicate reply is tolerated. The limits on outages are loose, so that the tests pass on a
+//! loaded machine with two cores. The benchmarks measure the real outages.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -68,8 +68,8 @@ fn a_minority_holds_nothing_and_a_majority_serves_again() -> Result<()> {
     Ok(())
 }
 
-/// Simulates virtual machines whose common host pauses. Each guard resumes together with its
-/// daemon, and every clock shows that the daemon was unresponsive for a long time.
+/// Simulates a pause of the host that runs all the virtual machines. Each guard resumes together
+/// with its daemon, and every clock shows that the daemon was unresponsive for a long time.
 #[test]
 fn a_pause_of_all_ends_no_daemon() -> Result<()> {
     let (cluster, vip) = serving()?;
@@ -81,8 +81,8 @@ fn a_pause_of_all_ends_no_daemon() -> Result<()> {
         for index in 0..3 {
             cluster.daemon(index)?.freeze_tree()?;
         }
-        // Only the kernel's fence can stop the replies. The pause then lasts well beyond the
-        // guard's timeout.
+        // With all processes frozen, only the kernel's fence can stop the replies. Waiting for the
+        // outage also makes the pause much longer than the guard's timeout.
         observer.wait_for_outage(vip, Duration::from_secs(1), SOON)?;
         for index in 0..3 {
             cluster.daemon(index)?.thaw_tree();
@@ -163,7 +163,8 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     Ok(())
 }
 
-/// The other tests use the profile `relaxed`, in which renewals do not replace heartbeats.
+/// In the default profile, renewals replace heartbeats. The other tests do not cover this, because
+/// they use the profile `relaxed`.
 #[test]
 fn the_default_profile_survives_a_link_cut() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;

@@ -55,8 +55,8 @@ impl Site {
         self.cluster.cli(0, &["drain", &self.cluster.nodes()[member].name]).map(drop)
     }
 
-    /// Asserts that the follower is not eligible for one of `causes`, and that it gets the VIP
-    /// after `heal` lets it catch up.
+    /// Asserts that the follower is not eligible, and that the reason is in `causes`. Then runs
+    /// `heal`, and asserts that the follower catches up and gets the VIP.
     fn follower_returns(&self, causes: &[&str], heal: impl FnOnce() -> Result<()>) -> Result<()> {
         let explained = self.cluster.cli(0, &["explain", INSTANCE])?;
         let is_named = |cause| explained.contains(&format!("priority 120, not eligible: {cause}"));
@@ -95,8 +95,8 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
     let config = site.config.clone() + "preempt_delay_ms = 1\n";
     site.is_served_by(site.leader, || {
         host.run("nft", &[rules])?;
-        // Heartbeats and renewals are small enough to pass. This entry is dropped, which blocks all
-        // later entries.
+        // Heartbeats and renewals are small enough to pass the filter. This large log entry is
+        // dropped, which blocks all later entries.
         site.cluster.apply_with("toml", &config, &["-m", &"x".repeat(1024)])?;
         site.drain(0)
     })?;

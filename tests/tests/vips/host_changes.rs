@@ -12,7 +12,7 @@ use leasehold_tests::Folder;
 
 const INSTANCE: &str = "VI_1";
 
-/// The time limit for anything that a director with a healthy link should do at once.
+/// The time limit for actions that should be immediate on a director with a healthy link.
 const AT_ONCE: Duration = Duration::from_secs(4);
 
 /// A configuration in which ds1 has the highest priority.
@@ -31,7 +31,7 @@ fn epoch(cluster: &Cluster) -> Option<u64> {
     cluster.instance(INSTANCE)?["epoch"].as_u64()
 }
 
-/// The preferred director's link is up, but its MTU is below the IPv6 minimum, so its kernel
+/// The preferred director's link is up, but has an MTU below the IPv6 minimum. The kernel therefore
 /// rejects the IPv6 VIP.
 #[test]
 fn a_director_that_cannot_serve_retries_without_taking_the_vip() -> Result<()> {
@@ -55,8 +55,8 @@ fn a_director_that_cannot_serve_retries_without_taking_the_vip() -> Result<()> {
     cluster.wait_longer_for("the preferred one to hold", AT_ONCE, healed)
 }
 
-/// `systemctl restart systemd-networkd` removes the host's own address and adds it again. That
-/// makes it a secondary address behind the VIP.
+/// `systemctl restart systemd-networkd` removes the host's own address and adds it again. The
+/// host's address then becomes secondary, and the VIP primary.
 #[test]
 fn the_hosts_address_stays_primary_and_a_new_mac_address_is_announced() -> Result<()> {
     let cluster = Cluster::start(&plan()?)?;
@@ -102,7 +102,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
     let refused = cluster.apply("toml", &instance(INSTANCE, 88, &[own])).unwrap_err().to_string();
     assert!(refused.contains("the address at which the other members reach ds2"), "{refused}");
 
-    // Next, an address of the machine that its peers do not use.
+    // Next, try one of the machine's addresses that the other members do not connect to.
     let unused: IpAddr = "192.168.1.77".parse().expect("an address");
     let host = &cluster.nodes()[1].host;
     host.add_address("eth0", &format!("{unused}/24"))?;
@@ -215,8 +215,8 @@ fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() 
     let script = format!("PATH={}:$PATH", folder.display());
     let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
     let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;
-    // Without forwarding, all directors would be equally impaired, and the VIP would have no reason
-    // to move.
+    // Turn on IP forwarding. Otherwise all directors would be equally impaired, and the VIP would
+    // have no reason to move.
     cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "1"))?;
     let service = "[global]\ndataplane = \"nftables\"\n\
                    [[virtual_server]]\naddress = \"192.168.1.100:80\"\nlb_algo = \"rr\"\n";

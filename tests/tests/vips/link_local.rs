@@ -1,4 +1,4 @@
-//! Each link has its own router address `fe80::1`, and different directors may hold them.
+//! Each link has its own router address `fe80::1`, and each link can have a different holder.
 
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::{Result, find_binary};
@@ -28,8 +28,7 @@ fn each_link_has_its_own_holder_of_one_address() -> Result<()> {
     };
     at("here", 0)?;
     at("there", 1)?;
-    // The director that holds the address on one link is a client of that address on the other
-    // link.
+    // ds2 holds the address on lan9, and must still reach the same address on eth0 as a client.
     let ping = |index: usize| {
         let host = &cluster.nodes()[index].host;
         host.run("ping", &["-6", "-c", "1", "-W", "1", &format!("{ROUTER}%eth0")])

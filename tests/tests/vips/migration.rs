@@ -9,8 +9,8 @@ use leasehold_lab::{Observer, Result, Signal, find_binary, now_ns};
 
 const VIP: &str = "192.168.1.100";
 
-/// The longest outage allowed: three ttls. keepalived's election takes 1.7 s without a priority 0
-/// advert, and in this test every master sends one.
+/// The longest outage allowed: three ttls. keepalived's election would take 1.7 s without a
+/// priority 0 advert, but in this test every master sends that advert.
 const MAX_OUTAGE_NS: u64 = 3_000_000_000;
 
 fn vip() -> IpAddr {

@@ -1,5 +1,6 @@
-//! A former holder sends nothing from a VIP, even though its sockets and tracked connections remain
-//! and its client ignores announcements. Every frame on the link is checked against the grants.
+//! A former holder sends nothing from a VIP, even though it still has sockets and conntrack
+//! entries. Its client ignores announcements and keeps sending to it. Every frame on the link is
+//! checked against the grants.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,8 +15,8 @@ const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 /// Long enough for TCP to retransmit what was lost around the takeover.
 const WATCH_AFTER_TAKEOVER: Duration = Duration::from_secs(2);
 
-/// `depose` makes the holder lose the VIPs. Its return value is kept alive until the end of the
-/// test.
+/// `depose` makes the holder lose the VIPs. The value that `depose` returns is not dropped until
+/// the test ends.
 fn former_holder_sends_nothing<T>(
     depose: impl FnOnce(&mut Cluster, usize) -> Result<T>,
 ) -> Result<()> {
@@ -69,7 +70,7 @@ fn after_a_program_ahead_of_the_fence_and_a_kill_of_daemon_and_guard() -> Result
         // Without tcx, only the kill is tested.
         let attach = || AcceptingProgram::attach_first(&cluster.nodes()[holder].host, "eth0");
         let program = AcceptingProgram::is_supported().then(attach).transpose()?;
-        // Sleeps for the time that the daemon has to put its fence first again.
+        // Give the daemon the allowed time to move its fence back to first position.
         std::thread::sleep(FENCE_RESTORED_WITHIN);
         cluster.daemon(holder)?.kill_tree()?;
         Ok(program)

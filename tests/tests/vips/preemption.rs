@@ -1,5 +1,5 @@
-//! A director that returns with a higher priority takes the VIP back after `preempt_delay`, or
-//! never with `nopreempt`, as in keepalived. A client on the link checks this.
+//! A director that returns with a higher priority takes the VIP back after `preempt_delay`. With
+//! `nopreempt`, the VIP stays where it is. Both match keepalived. A client on the link checks this.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -67,8 +67,8 @@ impl Site {
         Ok(self.observer.wait_for(self.vip, Some(mac), SOON)?.received_ns)
     }
 
-    /// Kills the preferred director, waits for the other one to take over, and restarts the
-    /// preferred one. Returns the time of the restart.
+    /// Kills the preferred director, waits for the takeover, and restarts the preferred director.
+    /// Returns the time of the restart.
     fn lose_and_regain(&mut self) -> Result<u64> {
         self.cluster.daemon(PREFERRED)?.kill_tree()?;
         self.cluster.mark_down(PREFERRED);
@@ -105,7 +105,7 @@ fn with_nopreempt_the_vip_stays() -> Result<()> {
     let mac = site.cluster.nodes()[PREFERRED].port.mac;
     let early = site.observer.wait_for(site.vip, Some(mac), MOVE_TIMEOUT).is_ok();
     assert!(!(early && site.is_preempted()), "it took it from the other");
-    // Without `nopreempt` the VIP moves, so only that setting kept it in place.
+    // Remove `nopreempt`. The VIP then moves, which proves that only this setting kept it in place.
     let preempts = now_ns();
     apply(&site.cluster, "")?;
     site.wait_for(PREFERRED)?;

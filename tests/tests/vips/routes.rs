@@ -1,4 +1,4 @@
-//! An instance's routes and rules exist only on its holder, whichever process dies.
+//! An instance's routes and rules exist only on the holder, even after a daemon or guard dies.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -26,8 +26,8 @@ fn count_installed(cluster: &Cluster, index: usize) -> usize {
     shown.lines().filter(|line| line.contains("proto 76")).count()
 }
 
-/// Waits until a holder other than `before` has all the routes and rules, and no other director has
-/// any. The director `dead` is not checked.
+/// Waits until the holder differs from `before` and is the only director with the routes and rules.
+/// The holder must have all of them. The director `dead` is not checked.
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("routes at the holder, and nowhere else", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;

@@ -51,8 +51,8 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until one director other than `than` replies on both networks, and returns that
-    /// director.
+    /// Waits until a single director replies on both networks, and returns that director. The
+    /// director `than` does not count.
     fn is_at_another(&self, than: usize) -> Result<usize> {
         let mac = self.cluster.nodes()[than].port.mac;
         let answer = self.observers[0].wait_for_other(address(OUTSIDE), mac, SOON)?;

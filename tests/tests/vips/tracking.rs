@@ -27,7 +27,8 @@ impl Site {
         Ok(Self { cluster, vip: "192.168.1.100".parse().expect("an address"), folder })
     }
 
-    /// Applies the instance with `more` appended: further keys of the instance, then other tables.
+    /// Applies the instance with `more` appended. `more` may contain further keys of the instance,
+    /// followed by other tables.
     fn apply(&self, more: &str) -> Result<()> {
         let text = instance(INSTANCE, 51, &[self.vip]) + more;
         self.cluster.apply("toml", &text).map(|_| ())
@@ -158,7 +159,7 @@ fn scripts_that_hang_fork_or_flood_their_output_move_nothing() -> Result<()> {
         .collect();
     let tracked: Vec<_> = scripts.iter().map(|(name, _)| format!("{name} = 1")).collect();
     // On a busy machine any script may time out, which lowers the priority by one. The priorities
-    // are twenty apart, so that does not move the VIP.
+    // are twenty apart, so a timeout does not move the VIP.
     let priorities = [100, 80, 60].iter().zip(site.cluster.nodes());
     let priorities: String = priorities
         .map(|(own, node)| {

@@ -10,9 +10,9 @@ const INSTANCE: &str = "VI_1";
 const VRID: u8 = 88;
 const VIRTUAL: Mac = Mac([0, 0, 0x5e, 0, 1, VRID]);
 
-/// The number of source addresses that the observer cycles through. It matches a reply to its
-/// request by the address, so an address must not be reused too soon. On a busy machine, a
-/// broadcast to a macvlan can wait tens of milliseconds for a kernel worker.
+/// The number of source addresses that the observer cycles through. The address links a reply to
+/// its request, so an address must not be reused too soon. On a busy machine, a broadcast to a
+/// macvlan can wait tens of milliseconds for a kernel worker.
 const ASKERS: usize = 200;
 
 fn has_macvlan(cluster: &Cluster, index: usize) -> bool {
@@ -20,7 +20,8 @@ fn has_macvlan(cluster: &Cluster, index: usize) -> bool {
     links.contains("vrrp.88@")
 }
 
-/// Waits until a holder other than `before` has the macvlan, and no other running director has it.
+/// Waits until the holder differs from `before` and is the only director with the macvlan. The
+/// director `dead` is not checked.
 fn wait_until_only(cluster: &Cluster, before: Option<usize>, dead: Option<usize>) -> Result<usize> {
     cluster.wait_for("a virtual MAC address at the holder alone", |cluster| {
         let holder = cluster.holder(INSTANCE).filter(|holder| Some(*holder) != before)?;

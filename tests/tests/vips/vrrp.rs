@@ -130,9 +130,9 @@ impl Site {
     }
 }
 
-/// keepalived stays backup while a director holds the VIP, takes over when the cluster releases it,
-/// and yields when the cluster returns. With a higher priority, keepalived keeps the VIP until it
-/// stops. Two directors never reply at once.
+/// keepalived stays backup while a director holds the VIP. keepalived takes over when the cluster
+/// releases the VIP, and yields when the cluster returns. If keepalived has the higher priority, it
+/// keeps the VIP while it runs. Two directors never reply at once.
 fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
     let vip: IpAddr = kind.vip.parse().expect("an address");
     site.apply(kind, "foreign_master = \"yield\"\n")?;
@@ -230,7 +230,7 @@ fn adverts_use_the_configured_multicast_group_and_vrid() -> Result<()> {
     Ok(())
 }
 
-/// The guard sends the priority 0 advert when the daemon cannot.
+/// If the daemon is killed, the guard sends the priority 0 advert.
 #[test]
 fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
     let site = Site::start()?;

@@ -24,7 +24,7 @@ pub enum Fault {
     PartitionOut,
     /// Blocks traffic from the peers to the holder.
     PartitionIn,
-    /// kill -9 of all processes of the leader, which is not the holder.
+    /// kill -9 of all the leader's processes. The leader must not be the holder.
     KillLeader,
     /// `leasehold move`.
     Move,

@@ -32,8 +32,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts keeping flows to `vips` open through the first `directors` members. The configuration
-    /// must include [`virtual_servers`] for these VIPs.
+    /// Opens flows to `vips` through the first `directors` members, and keeps the flows open. The
+    /// configuration must include [`virtual_servers`] for these VIPs.
     pub fn keep_flows(&mut self, directors: usize, vips: &[IpAddr]) -> Result<()> {
         let hosts: Vec<&Host> = self.nodes.iter().take(directors).map(|node| &node.host).collect();
         self.flows = Some(Flows::start(&self.lan, &hosts, vips)?);
@@ -62,7 +62,8 @@ impl Cluster {
         self.lan.observe(&self.client, vips)?.with_tap(&self.lan, &members)
     }
 
-    /// The replies and frames in `seen` that no grant of `instance` allows, each with its VIP.
+    /// Finds the replies and frames in `seen` that were sent without a grant of `instance`. Returns
+    /// each together with its VIP.
     pub fn duplicates(
         &self,
         instance: &str,
@@ -79,7 +80,8 @@ impl Cluster {
         Ok(seen.records.keys().flat_map(of).collect())
     }
 
-    /// Formats `duplicates` as one line per sender, VIP and kind, with their count and time span.
+    /// Formats `duplicates` as one line per sender, VIP and kind. Each line has a count and a time
+    /// span.
     pub fn summarize(&self, duplicates: &[(IpAddr, Duplicate)]) -> Vec<String> {
         let key = |(vip, duplicate): &(IpAddr, Duplicate)| (duplicate.mac, *vip, duplicate.kind);
         let mut sorted = duplicates.to_vec();

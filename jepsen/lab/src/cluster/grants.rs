@@ -6,7 +6,7 @@ use super::Cluster;
 use crate::capture::Capture;
 use crate::{Grant, LabError, Mac, Result};
 
-/// The text before the fields in the log line that a daemon writes when it applies a grant.
+/// When a daemon applies a grant, it logs this text, followed by the grant's fields.
 const MARK: &str = "leasehold::grants: granted ";
 
 /// A grant as a daemon logs it.
@@ -44,8 +44,8 @@ impl Cluster {
         self.grants_with(instance, &[])
     }
 
-    /// Like [`grants`](Self::grants), for a cluster with `further` members whose logs the lab
-    /// cannot read. Such a member may use a grant before any other member has applied it.
+    /// Like [`grants`](Self::grants), for a cluster that also has the members in `further`. The lab
+    /// cannot read their logs, so they may use a grant before any readable log shows it.
     pub fn grants_with(&self, instance: &str, further: &[(&str, Mac)]) -> Result<Vec<Grant>> {
         let unlogged = || LabError::Argument("grants are not logged; set `logs_grants`".to_owned());
         let outputs = self.outputs.as_ref().ok_or_else(unlogged)?;
@@ -66,7 +66,7 @@ impl Cluster {
         Ok(first_of_each(logged, instance).into_iter().map(grant).collect())
     }
 
-    /// The newest epoch of any group that a running member knows.
+    /// The newest epoch that any running member knows, across all groups.
     fn newest_epoch(&self) -> Option<u64> {
         let known_to = |index| {
             let status = self.status(index)?;

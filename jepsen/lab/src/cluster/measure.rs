@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Cluster, Fault, SOON};
 use crate::{Outage, Result, Returns, nanos, now_ns, until};
 
-/// How long to observe after a fault is healed: a former holder that resumes must not reply.
+/// How long to keep observing after a fault is healed, to catch replies from a former holder.
 const OBSERVE_AFTER_HEAL: Duration = Duration::from_millis(1500);
 
 /// What the client saw of one fault.
@@ -86,7 +86,7 @@ pub fn measure_fault(
     })
 }
 
-/// Waits until `span` after `from`, while the observer keeps probing.
+/// Waits until the time `from + span`. The observer keeps probing meanwhile.
 fn wait_until_elapsed(from: u64, span: Duration) -> Result<()> {
     let end = from + nanos(span);
     until("the observation period to end", span + SOON, || (now_ns() >= end).then_some(()))

@@ -34,7 +34,7 @@ pub use pair::{Pair, Router};
 /// The daemons' log filter: the default level, plus every grant.
 const LOG_FILTER: &str = "info,openraft=off,leasehold::grants=debug";
 
-/// The default timeout: many times longer than an election, a join and a first lease take.
+/// The default timeout. An election, a join and the first grant together take far less time.
 pub const SOON: Duration = Duration::from_secs(20);
 
 /// The settings of a test cluster.
@@ -348,7 +348,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name)
     }
 
-    /// The value that `extract` takes from the status, if all running members agree on it.
+    /// Applies `extract` to each running member's status. Returns the value if all agree.
     fn agreed(&self, extract: impl Fn(&Value) -> Option<String>) -> Option<String> {
         let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
         let mut values = up.map(|index| extract(&self.status(index)?));
@@ -356,8 +356,8 @@ impl Cluster {
         values.all(|value| value.as_ref() == Some(&first)).then_some(first)
     }
 
-    /// Waits until all members agree on a leader that reports each as a voter that is up or
-    /// drained.
+    /// Waits until the members agree on a leader, and that leader reports every member as a voter
+    /// in state `up` or `drained`.
     pub fn wait_for_voters(&self) -> Result<()> {
         self.wait_for("all members to be up and to be voters", |this| {
             let status = this.status(this.leader()?)?;

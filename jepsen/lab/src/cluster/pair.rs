@@ -27,7 +27,8 @@ pub struct Pair {
     pub logs: Option<PathBuf>,
 }
 
-/// A virtual router; the first is preferred on the first host, the second on the second.
+/// A virtual router. The first virtual router prefers the first host, and the second prefers the
+/// second host.
 #[derive(Clone, Debug)]
 pub struct Router {
     pub name: String,
@@ -36,7 +37,7 @@ pub struct Router {
 }
 
 impl Pair {
-    /// The text of keepalived.conf for the host with index `place`.
+    /// The text of keepalived.conf for host number `index`.
     fn config(&self, index: usize) -> String {
         let mut text = format!("global_defs {{\n    vrrp_version {}\n}}\n", self.version);
         for (nth, Router { name, vrid, vip }) in self.routers.iter().enumerate() {
@@ -124,8 +125,8 @@ impl Cluster {
     }
 
     /// The pair's state in the format of `leasehold status --json`. The holder is the router that
-    /// has the VIP bound, preferring a running router. A router is up if it runs and has bound its
-    /// preferred VIP.
+    /// has the VIP bound; if both have, a running router comes first. A router is up if it is
+    /// running and has bound its preferred VIP.
     pub fn pair_status(&self) -> Option<Value> {
         let pair = self.pair.as_ref()?;
         let shown = |node: &Node| node.host.ip("-o -4 addr show").unwrap_or_default();
@@ -146,8 +147,8 @@ impl Cluster {
             let state = if self.is_up(index) && home { "up" } else { "down" };
             json!({ "name": name(index), "state": state })
         });
-        // keepalived has no leader. Report the holder of the first VIP as the leader, so that
-        // faults that target the leader hit a router in use.
+        // keepalived has no leader. Report the holder of the first VIP as the leader, so that a
+        // fault aimed at the leader hits an active router.
         let leader = pair.routers.first().and_then(|router| holder(router.vip)).map(name);
         Some(json!({
             "cluster": { "leader": leader },

@@ -7,9 +7,10 @@ use crate::disk::Unsynced;
 use crate::{End, LabError, Result, Signal};
 
 impl Cluster {
-    /// Kills all of a member's processes at once, and drops or tears its unsynced writes. First
-    /// waits briefly for a sync, so that the crash interrupts it. The member's addresses and fence
-    /// remain, as if the kernel kept running. Returns the number of unsynced bytes.
+    /// Kills all of a member's processes at once, and drops or tears the member's unsynced writes.
+    /// First waits briefly for a sync to start, so that the crash interrupts that sync. The
+    /// member's addresses and fence remain, as if the kernel kept running. Returns the number of
+    /// unsynced bytes.
     pub fn crash_disk(&self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let node = &self.nodes[index];
         let none = || LabError::Argument("the member has no disk; set `Plan::disk`".to_owned());
@@ -30,7 +31,7 @@ impl Cluster {
         let unsynced_bytes = self.crash_disk(index, unsynced)?;
         let host = &self.nodes[index].host;
         self.lan.link_down(host, End::Host)?;
-        // Remove the VIPs. They have a lifetime, unlike the addresses that the lab assigns.
+        // Remove the VIPs. Only VIPs have a lifetime, so the addresses that the lab assigned stay.
         host.ip("addr flush dynamic")?;
         self.forget_flows(index)?;
         // Removing the fence is safe here: no VIP is bound, no flow is open, and the link is down.

@@ -34,8 +34,8 @@ impl Cluster {
         self.launch_again(index)
     }
 
-    /// Waits until the addresses left by a killed daemon and guard expire. Until then, only the
-    /// fence blocks their traffic.
+    /// A killed daemon and guard leave their addresses behind. Waits until these addresses expire.
+    /// Until then, only the fence blocks their traffic.
     fn wait_for_lifetimes(&self, index: usize) -> Result<()> {
         let host = &self.nodes[index].host;
         until("the leftover addresses to expire", SOON, || {

@@ -32,7 +32,7 @@ pub(super) struct Node {
     pub(super) mode: u32,
     pub(super) owner: (u32, u32),
     pub(super) modified: SystemTime,
-    /// The number of open handles. An unlinked file lives until the last one is closed.
+    /// The number of open handles. An unlinked file exists until its last handle is closed.
     opened: usize,
     body: Body,
 }
@@ -191,8 +191,8 @@ impl Image {
         Ok(())
     }
 
-    /// Models a failed sync whose changes are never retried: programs still see them, as Linux
-    /// keeps showing pages that it could not write.
+    /// Models a failed sync whose changes are never retried. Programs can still read the changes,
+    /// because Linux keeps the pages that it could not write.
     pub(super) fn drop_pending(&mut self, ino: Ino) -> Result<()> {
         if let Body::File(content) = &mut self.node_mut(ino)?.body {
             content.pending.clear();
@@ -204,7 +204,8 @@ impl Image {
     pub(super) fn sync_all(&mut self) {
         for node in self.nodes.values_mut() {
             match &mut node.body {
-                // Includes changes dropped by a failed sync, as if the disk had been repaired.
+                // Also syncs the changes that a failed sync dropped, as if the disk had been
+                // repaired.
                 Body::File(content) => {
                     content.pending.clear();
                     content.durable.clone_from(&content.visible);

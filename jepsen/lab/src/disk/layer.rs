@@ -129,7 +129,7 @@ impl Layer {
         self.shared.change(|state| state.reads_fail = fail);
     }
 
-    /// Blocks syncs, and returns once one is waiting while there is unsynced data.
+    /// Blocks syncs. Returns once a sync is waiting and there is unsynced data.
     pub(super) fn catch_a_sync(&self) -> Result<()> {
         self.shared.change(|state| state.held = Held::Syncs);
         until("a sync with data to write", NEXT_SYNC_WITHIN, || {
@@ -138,8 +138,8 @@ impl Layer {
         })
     }
 
-    /// Drops or tears unsynced changes. Blocked operations get EIO, which their killed callers
-    /// never see. Returns the number of unsynced bytes.
+    /// Drops or tears unsynced changes, and returns the number of unsynced bytes. Blocked
+    /// operations fail with EIO, but their callers were killed and never see the error.
     pub(super) fn cut(&self, unsynced: Unsynced) -> usize {
         self.shared.change(|state| {
             let pending = state.image.pending();

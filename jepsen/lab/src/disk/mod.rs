@@ -1,5 +1,5 @@
-//! A separate disk for one member, which can be filled and stalled. A FUSE disk (a layer) can also
-//! be slow, return errors, and lose unsynced data.
+//! A separate disk for one member. Tests can fill and stall any disk. A FUSE disk (a layer) can
+//! also be slow, return errors, and lose unsynced data.
 
 mod ext4;
 mod image;
@@ -120,8 +120,8 @@ impl Disk {
         self.layer().map(|layer| layer.fail_reads(fail))
     }
 
-    /// Blocks syncs, and returns once a sync is waiting while there is unsynced data.
-    /// [`cut`](Self::cut) and [`thaw`](Self::thaw) unblock the syncs.
+    /// Blocks syncs. Returns once a sync is waiting and there is unsynced data. [`cut`](Self::cut)
+    /// and [`thaw`](Self::thaw) unblock the syncs.
     pub fn catch_a_sync(&self) -> Result<()> {
         self.layer()?.catch_a_sync()
     }

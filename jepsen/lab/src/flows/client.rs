@@ -1,8 +1,8 @@
 //! A client that ignores gratuitous ARP and always sends to the same director's MAC address.
 //!
-//! The client keeps sending on flows that get no reply, and periodically opens a new flow as well.
-//! As a result, it has open flows soon after its director takes the VIP, and still has them after
-//! the director loses the VIP.
+//! When its flows get no reply, the client keeps sending on them, and also opens a new flow
+//! periodically. Flows are therefore open soon after the director takes the VIP, and stay open
+//! after the director loses the VIP.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -17,7 +17,7 @@ use super::ticker::Ticker;
 use super::{Service, Transport, stamp};
 use crate::{Host, Mac, Result, now_ns};
 
-/// A new flow is opened after this long with no reply from the service and no other new flow.
+/// A new flow is opened when both the last reply and the last attempt to connect are this old.
 const RECONNECT_AFTER_NS: u64 = 300_000_000;
 
 /// The most established flows to keep per service. Beyond that, the oldest is closed.
@@ -28,7 +28,7 @@ const READS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Client {
-    /// For each service, when its latest reply was sent.
+    /// The send time of each service's latest reply.
     answered_ns: Vec<(Service, Arc<AtomicU64>)>,
     _ticker: Ticker,
     _host: Host,

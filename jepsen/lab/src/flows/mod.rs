@@ -1,9 +1,9 @@
-//! Open TCP and UDP flows, which make a former holder keep trying to send from a VIP.
+//! Open TCP and UDP flows. They make a former holder keep trying to send from a VIP.
 //!
-//! Sockets and conntrack entries outlive an address, and ARP probes do not detect them. To test
-//! them, each director has its own client, which ignores gratuitous ARP. The client has flows to
-//! each VIP: to a server on the director, and through NAT to a real server. The observer's tap
-//! records the frames that the directors send.
+//! Sockets and conntrack entries remain after their address is removed, and ARP probes do not
+//! detect them. Each director therefore has its own client, which ignores gratuitous ARP. The
+//! client has two kinds of flows to each VIP: to a server on the director, and through NAT to a
+//! real server. The observer's tap records the frames that the directors send.
 
 mod client;
 mod nat;
@@ -84,8 +84,8 @@ impl Flows {
     }
 }
 
-/// The virtual servers that the configuration needs for the flows to `vips`. They work only with
-/// the nftables dataplane, because packets that IPVS forwards are not masqueraded.
+/// The virtual servers for the flows to `vips`, to be added to the configuration. They work only
+/// with the nftables dataplane, because IPVS forwards packets without masquerading them.
 pub fn virtual_servers(vips: &[IpAddr]) -> String {
     services(vips, NAT_PORT).into_iter().map(nat::virtual_server).collect()
 }

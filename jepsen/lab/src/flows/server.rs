@@ -11,7 +11,8 @@ use super::stamp;
 use super::ticker::Ticker;
 use crate::{Host, LabError, Result, now_ns};
 
-/// The most TCP connections, and peers per UDP socket, to keep. The oldest are dropped first.
+/// The most TCP connections to keep, and the most peers to keep per UDP socket. The oldest are
+/// dropped first.
 const CONNECTIONS_MAX: usize = 128;
 const PEERS_MAX: usize = 8;
 
@@ -22,7 +23,7 @@ const DATAGRAMS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sends {
     RepliesOnly,
-    /// At every tick, on every connection and to its latest UDP peers.
+    /// The server sends at every tick, on every connection and to the latest UDP peers.
     Unprompted,
 }
 
@@ -33,7 +34,8 @@ struct Server {
     datagrams: Vec<Datagrams>,
 }
 
-/// A UDP socket that is bound as soon as the host has its address, and stays open afterwards.
+/// A UDP socket that is bound as soon as the host has `address`. The socket stays open if the
+/// address is removed later.
 struct Datagrams {
     address: SocketAddr,
     socket: Option<UdpSocket>,
@@ -97,7 +99,8 @@ impl Datagrams {
             self.socket = socket.filter(|socket| socket.set_nonblocking(true).is_ok());
         }
         let Some(socket) = &self.socket else { return };
-        // Sending fails behind a closed fence, and for IPv4 once the address is gone.
+        // Sending fails while the fence is closed. For IPv4, it also fails once the address is
+        // gone.
         let send_to = |peer: &SocketAddr| drop(socket.send_to(&stamp::of(now_ns()), peer));
         for _ in 0..DATAGRAMS_MAX {
             let Ok((_, peer)) = socket.recv_from(&mut [0; 64]) else { break };

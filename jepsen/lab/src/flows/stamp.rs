@@ -1,4 +1,4 @@
-//! The payload of open flows: the send time, after a marker that makes it easy to find in a frame.
+//! The payload of open flows: a marker and the send time. The marker is easy to find in a frame.
 
 const MARK: [u8; 8] = *b"lab-sent";
 const LENGTH: usize = 16;

@@ -19,8 +19,8 @@ pub(super) fn current_grant(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
     grants.iter().filter(|grant| grant.applied_ns < at_ns).max_by_key(|grant| grant.epoch)
 }
 
-/// The oldest epoch under which `mac` may have sent a frame between `from_ns` and `until_ns`.
-/// `least_epoch` is a lower bound that is known from earlier frames.
+/// The oldest epoch that allowed `mac` to send a frame between `from_ns` and `until_ns`.
+/// `least_epoch` is a lower bound, known from earlier frames.
 pub(super) fn explaining_epoch(
     grants: &[Grant],
     mac: Mac,

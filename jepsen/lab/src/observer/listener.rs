@@ -12,7 +12,7 @@ use crate::{Host, LabError, Result, now_ns};
 /// How often the sockets are read; this does not affect the frames' timestamps.
 pub(super) const COLLECT_EVERY: Duration = Duration::from_millis(10);
 
-/// Parses a frame, given its socket's index, its bytes and its arrival time.
+/// Parses a frame. The arguments are the socket's index, the frame's bytes and the arrival time.
 pub(super) type Parse<T> = fn(usize, &[u8], u64) -> Option<T>;
 
 #[derive(Debug)]
@@ -37,8 +37,8 @@ struct Shared<T> {
 }
 
 impl<T: Send + 'static> Listener<T> {
-    /// Listens on the sockets that `open` opens in `host`; returns once they are open. Frames
-    /// beyond the first `most` are counted as lost.
+    /// Calls `open` in `host` and listens on the resulting sockets. Returns once they are open.
+    /// Frames beyond the first `most` are counted as lost.
     pub(super) fn start(
         host: &Host,
         open: impl FnOnce() -> Result<Vec<TimestampedSocket>> + Send + 'static,

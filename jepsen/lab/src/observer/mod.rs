@@ -1,9 +1,9 @@
 //! The observer: probes each address every few milliseconds and records which host replies.
 //!
-//! Probes rotate through unused sender addresses. A reply goes to the sender address, which
-//! identifies its probe. The kernel timestamps replies on arrival, so reading them once per tick
-//! loses no precision. Probes are timestamped when they are actually sent, so the results show when
-//! a late tick may have inflated a measurement.
+//! Probes rotate through unused sender addresses, so the destination of a reply identifies the
+//! probe. The kernel timestamps replies on arrival, so reading them once per tick loses no
+//! precision. Each probe records its actual send time. The results therefore show when a late tick
+//! may have inflated a measurement.
 
 pub mod adverts;
 mod echo;
@@ -94,8 +94,8 @@ impl Observer {
     }
 
     /// Starts probing by ICMP echo through the network stack of `host`. Lost announcements and
-    /// stale neighbour entries then show as outages, as they do for a client. The replies have no
-    /// MAC address.
+    /// stale neighbour entries then cause outages, just as for a client. The replies have no MAC
+    /// address.
     pub fn start_echo(host: &Host, settings: Settings) -> Result<Observer> {
         Observer::spawn(host, settings, Echoes::open)
     }
@@ -141,7 +141,7 @@ impl Observer {
         Ok(self)
     }
 
-    /// Waits for a reply to a new probe of `vip`. If `mac` is given, the reply must come from it.
+    /// Waits for a reply to a new probe of `vip`. If `mac` is given, only its replies count.
     pub fn wait_for(&self, vip: IpAddr, mac: Option<Mac>, limit: Duration) -> Result<Reply> {
         let what =
             mac.map_or(format!("a reply for {vip}"), |m| format!("a reply for {vip} from {m}"));
@@ -156,7 +156,7 @@ impl Observer {
         self.wait(vip, &what, now_ns(), scaled_timeout(limit), |answer| answer.mac != mac)
     }
 
-    /// Waits until every address has a reply, from any host, to a probe sent from now on.
+    /// Waits until every address has replied to a new probe. The reply may come from any host.
     pub fn wait_for_all(&self, limit: Duration) -> Result<()> {
         let (began, deadline) = (now_ns(), Instant::now() + scaled_timeout(limit));
         let vips: Vec<IpAddr> = self.shared.seen().records.keys().copied().collect();

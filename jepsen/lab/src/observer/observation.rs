@@ -89,7 +89,7 @@ pub struct Outage {
     pub before: Option<Mac>,
     /// The host that replied first after the outage.
     pub after: Option<Mac>,
-    /// The longest gap between probes during the outage, which may have inflated its length.
+    /// The longest gap between probes during the outage. This gap may have inflated `length_ns`.
     pub probe_gap_ns: u64,
 }
 
@@ -98,8 +98,9 @@ pub struct Outage {
 pub enum Returns<'a> {
     /// The test moved the address back at most this many times.
     AtMost(usize),
-    /// Whenever these grants allow it, however briefly. Any reply or tapped frame without a grant
-    /// is a duplicate. The list must contain all grants of the address's group.
+    /// The former holder may reply whenever it has one of these grants, however short. Any reply or
+    /// tapped frame without a grant is a duplicate. The list must contain all grants of the
+    /// address's group.
     Granted(&'a [Grant]),
 }
 
@@ -152,7 +153,7 @@ impl Observation {
         reigns
     }
 
-    /// Every reply or frame that proves that two directors served `vip`. Each is listed once.
+    /// The evidence that two directors served `vip`. Each reply or frame is listed once.
     pub fn duplicates(&self, vip: IpAddr, returns: Returns<'_>) -> Vec<Duplicate> {
         let mut found = Vec::new();
         let mut answered: BTreeMap<u64, Mac> = BTreeMap::new();
@@ -230,8 +231,8 @@ impl Observation {
             .map_or_else(Vec::new, |record| record.claims.iter().filter(strays).copied().collect())
     }
 
-    /// The longest gap between two replies that ended after `fault_ns`. Returns `None` if there was
-    /// never a reply, or if the observation ended before `fault_ns`.
+    /// The longest gap between two replies. Gaps that ended before `fault_ns` are ignored. Returns
+    /// `None` if there was never a reply, or if the observation ended before `fault_ns`.
     pub fn outage(&self, vip: IpAddr, fault_ns: u64) -> Option<Outage> {
         let answers = self.replies(vip);
         let last = *answers.last()?;

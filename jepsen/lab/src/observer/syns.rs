@@ -21,7 +21,7 @@ const SYNS_MAX: usize = 8_000_000;
 pub struct Syn {
     /// The destination.
     pub to: SocketAddrV4,
-    /// The source port; a repeated one indicates a retransmission.
+    /// The source port. A repeated port indicates a retransmission.
     pub from_port: u16,
     /// The arrival time, in nanoseconds of CLOCK_BOOTTIME.
     pub received_ns: u64,

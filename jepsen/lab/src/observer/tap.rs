@@ -19,8 +19,8 @@ use crate::flows::stamp;
 use crate::sys::{PacketOption, turn_on};
 use crate::{Host, LabError, Mac, Result};
 
-/// The longest delay from a director's egress to the bridge. It is microseconds unless a CPU
-/// stalls.
+/// The longest time that a frame may take from a director's egress to the bridge. A frame takes
+/// only microseconds unless a CPU stalls.
 const IN_FLIGHT_MAX_NS: u64 = 100_000_000;
 
 /// The most frames to keep: enough for hours of a chaos run. Any more are counted as lost.
@@ -121,8 +121,9 @@ fn open(vips: &[IpAddr]) -> Result<TimestampedSocket> {
     TimestampedSocket::new(socket.into())
 }
 
-/// A socket filter that passes frames whose source address has the same last four bytes as a VIP.
-/// It rejects the copies of broadcasts that are delivered to the `bridge` interface itself.
+/// A socket filter that passes a frame if the last four bytes of its source address match a VIP.
+/// The `bridge` interface itself also gets a copy of each broadcast; the filter rejects these
+/// copies.
 fn filter(bridge: u32, vips: &[IpAddr]) -> Vec<SockFilter> {
     const LOAD_WORD: u16 = 0x20;
     const LOAD_HALF: u16 = 0x28;

@@ -1,4 +1,4 @@
-//! A socket whose packets the kernel timestamps on arrival, so that they may be read late.
+//! A socket with kernel timestamps, so arrival times are exact even if packets are read late.
 
 use std::io::IoSliceMut;
 use std::net::IpAddr;
@@ -59,7 +59,7 @@ impl TimestampedSocket {
             let message = match received {
                 Ok(message) => message,
                 Err(Errno::EAGAIN) => return Ok(()),
-                // An error caused by an earlier probe, which is already recorded as unanswered.
+                // An earlier probe caused this error. That probe is already recorded as unanswered.
                 Err(
                     Errno::EINTR
                     | Errno::ENETDOWN

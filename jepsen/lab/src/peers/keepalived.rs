@@ -38,7 +38,7 @@ impl Vrrp<'_> {
         let (version, interface) = (self.version, self.interface);
         let (advert_int, priority) = (self.advert_int, self.priority);
         // An advert holds at most 20 addresses. With more, advertise only the first and list the
-        // rest as excluded, which moves them too.
+        // rest as excluded. Excluded addresses still move with the instance.
         let block = if self.vips.len() > 20 {
             let first = self.vips[0];
             format!(
@@ -63,8 +63,8 @@ impl Keepalived {
         Self::begin(host, config, "--vrrp")
     }
 
-    /// Starts only keepalived's checker. If this kernel has no IPVS, a stub replaces it: the checks
-    /// are the same, and changes to IPVS are only logged.
+    /// Starts only keepalived's checker. If this kernel has no IPVS, a stub replaces IPVS. The
+    /// checks then run as usual, but changes to IPVS are only logged.
     pub fn check(host: &Host, config: &str) -> Result<Keepalived> {
         Self::begin(host, config, "--check")
     }

@@ -153,7 +153,8 @@ impl Server {
 }
 
 impl Connection {
-    /// Serves the connection. True once the client has closed or failed, or the page is sent.
+    /// Serves the connection. Returns true once the client has closed or failed, or the page is
+    /// sent.
     fn is_over(&mut self, service: Service) -> bool {
         let mut buffer = [0; 2048];
         loop {
@@ -202,7 +203,7 @@ mod tests {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Tcp)?;
         let stream = host.enter(|| TcpStream::connect("10.200.0.7:80"))?.expect("a connection");
-        // Once a later connection was served, the server has had time to close the first.
+        // Serve a second connection, to give the server time to wrongly close the first.
         drop(host.enter(|| TcpStream::connect("10.200.0.8:80"))?.expect("a connection"));
         until("the second to close", Duration::from_secs(5), || (many.served() > 0).then_some(()))?;
         assert_eq!(many.served(), 1);

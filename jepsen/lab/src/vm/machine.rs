@@ -116,7 +116,7 @@ pub(super) fn tail(shared: &Path) -> String {
 struct Machine(Child);
 
 impl Machine {
-    /// Waits until the VM exits (returns true) or `enough` returns true (returns false).
+    /// Returns true when the VM exits, or false as soon as the condition `enough` holds.
     fn wait(&mut self, what: &str, limit: Duration, enough: impl Fn() -> bool) -> Result<bool> {
         let status = until(what, limit, || match self.0.try_wait() {
             Ok(Some(status)) => Some(Ok(Some(status))),

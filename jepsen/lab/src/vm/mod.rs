@@ -154,8 +154,8 @@ impl Drop for Shared {
     }
 }
 
-/// The VM's first program, which mounts an overlay on the host's root. On any error the VM powers
-/// off, because it runs unattended.
+/// The VM's first program, which mounts an overlay on the host's root. The VM runs unattended, so
+/// it powers off on any error.
 const FIRST: &str = r#"#!/bin/sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 shared=${0%/*}

@@ -1,8 +1,8 @@
 //! A separate wall clock for each member.
 //!
 //! CLOCK_REALTIME has no namespace, so setting it would affect the whole machine. Instead, a
-//! member's processes preload a library that adds an offset to the time they read. The clocks that
-//! leases use are not affected, just as in a real clock step.
+//! member's processes preload a library that adds an offset to the wall clock. Leases use other
+//! clocks, which neither this offset nor a real clock step affects.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -134,7 +134,7 @@ fn fifty_quick_clean_moves_cause_no_duplicates() -> Result<()> {
 
 #[test]
 fn a_move_that_binds_before_it_unbinds_is_caught_however_short() -> Result<()> {
-    // An overlap lasts about as long as the interval between probes, so some are missed.
+    // An overlap lasts about one probe interval, so the observer misses some overlaps.
     let (seen, vip) = (moves(40, false)?, "10.77.0.100".parse().unwrap());
     let overlaps = seen.duplicates(vip, Returns::AtMost(39));
     let caught: std::collections::BTreeSet<u64> =
@@ -222,7 +222,7 @@ fn the_observer_survives_its_own_link_going_down() -> Result<()> {
     site.lan.link_up(&site.client, End::Host)?;
     observer.wait_for(vip, None, LIMIT)?;
     let outage = observer.stop()?.outage(vip, fault).unwrap();
-    // The observer could not probe, so the outage is not the director's; the report shows that.
+    // The observer's own link was down. The report must show this as a gap between probes.
     assert!(outage.probe_gap_ns >= 45_000_000, "{outage}");
     Ok(())
 }

@@ -191,7 +191,7 @@ fn a_sweep_removes_what_a_killed_test_left() -> Result<()> {
     let left = format!("/run/netns/{namespace}");
     assert!(std::path::Path::new(&left).exists());
     // Another test may sweep first. Either way, the dead test's namespace must be gone, and this
-    // test's must remain.
+    // test's namespace must remain.
     sweep();
     assert!(!std::path::Path::new(&left).exists());
     assert!(mine.path().exists());

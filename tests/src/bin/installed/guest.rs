@@ -16,8 +16,8 @@ pub(crate) const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 3]);
 /// The timeout for the guest. Emulation is slow, especially on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Prefix of the line that follows a command's output and holds its exit status. After a boot, the
-/// line holds `up` instead.
+/// After a command's output, the guest prints a line with this prefix and the exit status. After a
+/// boot, the prefix is followed by `up` instead.
 const MARK: &str = "@@ ";
 
 const FILES: [(&str, &str); 5] = [
@@ -46,7 +46,7 @@ const ENABLED: [&str; 3] = [
     "/lib/systemd/system/systemd-networkd-wait-online.service",
 ];
 
-/// Units that must not start. NetworkManager is unmasked by a later step, and the rest only waste
+/// Units that must not start. A later step unmasks NetworkManager. The other units would only waste
 /// time.
 const MASKED: [&str; 8] = [
     "NetworkManager.service",

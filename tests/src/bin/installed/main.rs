@@ -13,8 +13,8 @@ use leasehold_lab::{Observer, now_ns};
 use guest::{ADDRESS, MAC};
 use site::{LONG, Site, TTL, VIP};
 
-/// The guest (ds3) has the highest priority. To hold the VIP, it must be able to run `ping` as an
-/// unprivileged user and to program IPVS.
+/// The guest (ds3) has the highest priority. It can hold the VIP only if it can program IPVS and
+/// can run `ping` as an unprivileged user.
 const CONFIGURATION: &str = r#"
 [instance.VI_1]
 virtual_router_id = 88
@@ -81,7 +81,7 @@ fn create_cluster(site: &mut Site) -> Result<()> {
     site.show("leasehold status").map(drop)
 }
 
-/// Runs the commands of docs/operating.md. The last ones hand the VIP to keepalived and remove
+/// Runs the commands of docs/operating.md. The last commands hand the VIP to keepalived and remove
 /// Leasehold.
 fn operate(site: &mut Site) -> Result<()> {
     site.show("leasehold export > cluster.toml; leasehold apply cluster.toml")?;
@@ -215,7 +215,7 @@ fn replace(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-/// Removes the package after a crash, which leaves the fence closed.
+/// Removes the package after a crash has left the fence closed.
 fn remove(site: &mut Site) -> Result<()> {
     site.wait_until_guest_answers()?;
     site.show("mkdir /run/systemd/system/leasehold.service.d; printf '[Service]\\nRestart=no' > /run/systemd/system/leasehold.service.d/no.conf")?;

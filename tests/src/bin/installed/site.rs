@@ -16,7 +16,7 @@ pub(crate) const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 168, 1, 1
 /// A timeout that is long enough for an emulated reboot.
 pub(crate) const LONG: Duration = Duration::from_secs(300);
 
-/// The ttl of the profile `wan`, which an emulated director needs.
+/// The ttl of the profile `wan`. An emulated director needs a ttl this long.
 pub(crate) const TTL: Duration = Duration::from_secs(6);
 
 pub(crate) struct Site {
@@ -82,8 +82,9 @@ impl Site {
         Ok(self.observe()?.wait_for(VIP, Some(guest::MAC), LONG).map(drop)?)
     }
 
-    /// Runs `act` while the guest holds the VIP, then waits until the guest holds it again. Fails
-    /// if two directors replied for the VIP at once, or if the outage was longer than `limit`.
+    /// Runs `act` while the guest holds the VIP, then waits until the guest holds the VIP again.
+    /// Fails if two directors replied for the VIP at once, or if the outage was longer than
+    /// `limit`.
     pub(crate) fn judge(
         &mut self,
         what: &str,

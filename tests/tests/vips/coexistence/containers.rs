@@ -67,8 +67,8 @@ fn a_former_holder_that_is_its_own_real_server_accepts_nothing_from_a_stale_clie
     server.set_read_timeout(Some(Duration::from_millis(200))).expect("a timeout");
     let is_received = || server.recv(&mut [0; 1]).is_ok();
     let arrives = || client.send_to(b"?", (VIP, 7)).is_ok() && is_received();
-    // Use a new port each time, because a conntrack entry that is older than the service is never
-    // translated.
+    // Use a new port each time. A connection is never translated if its conntrack entry is older
+    // than the service.
     let translated = cluster.wait_for("the service", |_| {
         let client = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0")).ok()?.ok()?;
         client.send_to(b"?", (VIP, 7)).ok().filter(|_| is_received())

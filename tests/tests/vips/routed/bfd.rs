@@ -7,8 +7,8 @@ use leasehold_lab::{Result, find_binary};
 
 use super::site::{Daemon, Site, page};
 
-/// Director `nth` tracks its router, and ds1 has the highest priority. The router of ds1 is also a
-/// real server.
+/// The keepalived.conf of director `nth`. Each director tracks its own router, and ds1 has the
+/// highest priority. The router of ds1 is also a real server.
 fn keepalived_conf(nth: usize) -> String {
     format!(
         "bfd_instance router {{\n neighbor_ip 10.0.{nth}.1\n}}\n\
@@ -40,8 +40,8 @@ fn import(site: &Site) -> Result<String> {
     with_sockets(site, &document)
 }
 
-/// Replaces `leasehold` in the document with a wrapper script. The binary is not installed, and the
-/// wrapper passes the test's socket paths.
+/// Replaces `leasehold` in the document with a wrapper script, because the binary is not installed.
+/// The wrapper also passes the test's socket paths.
 fn with_sockets(site: &Site, document: &str) -> Result<String> {
     let script = site.folder.join("leasehold");
     let text = format!(

@@ -42,8 +42,8 @@ fn the_fence_blocks_a_vip_that_stays_on_lo() -> Result<()> {
 fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<()> {
     let site = Site::new("relaxed")?;
     for director in 0..3 {
-        // A substitute for a dummy interface, which not every kernel has. With IPv6 disabled, the
-        // kernel itself sends nothing on it.
+        // Create a substitute for a dummy interface, because not every kernel has dummy interfaces.
+        // With IPv6 disabled, the kernel itself sends nothing on the substitute.
         let host = site.host(director);
         host.sysctl("net.ipv6.conf.default.disable_ipv6", "1")?;
         host.ip("link add vips up arp off type veth peer name void")?;
@@ -122,7 +122,7 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
     let mut site = Site::new("relaxed")?;
     site.route(daemon, |unchanged| unchanged)?;
     site.cluster.apply("toml", &(page("routed.toml") + "preempt = false\n"))?;
-    // The freeze comes first, while the holder is the director that the router prefers.
+    // Test the freeze first, while the router's preferred director is the holder.
     site.cluster.wait_for_holder("web")?;
     site.cluster.cli(0, &["move", "web", "--to", "ds1"])?;
     site.wait_for_routes(|to| to == 0)?;
@@ -162,7 +162,7 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
 }
 
 /// Waits until the VIPs have a lifetime of one second. The lifetime limits the outage after a
-/// freeze and, unlike the outage, can be checked exactly on a busy machine.
+/// freeze. On a busy machine, the lifetime can be checked exactly but the outage cannot.
 fn wait_for_brief_lifetimes(site: &Site, holder: usize) -> Result<()> {
     site.cluster.wait_for("lifetimes of one second", |_| {
         let output = site.host(holder).ip("address show lo").ok()?;

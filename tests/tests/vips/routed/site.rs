@@ -113,8 +113,8 @@ impl Site {
         })
     }
 
-    /// Waits until the router sends both VIPs to the same director, for which `wanted` is true.
-    /// Returns that director.
+    /// Waits until the router sends both VIPs to one director that matches `wanted`. Returns that
+    /// director.
     pub(crate) fn wait_for_routes(&self, wanted: impl Fn(usize) -> bool) -> Result<usize> {
         self.cluster.wait_for("the routes to lead to the holder", |_| {
             let leads = |to: &usize, vip| {

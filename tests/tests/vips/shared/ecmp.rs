@@ -20,8 +20,8 @@ const REAL: [u16; 3] = [11, 12, 13];
 /// The director that leaves and returns.
 const VICTIM: usize = 1;
 
-/// How long the load continues after the routes have changed. This is longer than a server can send
-/// without an acknowledgement, so the test notices a download that the directors drop.
+/// How long the load continues after the routes have changed. A server cannot keep sending this
+/// long without an acknowledgement, so the test notices if the directors drop a download.
 const WATCHED: Duration = Duration::from_secs(4);
 
 /// Each client thread opens ten connections a second.
@@ -52,9 +52,9 @@ impl Site {
         client.ip("route add default via 10.9.0.1")?;
         router.sysctl("net.ipv4.ip_forward", "1")?;
         router.sysctl("net.ipv4.fib_multipath_hash_policy", "1")?;
-        // A real router has a blackhole route for the prefix that it announces. If the emulated
-        // machine stalls until all leases end, this route makes connections wait instead of being
-        // refused.
+        // A real router has a blackhole route for the prefix that it announces. The emulated
+        // machine may stall until all leases end. With this route, connections then wait and are
+        // not refused.
         router.ip("route add blackhole 192.0.2.0/24")?;
         let mut real = Vec::new();
         for nth in REAL {
@@ -120,8 +120,8 @@ impl Site {
         Ok(())
     }
 
-    /// Runs `act`, waits for the routes to change, and asserts that no connection fails until
-    /// [`WATCHED`] later.
+    /// Runs `act` and waits for the routes to change. Asserts that no connection fails during that
+    /// time or for [`WATCHED`] afterwards.
     fn stage(
         &mut self,
         load: &Load,

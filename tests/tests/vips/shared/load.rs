@@ -1,4 +1,5 @@
-//! Real servers and a client that keep many connections open and count those that break.
+//! Real servers and a client that keep many connections open. The client counts the broken
+//! connections.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -62,7 +63,8 @@ impl Load {
         }
     }
 
-    /// Sends an endless download to each client of [`LONG`], and a byte to each of [`SHORT`].
+    /// Sends an endless download to each client on port [`LONG`], and one byte to each client on
+    /// port [`SHORT`].
     pub(crate) fn serve(&self) {
         let [long, short] = [LONG, SHORT].map(|port| {
             let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("a free port");
@@ -132,8 +134,8 @@ impl Load {
         });
     }
 
-    /// Whether every download has received data since `then`, and every short connection that began
-    /// before `then` has ended.
+    /// True if every download has received data since `then`, and no short connection from before
+    /// `then` is still open.
     pub(crate) fn has_passed(&self, then: Instant) -> bool {
         let (last_read, opening) =
             (self.last_read.lock().expect("no panic"), self.opening.lock().expect("no panic"));

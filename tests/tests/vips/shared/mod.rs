@@ -105,7 +105,7 @@ fn on_a_link_with_neighbours_a_shared_vip_is_not_served() -> Result<()> {
         cluster.apply("toml", &instance("eth0", true)).expect_err("nobody could serve it");
     assert!(refused.to_string().contains("WEB is shared, but eth0 has neighbours"), "{refused}");
 
-    // ds1 and ds3 hold leases at the moment when their VIP moves to eth0, which has neighbours.
+    // Move the VIP of ds1 and ds3 to eth0 while they hold leases. eth0 has neighbours.
     let apart = &cluster.nodes()[1].host;
     apart.ip("link add vips0 up arp off type veth peer name vips1")?;
     apart.ip("link set vips1 up")?;
@@ -143,8 +143,8 @@ fn a_vip_goes_from_one_holder_to_all_and_back() -> Result<()> {
 #[test]
 fn no_director_answers_arp_for_a_shared_vip() -> Result<()> {
     let (cluster, _webs) = start()?;
-    // With `arp_ignore` 3, the kernel replies to ARP for the addresses of other interfaces,
-    // whatever the setting for `all` is.
+    // With `arp_ignore` set to 3 on eth0, the kernel replies to ARP for the addresses of other
+    // interfaces. The value in `conf.all` makes no difference.
     let (odd, setting) = (&cluster.nodes()[1].host, "net.ipv4.conf.eth0.arp_ignore");
     odd.sysctl(setting, "3")?;
     let vip = VIP.parse::<IpAddr>().expect("an address");

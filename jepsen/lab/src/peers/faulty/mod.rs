@@ -18,10 +18,11 @@ use crate::{Host, LabError, Result};
 /// The listen backlog in normal operation.
 const BACKLOG: i32 = 128;
 
-/// A connect that takes longer than this means that the accept queue is full.
+/// If a connect takes longer than this, the accept queue is full.
 const FULL_AFTER: Duration = Duration::from_millis(100);
 
-/// The most connections to open when filling the accept queue. The shortest queue holds fewer.
+/// The most connections to open when filling the accept queue. With a backlog of 0, the queue is
+/// full before this limit.
 const FILLERS_MAX: usize = 8;
 
 /// The server's protocol.
