@@ -15,9 +15,9 @@ const LOGGED_EACH: usize = 8;
 /// The pause between attempts to learn a proposal's outcome, while there is no quorum.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The backoff for a proposal that Raft rejects. It starts short, because a new leader usually gets
-/// its first acknowledgement within milliseconds. It grows, because many proposals may be retrying
-/// while there is no quorum.
+/// The backoff for a proposal that Raft rejects. The delay starts short, because a new leader
+/// usually gets its first acknowledgement within milliseconds. The delay then grows, because many
+/// proposals may be retrying while there is no quorum.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 pub(crate) async fn commit(
@@ -34,7 +34,7 @@ pub(crate) async fn commit(
     }
     let result = propose_in(&raft, term, command, timeout).await;
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
-    // Stop when the term ends: a later term starts with no group blocked.
+    // Stop when the term ends: a pending proposal blocks its groups only within its own term.
     while !definite && leads(&raft, term) {
         // Once a later entry of this leader is applied, the proposal can't take effect any more.
         definite = raft.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();
@@ -68,10 +68,12 @@ fn leads(raft: &RaftNode, term: u64) -> bool {
     raft.leadership().borrow().own_term() == Some(term)
 }
 
-/// Proposes `command`, and retries while this node leads in `term` but Raft rejects it. Raft does
-/// that until a quorum has acknowledged the leader, as just after an election. Retrying is safe
-/// because the decision stays valid while its group is blocked, and it avoids deciding again in a
-/// busy loop.
+/// Proposes `command`. If Raft rejects the proposal, retries for as long as this node leads in
+/// `term`.
+///
+/// Raft rejects proposals until a quorum has acknowledged the leader, for example just after an
+/// election. Retrying is safe: the group is blocked, so the leader's decision stays valid. Without
+/// retries, the leader would repeat the decision in a busy loop.
 async fn propose_in(
     raft: &RaftNode,
     term: u64,

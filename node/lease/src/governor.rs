@@ -44,9 +44,9 @@ enum Event {
 /// The voters' replies about the leaders before `term`.
 struct Takeover {
     term: u64,
-    /// The latest instant at which an earlier leader can have been confirmed.
+    /// No earlier leader can have been confirmed after this instant.
     latest: BootNanos,
-    /// Since when some voter has had no leader. Used only for the journal.
+    /// The earliest instant at which a voter lost its leader. Used only for the journal.
     earliest: BootNanos,
 }
 
@@ -200,7 +200,9 @@ impl Governor {
             }
             // Keep the leadership during joint consensus: this leader must finish the change.
             LeaderCommand::Transfer { .. } if raft.members().voter_sets.len() > 1 => {}
-            LeaderCommand::Transfer { to } => transfer(raft, to, "it holds the fewest leases"),
+            LeaderCommand::Transfer { to } => {
+                transfer(raft, to, "the target node holds the fewest leases")
+            }
             LeaderCommand::StepDown => {
                 if let Some(to) = raft.successor() {
                     transfer(raft, to, "this node has stalled repeatedly");
@@ -239,7 +241,8 @@ async fn takeover_bound(raft: RaftNode, timing: Timing) -> Option<Takeover> {
                 earliest: each.fold(latest, Ord::min),
             });
         }
-        // Give up after a ttl: the wait that the voters' replies could shorten is over.
+        // Give up after one ttl. The replies only shorten the new leader's wait, which is over by
+        // then.
         if boot_now().since(begun) > raft.timing().ttl {
             return None;
         }

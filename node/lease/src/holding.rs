@@ -18,7 +18,7 @@ use crate::ToLeader;
 pub trait Host {
     fn execute(&mut self, command: KernelCommand);
 
-    /// Sends the guard a heartbeat, with the state that it needs to clean up if the daemon dies.
+    /// Sends the guard a heartbeat, and the data for the guard's cleanup in case the daemon dies.
     /// Returns when the next heartbeat is due.
     fn heartbeat(&mut self, member: &Member, leading: bool) -> BootNanos;
 
@@ -51,8 +51,8 @@ pub struct Inputs {
     pub to_leader: ToLeader,
 }
 
-/// Runs until [`Order::Stop`], and returns the serial that unbinds every address. Returns `None` if
-/// the Raft node or the kernel thread ended first.
+/// Runs until [`Order::Stop`], and returns the serial of the command that unbinds all addresses.
+/// Returns `None` if the Raft node or the kernel thread ended first.
 pub async fn run(member: Member, host: &mut impl Host, mut inputs: Inputs) -> Option<u64> {
     inputs.state.mark_changed();
     let (renewals, releases) = (JoinSet::new(), JoinSet::new());

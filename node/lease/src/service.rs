@@ -124,7 +124,7 @@ impl Lease for LeaseService {
             let raft = self.raft.clone();
             tokio::spawn(async move {
                 if let Err(error) = raft.stand_for_election().await {
-                    tracing::info!(%error, "not elected to replace the dead leader");
+                    tracing::info!(%error, "this node was not elected to replace the dead leader");
                 }
             });
         }

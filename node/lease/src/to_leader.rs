@@ -17,8 +17,8 @@ use tonic::transport::Endpoint;
 use crate::governor::Handle;
 use crate::service::pair;
 
-/// A client for the current leader. Use it on one runtime only: its connections run on the runtime
-/// that first used them.
+/// A client for the current leader. Use the client on one runtime only, because each connection
+/// stays on the runtime that first used the connection.
 #[derive(Clone)]
 pub struct ToLeader {
     node: NodeId,
@@ -102,8 +102,9 @@ impl ToLeader {
     }
 }
 
-/// Like [`tuned`], with the same total time to detect a hung connection, but a later first ping. In
-/// the default profile, a member without leases would otherwise send a ping for every report.
+/// Like [`tuned`], but sends the first ping later. Detecting a hung connection takes the same total
+/// time. Without this delay, a member that has no leases would send one ping per report in the
+/// default profile.
 fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
     let (ping_after, answer_within) = (idle * 9 / 8, idle * 5 / 8);
     tuned(endpoint, idle).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)

@@ -28,7 +28,8 @@ const MAX_LISTED_V6: usize = (1500 - 40 - 8) / 16;
 pub(crate) struct AdvertParams {
     /// The interface that receives adverts.
     pub(crate) interface: String,
-    /// The interface that sends adverts: the macvlan, if any (RFC 9568, 7.3), unless `xmit_base`.
+    /// The interface that sends adverts. This is the macvlan (RFC 9568, 7.3) if the instance has a
+    /// macvlan and `xmit_base` is not set.
     pub(crate) send_interface: String,
     pub(crate) family: Family,
     /// The multicast group; absent with `unicast_peer`.
@@ -76,10 +77,10 @@ impl Sources {
 }
 
 impl AdvertParams {
-    /// Builds the advert parameters of `director`. Tracking adds `delta` to its priority.
+    /// Builds the advert parameters of `director`. Tracking adds `delta` to the priority.
     ///
-    /// `known` holds the previous parameters. Their source address is kept, unless it has become a
-    /// VIP or the interface has changed.
+    /// `known` holds the previous parameters. The previous source address is kept, unless that
+    /// address has become a VIP or the interface has changed.
     pub(crate) fn new(
         global: &Global,
         instance: &Instance,
@@ -99,7 +100,8 @@ impl AdvertParams {
         let source = named
             .or_else(|| kept.and_then(|known| known.source))
             .or_else(|| sources.of(&interface, family));
-        // Unicast adverts need no ARP, as on an ipvlan or a multipoint tunnel.
+        // Unicast adverts also work on a link without ARP, such as an ipvlan or a multipoint
+        // tunnel.
         let has_peers = !instance.adverts.unicast_peer.is_empty() && interface != "lo";
         let has_neighbours = has_peers || !sources.without_neighbours.contains(&interface);
         let default = match family {
@@ -241,7 +243,8 @@ impl Farewell {
     pub(crate) fn advert(&self, unix_seconds: u64) -> Advert {
         let mut sequence = wire::Sequence::default();
         sequence.observe(self.sequence);
-        // Use a sequence number above any that the daemon may have sent in this second.
+        // The sequence number must exceed every number that the daemon may have sent in this
+        // second.
         let next = sequence.next(unix_seconds.saturating_add(1)).unwrap_or(u32::MAX);
         Advert {
             version: self.version,

@@ -1,7 +1,7 @@
-//! Removes what an earlier start of this node left in the kernel.
+//! Removes what an earlier run of this node left in the kernel.
 //!
-//! This cleanup runs before the node reports, to the Raft log or a service manager, that it serves
-//! no VIP. That report must be true whether or not the earlier start used the BPF fence.
+//! After this cleanup, the node reports to the Raft log or a service manager that it serves no VIP.
+//! That report must be true whether or not the earlier run used the BPF fence.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -64,8 +64,8 @@ pub(crate) async fn strip_program(
     }
 }
 
-/// Waits for the fence's last deadline. If daemon and guard were both killed, no other director
-/// gets the leases before then, so closing earlier would only lengthen the outage.
+/// Waits for the fence's last deadline. If the daemon and the guard were both killed, no other
+/// director gets the leases before that deadline. Closing earlier would only lengthen the outage.
 pub(crate) async fn outlast_leases(pin_dir: &Path) {
     // A fence that can't be read has no deadline to wait for.
     if let Ok(Some(deadline)) = last_deadline(pin_dir) {
@@ -73,7 +73,7 @@ pub(crate) async fn outlast_leases(pin_dir: &Path) {
     }
 }
 
-/// When the fence closes by itself, if it is open.
+/// The time at which the fence closes by itself. `None` if the fence is not open.
 fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
     let gate = Gate::adopt(pin_dir)?;
     let groups: BTreeSet<GroupId> = gate.vips()?.into_values().collect();
@@ -81,8 +81,8 @@ fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
 }
 
 /// The last step of a clean stop. The fence stays attached, because NAT entries and IPv6 sockets
-/// outlive the addresses and would keep sending from the VIPs. The fence unblocks a VIP when
-/// another program binds it.
+/// outlive the addresses and would keep sending from the VIPs. When another program binds a VIP,
+/// the fence unblocks that VIP.
 pub(crate) async fn leave_fence_closed(pin_dir: &Path) -> anyhow::Result<()> {
     if !pin_dir.exists() {
         return Ok(());
@@ -122,8 +122,9 @@ async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
     )
 }
 
-/// Frees the VIPs for other programs, however the daemon ended. Use it only when no director serves
-/// the VIPs any more. An address that another program has bound meanwhile stays bound.
+/// Frees the VIPs for other programs, no matter how the daemon ended. Call this only when no
+/// director serves the VIPs any more. Addresses that another program has bound meanwhile are left
+/// alone.
 pub(crate) async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
     outlast_leases(pin_dir).await;
     // Nothing was ever bound behind an incomplete fence.

@@ -15,7 +15,7 @@ pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
     pub(super) news: broadcast::Sender<JournalRecord>,
-    /// An explanation scans every group, so at most one may be queued ahead of a renewal.
+    /// Allows only one queued `explain` request. Each one scans every group, which delays renewals.
     pub(super) explaining: Arc<Mutex<()>>,
 }
 

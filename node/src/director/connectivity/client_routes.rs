@@ -1,4 +1,4 @@
-//! Finds missing addresses and routes that this director needs to reply to the clients of its VIPs.
+//! Checks that this director has the addresses and routes needed to reply to its VIPs' clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -53,8 +53,8 @@ pub(super) async fn check(
     let mut faults = Vec::new();
     for ((interface, network), need) in needs {
         let Some(vip) = need.vips.first().copied() else { continue };
-        // Without neighbours, clients arrive on another interface, which the routing daemon
-        // monitors.
+        // Skip an interface that has no neighbours. Clients then arrive on another interface, and
+        // the routing daemon monitors that interface.
         if links.get(interface).is_some_and(|link| !link.has_neighbours) {
             continue;
         }
@@ -103,7 +103,7 @@ pub(super) async fn check(
     Ok(faults)
 }
 
-/// Returns a fault for each network whose link is down, since its routes can't be checked.
+/// Returns a fault for each network whose link is down. Routes can't be checked on such a link.
 pub(super) fn link_down_faults(
     needs: &Needs,
     links: &BTreeMap<String, Link>,

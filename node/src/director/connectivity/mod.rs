@@ -122,7 +122,7 @@ struct ConnectivityThread {
     addresses: Addresses,
     hello: Hello,
     rounds: u32,
-    /// The round in which an up-to-date configuration was first checked.
+    /// The first round that checked an up-to-date configuration.
     caught_up: Option<u32>,
     config: Arc<Config>,
     revision: Revision,
@@ -173,9 +173,9 @@ impl ConnectivityThread {
             }
         }
         self.rounds = self.rounds.wrapping_add(1);
-        // After a start, `looking` keeps this director from preempting a holder. The flag is
-        // cleared once directors and gateways have responded on every link, or after enough rounds
-        // to report them as unreachable.
+        // After a start, `looking` prevents this director from preempting a holder. The flag is
+        // cleared once the other directors and the gateways have responded on every link. It is
+        // also cleared once enough rounds have passed to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.connectivity.looking &=
             waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_PER_CHECK);

@@ -45,9 +45,9 @@ impl ConnectivityThread {
         outcome
     }
 
-    /// Publishes the VIPs that the kernel thread may bind, and reports to the leader the VIPs that
-    /// other clusters use. Surrenders any lease whose VIPs are all blocked, so that this director
-    /// does not claim to be master in adverts and notifications.
+    /// Publishes the VIPs that the kernel thread may bind. Reports to the leader which VIPs other
+    /// clusters use. If all VIPs of a lease are blocked, surrenders the lease, so that this
+    /// director's adverts and notifications don't claim that it is master.
     pub(super) fn report_other_clusters(&self) {
         let clearance = self.census.clearance();
         self.inputs.clearance.send_if_modified(|before| {

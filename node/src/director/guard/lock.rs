@@ -25,7 +25,8 @@ pub(super) fn take(data_dir: &Path) -> anyhow::Result<Flock<File>> {
         .context("guard: another guard is already running for this data directory")
 }
 
-/// Waits for the previous daemon's guard to exit: its cleanup would undo what this daemon binds.
+/// Waits for the previous daemon's guard to exit. Otherwise that guard's cleanup would unbind the
+/// addresses that this daemon binds.
 pub(crate) async fn wait_for_predecessor(data_dir: &Path) -> anyhow::Result<()> {
     let file = open(data_dir)?;
     let lock = tokio::task::spawn_blocking(move || Flock::lock(file, FlockArg::LockExclusive));

@@ -17,7 +17,7 @@ use crate::director::adverts::Farewell;
 pub(crate) enum Line {
     /// The lease thread is alive.
     Beat,
-    /// The timing has changed: the daemon counts as hung after this long without a heartbeat.
+    /// A new heartbeat timeout, sent when the timing changes.
     HungAfter(Duration),
     /// This variant and the next two each replace one part of the [`Cleanup`]. They are separate so
     /// that thousands of VIPs need not be sent again whenever a lease moves.

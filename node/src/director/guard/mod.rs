@@ -47,8 +47,8 @@ pub(crate) struct Settings {
     pub(crate) hung_after: Duration,
 }
 
-/// The heartbeat timeout: the ttl, but at least one second. A shorter lease expires by itself
-/// anyway, and the extra time lets the daemon recover.
+/// The heartbeat timeout: the ttl, but at least one second. Waiting longer than the ttl is safe,
+/// because the lease expires by itself. The extra time lets the daemon recover.
 pub(crate) fn hung_after(timing: &Timing) -> Duration {
     timing.ttl.max(Duration::from_secs(1))
 }
@@ -251,8 +251,8 @@ async fn unbind(gate: Option<&mut Gate>, cleanup: &Cleanup) -> anyhow::Result<()
     Ok(())
 }
 
-/// Removes the virtual servers. This is the last step: clients can't reach them anyway, and it
-/// needs the disk, which may hang.
+/// Removes the virtual servers. This step comes last, because it needs the disk, which may hang.
+/// Clients can't reach the virtual servers by now anyway.
 fn clear(services: &Path) -> anyhow::Result<()> {
     leasehold_dataplane::clear(services).context("guard: removing virtual servers")
 }

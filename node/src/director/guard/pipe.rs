@@ -120,7 +120,7 @@ impl GuardPipe {
         self.last_beat
     }
 
-    /// Sends a heartbeat, unless the last was sent less than `apart` ago.
+    /// Sends a heartbeat, unless less than `apart` has passed since the previous heartbeat.
     pub(crate) fn beat(&mut self, now: BootNanos, apart: Duration) {
         if now >= self.last_beat.after(apart) {
             self.write(&Line::Beat);

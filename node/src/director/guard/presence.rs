@@ -1,4 +1,5 @@
-//! Detects a daemon in this network namespace, whatever its data directory, by finding its guard.
+//! Detects whether any daemon runs in this network namespace, by searching for a guard process. The
+//! daemon's data directory does not matter.
 
 use std::fs;
 

@@ -1,7 +1,7 @@
-//! A watchdog device, which resets the machine if the guard stops feeding it.
+//! A watchdog device, which resets the machine if the guard stops feeding the device.
 //!
-//! The guard feeds the watchdog, not the daemon: a running guard can clean up after a dead or hung
-//! daemon without a reset. See `Documentation/watchdog/watchdog-api.rst` in the kernel's sources.
+//! The daemon does not feed the watchdog. If the daemon dies or hangs, the guard can clean up, so
+//! no reset is needed. See `Documentation/watchdog/watchdog-api.rst` in the kernel's sources.
 
 mod nowayout;
 
@@ -33,20 +33,22 @@ fn limit(timing: &Timing) -> Duration {
     timing.ttl.saturating_sub(timing.renew_interval)
 }
 
-/// Whether the watchdog timeout that was set for `prepared`, in whole seconds, is also short enough
-/// for the second timing.
+/// Whether the watchdog timeout that was set for the timing `prepared` is also short enough for the
+/// timing `next`. Watchdog timeouts are whole seconds.
 pub(crate) fn suits(prepared: &Timing, next: &Timing) -> bool {
     limit(next).as_secs() >= limit(prepared).as_secs()
 }
 
 /// Sets the device's timeout, so that a hung holder is reset before its lease can be reassigned.
-/// Returns the device if the guard is to feed it.
+/// Returns the path of the device if the guard should feed the watchdog.
 pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Result<Option<PathBuf>> {
     let limit = limit(timing);
     let shown = path.display();
     let (device, problem) = match set_timeout(path, limit) {
         Ok(timeout) if timeout <= limit => {
-            tracing::info!("watchdog {shown} will reset this machine after a hang of {timeout:?}");
+            tracing::info!(
+                "watchdog {shown} will reset this machine if the machine hangs for {timeout:?}"
+            );
             return Ok(Some(path.to_owned()));
         }
         Ok(timeout) => (

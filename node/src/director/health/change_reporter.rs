@@ -17,7 +17,7 @@ pub(super) struct ChangeReporter {
     server_changes: ServerChangeSender,
     /// The virtual servers that this node serves.
     served: BTreeSet<Name>,
-    /// The groups whose holders serve each virtual server.
+    /// For each virtual server: the lease groups that it belongs to.
     serving_groups: BTreeMap<Name, BTreeSet<GroupId>>,
     /// The epochs of the leases that are open here.
     open: BTreeMap<GroupId, Epoch>,
@@ -80,7 +80,8 @@ impl ChangeReporter {
         if self.open == open {
             return false;
         }
-        // A new epoch means that the old lease ended unnoticed. Send the events for its end first.
+        // A new epoch means that the old lease ended unnoticed. First send the events for the end
+        // of the old lease.
         let same = |group: &GroupId, epoch: &Epoch| {
             self.open.get(group).is_none_or(|known| known == epoch)
         };
@@ -137,8 +138,8 @@ impl ChangeReporter {
         }
     }
 
-    /// The epoch under which this director serves, or last served, the event's virtual server.
-    /// Returns 0 if there is none.
+    /// The epoch of the lease under which this director serves the event's virtual server. If that
+    /// lease has ended, returns the last such epoch, or 0 if there was none.
     fn epoch(&self, event: &Event) -> Epoch {
         let epoch = match event.cause {
             Cause::GivenUp | Cause::Removed => self.served_by.get(&event.server).copied(),

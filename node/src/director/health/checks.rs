@@ -155,8 +155,8 @@ impl Checks {
         self.running.insert(place, Running { settings: wanted, number, status: said, task });
     }
 
-    /// For each virtual server in `names`, pauses its checks if it is in `paused`, or else resumes
-    /// them.
+    /// Pauses the checks of the virtual servers that are in both `names` and `paused`. Resumes the
+    /// checks of the other virtual servers in `names`.
     pub(super) fn suspend(&self, names: &BTreeSet<Name>, paused: &BTreeSet<Name>) {
         self.suspended.send_if_modified(|known| {
             let mut differs = false;
@@ -196,9 +196,9 @@ impl Checks {
     }
 }
 
-/// The initial verdict of a new check, taken from the real server's previous checks. If there was
-/// an identical check (say, the list was reordered), its verdict is used. Otherwise the verdicts of
-/// all previous checks are combined.
+/// The initial verdict of a new check, taken from the real server's previous checks. If a previous
+/// check is identical, for example after the list was reordered, the new check inherits that
+/// verdict. Otherwise the verdicts of all previous checks are combined.
 fn inherited(wanted: &CheckSettings, known: &[(CheckSettings, CheckState)]) -> Option<Verdict> {
     let same = known.iter().find(|(previous, _)| previous == wanted);
     let said = same.map_or(known, std::slice::from_ref);
@@ -295,8 +295,8 @@ impl CheckTask {
         }
     }
 
-    /// Returns true if this is the first probe that could not run, and logs the problem. The check
-    /// keeps its verdict meanwhile.
+    /// Logs when probes stop running because of a local problem, and when they run again. Returns
+    /// true for the first probe that could not run. The check keeps its verdict meanwhile.
     fn note_local_failure(&mut self, outcome: &Outcome) -> bool {
         let ((service, _), real, _) = &self.id;
         match (outcome, self.cannot_probe) {
@@ -355,7 +355,7 @@ impl CheckTask {
     }
 }
 
-/// Resolves when the set of suspended virtual servers changes; never without `ha_suspend`.
+/// Resolves when the set of suspended virtual servers changes. Never resolves without `ha_suspend`.
 async fn changed(suspended: &mut Option<watch::Receiver<Suspended>>) {
     match suspended {
         // An error means that the health thread is ending, which also ends this task.

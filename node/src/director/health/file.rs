@@ -41,9 +41,9 @@ pub(super) fn evaluate(check: &FileCheck, file: &TrackFile, number: i64) -> Outc
     }
 }
 
-/// Returns the effective weight and `reverse`. If the check sets a weight, both come from the
-/// check. Otherwise the weight is the file's (default 1), and `reverse` applies if either the check
-/// or the file sets it.
+/// Returns the effective weight and `reverse`. If the check sets a weight, both values come from
+/// the check. Otherwise the weight comes from the file (default 1), and `reverse` is true if the
+/// check or the file sets `reverse`.
 fn weight(check: &FileCheck, file: &TrackFile) -> (i64, bool) {
     let own = check.weight;
     match own.weight {

@@ -18,13 +18,13 @@ use tokio::time::timeout;
 use super::method::Outcome;
 use crate::director::script::{Ended, Job, Leftover, RunResult, WordsError, run_check};
 
-/// Limits concurrent starts of check programs. Other scripts have their own semaphores, so starts
-/// that hang here don't delay them.
+/// Limits concurrent starts of check programs. Other scripts have their own semaphores, so a hung
+/// start of a check program does not delay those scripts.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
-/// Limits the programs that run at once. A check waits for a permit for up to its timeout, and then
-/// has its full timeout to run. The permit of an unkillable program is released, or other checks
-/// would wait for it for ever.
+/// Limits how many programs run at once. A check waits at most its timeout for a permit, and then
+/// gets the full timeout again to run. If a program can't be killed, its permit is released anyway,
+/// or other checks would wait for ever.
 static RUNNING: Semaphore = Semaphore::const_new(MAX_RUNNING);
 const MAX_RUNNING: usize = 256;
 
@@ -34,7 +34,7 @@ pub(super) struct Program {
     dynamic: bool,
     running: &'static Semaphore,
     /// The previous run and its outcome, if that run could not be killed. No new run starts until
-    /// it has exited.
+    /// the previous run has exited.
     leftover: Option<(Leftover, Outcome)>,
 }
 

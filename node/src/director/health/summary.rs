@@ -64,8 +64,8 @@ pub(crate) async fn run(mut inputs: Inputs) {
     }
 }
 
-/// The real servers that are down: the first `Down::NAMED_MAX` in configuration order, each with
-/// its reason from `why`, and a count of the rest.
+/// Summarizes the real servers that are down. Names the first `Down::NAMED_MAX` in configuration
+/// order, with their reasons from `why`, and only counts the rest.
 pub(crate) fn summary(
     config: &Config,
     health: &Health,

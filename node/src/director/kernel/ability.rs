@@ -1,5 +1,5 @@
-//! Reports the instances that this director can't serve, and runs bind probes to find out when it
-//! can serve them again.
+//! Reports the instances that this director can't serve. Runs bind probes to find out when these
+//! instances can be served again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -60,8 +60,9 @@ impl KernelThread {
         }
     }
 
-    /// Reports every instance whose lease is not open here as unservable. Used when unbinding fails
-    /// without a BPF fence, because unbinding is then the only way to stop an address's traffic.
+    /// Reports that this director can't serve any instance, except those with an open lease here.
+    /// Called when unbinding fails and there is no BPF fence. Without the fence, only unbinding can
+    /// stop an address's traffic.
     pub(super) fn decline(&mut self, desired: &Desired, why: &str) {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
@@ -71,7 +72,8 @@ impl KernelThread {
         self.report_eligibility();
     }
 
-    /// Records which VIPs other nodes' fences drop on this machine, and surrenders their leases.
+    /// Records the VIPs that another node's fence blocks on this machine, and surrenders the leases
+    /// of these VIPs.
     pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, String>) {
         let added = fenced.iter().filter(|(vip, _)| !self.fenced.contains_key(vip));
         for why in added.map(|(_, why)| why).collect::<BTreeSet<_>>() {
@@ -115,8 +117,8 @@ impl KernelThread {
         Ok(unheard)
     }
 
-    /// Reports to the leader which instances this director can't serve, and this machine's own
-    /// addresses.
+    /// Sends the leader this machine's own addresses, and the instances that this director can't
+    /// serve.
     pub(super) fn report_eligibility(&mut self) {
         let (state, is_known) = {
             let desired = self.desired.borrow();
@@ -170,7 +172,7 @@ impl KernelThread {
         for address in vips.iter().filter(|vip| !self.own_vips.contains(vip)) {
             tracing::error!(
                 "{address} is both a VIP and this machine's own address, so its traffic is \
-                 blocked here while another director holds the VIP; remove it from the \
+                 blocked here while another director holds the VIP; remove the address from the \
                  configuration or from this machine"
             );
         }
@@ -230,8 +232,9 @@ impl KernelThread {
 
     /// Binds the VIPs of the instances in `names`, and returns the result for each instance.
     ///
-    /// An instance gets no result if its lease is open but an address is not bound yet. No instance
-    /// gets a result if the fence already reflects a newer desired state than this thread has seen.
+    /// An instance is left out of the result if its lease is open but an address is not bound yet.
+    /// The result is empty if the fence was already updated for a desired state that this thread
+    /// has not seen.
     async fn probe_bind(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
         let desired = self.desired.borrow().clone();
         let state = &desired.state;
@@ -248,13 +251,13 @@ impl KernelThread {
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };
-            // The VIPs of a yielding instance are not fenced while it has no holder, so they can't
-            // be probed.
+            // If an instance yields to a foreign master and has no holder, its VIPs are not fenced.
+            // Such VIPs can't be probed.
             if state.leases.get(group).is_some_and(|lease| is_left_to_others(instance, lease)) {
                 continue;
             }
-            // A macvlan sends packets as it comes up, which would draw the traffic for the virtual
-            // MAC address away from the holder. So the probe binds on the parent interface.
+            // A new macvlan sends packets when it comes up. These would divert the traffic for the
+            // virtual MAC address from the holder, so the probe binds on the parent interface.
             let macvlan = Macvlan::of(instance, &self.name);
             let macvlan = macvlan.as_ref().filter(|_| desired.open.contains_key(group));
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));

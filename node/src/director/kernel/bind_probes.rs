@@ -1,9 +1,9 @@
 //! Schedules bind probes, with backoff, for the instances that this director failed to serve or has
 //! not bound yet.
 //!
-//! A bind probe binds the VIPs behind the closed fence, so they reply to no client. After a start,
+//! A bind probe binds the VIPs while the fence is closed, so clients get no replies. After a start,
 //! a director must pass a probe before it takes an instance from a healthy holder. After a failed
-//! lease or probe, only a successful probe makes the director eligible again; waiting does not.
+//! lease or probe, the director stays ineligible until a probe succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,8 +22,8 @@ const FALSE_PASS_BACKOFF: Backoff =
 #[derive(Debug, Default)]
 pub(super) struct BindProbes {
     failures: BTreeMap<String, Failure>,
-    /// The instances that have not been bound since the daemon started, and when their probe is
-    /// due.
+    /// The instances that have not been bound since the daemon started, each with the due time of
+    /// its probe.
     unprobed: BTreeMap<String, Instant>,
 }
 
@@ -36,8 +36,8 @@ struct Failure {
     failed: u32,
     /// The number of leases that failed after a successful probe.
     false_passes: u32,
-    /// The last probe passed. The failure is then not reported, but is kept in case the next lease
-    /// fails.
+    /// Whether the last probe passed. If so, this failure is not reported. The record is still
+    /// kept, in case the next lease fails too.
     passed: bool,
     due: Instant,
 }
@@ -132,8 +132,8 @@ impl BindProbes {
         }
     }
 
-    /// Probes instances without a holder every second. The backoff only serves to protect a healthy
-    /// holder.
+    /// Schedules a probe every second for instances that have no holder. The backoff only protects
+    /// a healthy holder, so these instances need no backoff.
     pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
         for (_, failure) in self.failures.iter_mut().filter(|(name, _)| is_unheld(name)) {
             failure.due = failure.due.min(now + PROBE_BACKOFF.first);

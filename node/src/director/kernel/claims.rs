@@ -1,9 +1,9 @@
-//! VIPs that another program on this machine serves, for instances that yield to a foreign master.
-//! During a migration from keepalived, both run on the same machines.
+//! Detects VIPs that another program on this machine serves. This applies to instances that yield
+//! to a foreign master: during a migration, keepalived and Leasehold run on the same machines.
 //!
-//! The other program's adverts are not looped back, so we detect it by the addresses that it binds.
-//! It does receive our adverts, and takes a VIP only if its priority is higher or no master is
-//! advertising.
+//! The other program's adverts are not looped back, so we detect the program by the addresses that
+//! it binds. The program does receive our adverts. It takes a VIP only if its priority is higher or
+//! no master is advertising.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,7 +27,8 @@ impl Claims {
         Self { published, free: BTreeSet::new() }
     }
 
-    /// Removes the VIPs that another program has bound from the desired state, and publishes them.
+    /// Finds the VIPs that another program has bound, removes them from `desired`, and publishes
+    /// them.
     pub(super) async fn exclude_claimed(&mut self, desired: &mut Desired, kernel: &Kernel) {
         let instances = desired.state.config.instances.values().filter(|instance| yields(instance));
         let vips: BTreeSet<IpAddr> =
@@ -66,7 +67,7 @@ impl Claims {
         });
     }
 
-    /// Whether `event` is the removal of a VIP that the other program had bound.
+    /// Whether `event` reports that one of the other program's VIPs was unbound.
     pub(super) fn is_released_by(&self, event: &Event) -> bool {
         matches!(event, Event::AddressRemoved { address } if self.published.borrow().contains(address))
     }

@@ -1,4 +1,4 @@
-//! Delays binding a new VIP until it is known that no other cluster serves it.
+//! Delays binding a new VIP until this director knows that no other cluster serves the VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,8 @@ impl KernelThread {
         });
     }
 
-    /// The instances with a VIP that is not yet known to be free. This director must not take them
-    /// from a healthy holder.
+    /// The instances with a VIP that is not yet known to be free. This director must not take these
+    /// instances from a healthy holder.
     pub(super) fn uncleared(&self, config: &Config) -> BTreeSet<String> {
         let clearance = self.clearance.borrow().clone();
         let is_uncleared = |instance: &Instance| {

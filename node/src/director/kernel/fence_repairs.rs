@@ -1,5 +1,5 @@
-//! Reports when the fence had to be reattached, and when another BPF program keeps attaching ahead
-//! of it.
+//! Reports two problems: the fence had to be reattached, or another BPF program keeps attaching
+//! ahead of the fence.
 
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
 use leasehold_raft::state::EventKind;
@@ -7,8 +7,8 @@ use leasehold_raft::state::EventKind;
 use super::KernelThread;
 
 impl KernelThread {
-    /// Logs and reports the repairs in `attached`. `was_attaching` is true if this pass continues
-    /// attaching where the previous pass ran out of time.
+    /// Logs and reports the repairs in `attached`. `was_attaching` is true if the previous pass ran
+    /// out of time while attaching the fence, and this pass continues that work.
     pub(super) fn report_fence_repairs(&mut self, attached: &Attached, was_attaching: bool) {
         let now = boot_now();
         let mut repairs = Vec::new();
@@ -27,7 +27,7 @@ impl KernelThread {
         }
 
         self.displacements.handle_time(now);
-        // Report only once if a program keeps displacing the fence, or displaced it on many
+        // Report a program only once, even if it displaces the fence repeatedly or on many
         // interfaces.
         let is_known = self.displacements.problem().is_some();
         for Displaced { interface, side, program } in &attached.displaced {

@@ -22,7 +22,7 @@ const LATE_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// New addresses that wait for their services.
 pub(super) struct Hold {
-    /// When the addresses are bound even if their services are still missing.
+    /// At this time the addresses are bound, even if their services are still missing.
     pub(super) until: Instant,
     /// The serial of the first desired state that had all of `vips`.
     serial: u64,
@@ -30,9 +30,10 @@ pub(super) struct Hold {
 }
 
 impl KernelThread {
-    /// Removes new addresses from `desired` until their services are in the kernel, or clients
-    /// would be refused. The wait is limited, because partial service is better than none. After
-    /// the timeout the instance is reported as impaired, so that a healthier director gets it.
+    /// Removes new addresses from `desired` until their services are in the kernel. Binding earlier
+    /// would refuse clients. The wait is limited, because partial service is better than none.
+    /// After the timeout the instance is reported as impaired, so that it moves to a healthier
+    /// director.
     pub(super) fn hold_back(&mut self, desired: &mut Desired) {
         if desired.state.config.virtual_servers.is_empty() {
             self.hold = None;

@@ -14,7 +14,8 @@ use anyhow::bail;
 use leasehold_model::BootNanos;
 use leasehold_raft::lease::Timing;
 
-/// How late the kernel may remove an address, plus a second because it counts whole seconds.
+/// The longest delay before the kernel removes an expired address. Includes one extra second,
+/// because the kernel counts whole seconds.
 const LATE: Duration = Duration::from_secs(2);
 
 /// The most that a lifetime loses by being rounded down to whole seconds.

@@ -72,7 +72,7 @@ pub(crate) struct Inputs {
     pub(crate) pin_dir: Option<PathBuf>,
     /// The leases' deadlines. Present only with `--fence address-lifetime`.
     pub(crate) open: Option<watch::Receiver<OpenLeases>>,
-    /// The last serial of `desired` whose services are in the kernel, or have failed.
+    /// The last serial of `desired` for which programming the services has succeeded or failed.
     pub(crate) services_ready: watch::Receiver<u64>,
     pub(crate) clearance: watch::Receiver<Clearance>,
     /// Instances to announce again, because neighbours may have learned another router's MAC.
@@ -136,7 +136,8 @@ struct KernelThread {
     announcements: Announcements,
     /// Instances that could not be served, or that need a bind probe first.
     probes: BindProbes,
-    /// The configuration last checked for obstacles. `None` until the first one is known.
+    /// The configuration that was last checked for obstacles. `None` until a configuration is
+    /// known.
     checked_config: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
@@ -234,7 +235,7 @@ impl KernelThread {
                     if self.update_timing() {
                         brief = tokio::time::Instant::now();
                     }
-                    // Poll to catch missed events, and removed tcx links, which cause no event.
+                    // Poll, because events can be missed, and removing a tcx link causes no event.
                     self.reconcile_and_report(true).await?;
                     self.refresh_in_slices().await?;
                 }
@@ -315,8 +316,9 @@ impl KernelThread {
         self.announce(&due).await;
     }
 
-    /// Handles a new desired state. Skips the pass if only virtual servers changed, unless a VIP is
-    /// waiting to be removed from the fence: only a pass confirms that the VIP is unbound.
+    /// Handles a new desired state. Skips the reconcile pass if only virtual servers changed. The
+    /// pass does run if a VIP awaits removal from the fence, because only a pass can confirm that
+    /// the VIP is unbound.
     async fn handle_desired(&mut self) -> anyhow::Result<()> {
         let serial = {
             let desired = self.desired.borrow_and_update();
@@ -339,7 +341,7 @@ impl KernelThread {
         let whole = self.desired.borrow_and_update().clone();
         self.applied = None;
         let mut desired = whole.clone();
-        // Publish the groups before binding: a lease may end before this pass does.
+        // Publish the groups before binding: a lease may end while this pass is running.
         let wanted: BTreeSet<GroupId> =
             desired.bindings.iter().map(|binding| binding.group).collect();
         self.bound_groups.send_if_modified(|groups| {
@@ -352,7 +354,7 @@ impl KernelThread {
         self.hold_back(&mut desired);
         self.claims.exclude_claimed(&mut desired, &self.kernel).await;
         self.router.withdraw(&whole.routing).await;
-        // Macvlans come first, so that the fence is attached before anything is bound to them.
+        // Create macvlans first, so that they have the fence before any address is bound to them.
         let failed = self.router.reconcile_macvlans(&whole.macvlans).await;
         let (stranded, usable): (Vec<Binding>, Vec<Binding>) = desired
             .bindings
@@ -373,7 +375,8 @@ impl KernelThread {
         let added: Vec<Binding> = match made {
             Ok(report) => {
                 if self.open.is_some() {
-                    // An address that changed groups must not keep its old lease's lifetime.
+                    // An address that moved to another group must not keep the old lease's
+                    // lifetime.
                     self.refresh(&self.bound).await;
                 }
                 self.programmed.send_replace(desired.serial);
@@ -456,7 +459,7 @@ impl KernelThread {
     }
 }
 
-/// Reports repairs: VIPs in `before` that had to be bound again, and VIPs that were reordered.
+/// Reports two kinds of repair: a VIP in `before` was bound again, or a VIP was reordered.
 fn report_repairs(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
     let changed = |vip: &Zoned| report.unbound.contains(vip);
     let gone = report.bound.iter().filter(|vip| before.contains(*vip) && !changed(vip));
@@ -481,7 +484,7 @@ fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
     vips.range(at(0)..=at(u32::MAX)).next().is_some()
 }
 
-/// Resolves when a lease's deadline changes; never with the BPF fence.
+/// Resolves when a lease's deadline changes. Never resolves with the BPF fence.
 async fn renewed(
     leases: &mut Option<watch::Receiver<OpenLeases>>,
 ) -> Result<(), watch::error::RecvError> {

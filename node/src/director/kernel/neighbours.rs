@@ -9,8 +9,8 @@ use leasehold_model::{Epoch, GroupId, Zoned};
 use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
-/// The bindings to announce: the VIPs that were just `bound`, and the VIPs whose lease has a
-/// different epoch than in `before`. Another director may have held the latter in between.
+/// The bindings to announce: the VIPs that were just `bound`, and the VIPs whose epoch differs from
+/// `before`. A different epoch means that another director may have held the VIP meanwhile.
 pub(super) fn taken(
     desired: &Desired,
     bound: &BTreeSet<Zoned>,

@@ -1,5 +1,5 @@
-//! Finds reasons why this machine can't serve an instance, without binding anything. Reporting them
-//! early keeps the leader from granting a lease that this director would have to surrender.
+//! Finds reasons why this machine can't serve an instance, without binding anything. The reasons
+//! are reported early, so that the leader does not grant a lease that this director can't serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(super) struct Machine<'a> {
     pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
     /// An interface on which this machine replies to ARP for addresses of other interfaces.
     pub(super) answers_arp_on: Option<&'a str>,
-    /// VIPs that another node's fence drops, each with a message for the operator.
+    /// The VIPs that are blocked by another node's fence, each with a message for the operator.
     pub(super) fenced: &'a BTreeMap<Zoned, String>,
 }
 

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use super::lifetime::lifetime;
 use super::{KernelThread, routed};
 
-/// With the BPF fence, an address's lifetime is the ttl plus this, so that it outlasts its lease.
-/// Kept short, because an interface that appears after the daemon's death has no fence.
+/// With the BPF fence, an address's lifetime is the ttl plus this margin, so that the address
+/// outlasts its lease. The margin is short, because an interface that appears after the daemon's
+/// death has no fence.
 const BEYOND_TTL: Duration = Duration::from_secs(2);
 
 /// How many addresses are renewed in one batch, without interruption.
@@ -55,8 +56,8 @@ impl KernelThread {
         Ok(())
     }
 
-    /// Renews the lifetimes of `vips`. Skips any VIP that is not both desired and bound, because
-    /// renewing an address also binds it.
+    /// Renews the lifetimes of `vips`. Renewing an address also binds it, so only VIPs that are
+    /// both desired and already bound are renewed.
     pub(super) async fn refresh(&self, vips: &BTreeSet<Zoned>) {
         let (bindings, lifetimes) = {
             let desired = self.desired.borrow();
@@ -87,8 +88,8 @@ impl KernelThread {
         }
     }
 
-    /// The lifetime to give each group's addresses; groups with no time left are omitted. Only the
-    /// epoch in `open` counts, since a later lease of the group may cover other addresses.
+    /// The address lifetime for each group. Groups with no time left are omitted. A lease is used
+    /// only if its epoch matches `open`, because a later lease may cover other addresses.
     pub(super) fn lifetimes(
         &self,
         bindings: &[Binding],

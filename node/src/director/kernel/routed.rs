@@ -1,8 +1,8 @@
-//! VIPs that clients reach by a route, which a routing daemon announces while they are bound.
+//! Routed VIPs: while such a VIP is bound, a routing daemon announces a route to it.
 //!
 //! If Leasehold's daemon and guard both freeze or die, the fence closes but the address stays
-//! bound. Its route then draws clients away from the next holder until the address's lifetime ends.
-//! So these VIPs get the shortest lifetime that outlasts a lease.
+//! bound. Until the address expires, the route diverts clients from the next holder. So routed VIPs
+//! get the shortest lifetime that outlasts a lease.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,9 +33,9 @@ pub(super) fn short_lived(
 }
 
 impl KernelThread {
-    /// Whether clients reach the VIP by a route. True if its interface has no neighbours. Also true
-    /// for a /32 or /128 on a veth that has only VIPs, since such a veth serves as a dummy
-    /// interface.
+    /// Whether clients reach the VIP by a route. True if the VIP's interface has no neighbours.
+    /// Also true for a /32 or /128 on a veth whose addresses are all VIPs: such a veth is used as a
+    /// dummy interface.
     pub(super) fn is_routed(&self, vip: &Binding) -> bool {
         let is_host = vip.prefix == if vip.address.is_ipv4() { 32 } else { 128 };
         self.links.get(&vip.interface).is_some_and(|link| {

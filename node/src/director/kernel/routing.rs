@@ -41,8 +41,8 @@ impl Router {
         })
     }
 
-    /// Reconciles the macvlans. Returns the name and the reason for each macvlan that failed. No
-    /// address may be bound to an interface of that name, since it may belong to another program.
+    /// Reconciles the macvlans. Returns the name and the error of each macvlan that failed. The
+    /// caller must not bind addresses to these interfaces, which may belong to another program.
     pub(super) async fn reconcile_macvlans(
         &mut self,
         wanted: &[Macvlan],

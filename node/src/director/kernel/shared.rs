@@ -12,9 +12,9 @@ use leasehold_raft::state::State;
 use super::KernelThread;
 
 impl KernelThread {
-    /// Removes shared VIPs that neighbours would see from `desired`, and surrenders their leases.
-    /// The leader normally does not grant such a lease, but the link or the configuration may have
-    /// just changed.
+    /// If neighbours would see a shared VIP, removes the VIP from `desired` and surrenders its
+    /// lease. The leader normally does not grant such a lease, but the link or the configuration
+    /// may have just changed.
     pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
         self.reconcile_arp_ignore(&desired.state);
         let is_refused = |binding: &mut Binding| self.is_shared_on_wire(&desired.state, binding);

@@ -1,4 +1,4 @@
-//! While a VIP is bound here, restores the route to its network if another program removes it.
+//! Restores the route to a bound VIP's network if another program removes the route.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,9 +67,9 @@ impl SubnetRoutes {
             let route = home.route();
             if !self.routes.contains(&route) {
                 tracing::warn!(
-                    "{} has address {} but no route to {}/{}, so VIP {} can't reply to clients in \
-                     that network; the route is restored while the VIP is bound here, but find \
-                     out what removes it",
+                    "{} has address {} but no route to {}/{}, so VIP {} can't reply to clients \
+                     in that network; Leasehold restores the route while the VIP is bound here; \
+                     find out which program removes the route",
                     home.interface,
                     home.own,
                     home.network.address,

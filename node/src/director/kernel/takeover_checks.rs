@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 /// How long to wait for replies to an ARP request or a neighbour solicitation.
 const DUPLICATE_REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// VIPs that other nodes' fences drop on this machine, each with a message for the operator.
+/// The VIPs that another node's fence blocks on this machine, each with a message for the operator.
 type Fenced = BTreeMap<Zoned, String>;
 
 pub(crate) struct TakeoverChecks {
@@ -26,8 +26,8 @@ pub(crate) struct TakeoverChecks {
     pin_dir: Option<PathBuf>,
     /// Interfaces whose sysctls were checked already.
     checked: BTreeSet<String>,
-    /// Carries the results of scans for other fences. Its capacity of 1 limits the pending scans to
-    /// one.
+    /// Carries the results of scans for other fences. The channel's capacity is 1, so only one scan
+    /// can be pending.
     found: mpsc::Sender<Fenced>,
     fenced: mpsc::Receiver<Fenced>,
 }

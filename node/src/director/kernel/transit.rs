@@ -1,6 +1,7 @@
-//! Decides for which VIPs this director forwards traffic to the holder.
+//! Selects the VIPs whose traffic this director forwards to their holder.
 //!
-//! Containers, virtual machines and routed networks behind a director may be clients of a VIP too.
+//! Forwarding is needed because a VIP's clients may be behind a director: containers, virtual
+//! machines and routed networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::KernelThread;
 
-/// The VIPs that were just unbound, each with the time when [`ANNOUNCED_WITHIN`] ends for it.
+/// The VIPs that were just unbound. Each entry expires [`ANNOUNCED_WITHIN`] after the unbinding.
 #[derive(Default)]
 pub(super) struct JustUnbound(BTreeMap<Zoned, Instant>);
 
@@ -42,8 +43,8 @@ impl KernelThread {
         self.set_transit(elsewhere, &desired.state.config);
     }
 
-    /// Allows forwarding for every VIP that is not bound. Called when the daemon stops, at which
-    /// point its services are removed too.
+    /// Allows forwarding for every VIP that is not bound. Called when the daemon stops. A stopping
+    /// daemon also removes its virtual servers.
     pub(super) async fn leave_in_transit(&mut self) -> Result<(), DataplaneError> {
         self.kernel.read().await?;
         let desired = self.desired.borrow().clone();
@@ -93,8 +94,9 @@ impl KernelThread {
 
 /// Whether this director could balance traffic for a VIP that it has not bound.
 ///
-/// With connection sync, a standby has the services too. A firewall-mark service needs no bound
-/// address, and with direct routing the fence can't distinguish its packets from forwarded packets.
+/// With connection sync, a standby has the services too, and a firewall-mark service needs no bound
+/// address. With direct routing, the fence can't distinguish such a service's packets from
+/// forwarded packets.
 fn balances_unbound_vips(config: &Config) -> bool {
     let mut entrances =
         config.virtual_servers.iter().flat_map(|server| config.service_matches(server));

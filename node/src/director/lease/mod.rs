@@ -118,8 +118,8 @@ impl Machine {
     }
 }
 
-/// Aborts the process, because a fence that can't be written can't be trusted. The fence then
-/// closes at its deadlines, and the guard releases this node's leases.
+/// Aborts the process after a failed write to the fence, because the fence can't be trusted any
+/// more. The fence then closes at its deadlines, and the guard releases this node's leases.
 fn fatal(error: &FenceError) -> ! {
     tracing::error!(
         %error,

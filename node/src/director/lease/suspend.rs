@@ -13,7 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 const SHORTEST: Duration = Duration::from_millis(10);
 
 pub(crate) struct Suspends {
-    /// The upper bound of the time suspended since boot, at the last check.
+    /// The upper bound of the total suspend time since boot, as measured by the last check.
     at_most: Duration,
 }
 
@@ -24,7 +24,7 @@ impl Suspends {
         suspends
     }
 
-    /// For how long the machine was suspended since the last check, if it was.
+    /// How long the machine was suspended since the last check. `None` if there was no suspend.
     pub(crate) fn check(&mut self) -> Option<Duration> {
         let clocks = [ClockId::CLOCK_MONOTONIC, ClockId::CLOCK_BOOTTIME, ClockId::CLOCK_MONOTONIC];
         self.handle_readings(

@@ -28,7 +28,8 @@ use super::notification::{Category, Key, Keys, Notification, NotificationKind, i
 use crate::director::script::{self, Ended, Job, RunAs};
 use crate::support::wake;
 
-/// How long a new reader waits for a previous one that could not be killed at once.
+/// How long a new reader script waits for the previous reader script, if that script could not be
+/// killed at once.
 const GONE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The number of lines that are kept while the pipe is full, in addition to the pipe's own 64 KiB.
@@ -37,12 +38,12 @@ pub(super) const BACKLOG: usize = 4096;
 /// The delay between two attempts to create and open the pipe.
 const REOPEN_AFTER: Duration = Duration::from_secs(5);
 
-/// The backoff before a reader is restarted. It doubles each time, and is reset once a reader has
-/// run for longer than the maximum.
+/// The delay before a reader is restarted. The delay doubles with each restart. It is reset once a
+/// reader has run for longer than the maximum delay.
 const RESTART: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// Limits concurrent starts of readers. Not shared with scripts, so that a hung script start delays
-/// no pipe.
+/// Limits concurrent starts of readers. Other scripts have their own semaphores, so their hung
+/// starts can't delay a pipe.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 /// The timeout of the reader script: effectively none, but a `Job` needs a value.
@@ -195,7 +196,7 @@ impl States {
 /// Messages to a pipe's task.
 pub(super) enum ToPipe {
     Notification(Arc<Notification>),
-    /// The configuration changed. Carries the instances, groups and servers that it contains.
+    /// The configuration changed. Carries the configured instances, groups and servers.
     Keys(Arc<Keys>),
     /// Only the scripts' user or group changed. Sent only to a pipe without a reader script.
     Settings(Settings),
@@ -214,7 +215,7 @@ pub(super) struct Fifo {
     /// Resolves when the previous `Fifo` at this path has shut down. Until then, its reader script
     /// would consume the lines meant for the new reader.
     before: Option<oneshot::Receiver<Infallible>>,
-    /// Dropped with this `Fifo`, which lets the next `Fifo` at the same path start.
+    /// Dropping this sender lets the next `Fifo` at the same path start.
     _gone: oneshot::Sender<Infallible>,
     /// Dropping this kills the reader.
     leave: Option<oneshot::Sender<Infallible>>,
@@ -255,7 +256,8 @@ impl Fifo {
         let mut ended = false;
         loop {
             self.write();
-            // Waiting for the previous reader to exit does not count as having no reader.
+            // A pipe that still waits for the previous reader will be opened later, so keep its
+            // backlog.
             let nobody = self.pipe.is_none() && self.before.is_none();
             if ended && (self.backlog.is_empty() || nobody) {
                 break;
@@ -386,8 +388,8 @@ impl Fifo {
                 // Nothing is ever sent on this channel: it resolves when the sender is dropped.
                 let over = async { drop(left.await) };
                 let result = script::run_until(job, &STARTING, over).await;
-                // Wait for a reader that was still starting, or it could consume the next reader's
-                // lines.
+                // If the reader was still starting, wait until it is gone. Otherwise it could
+                // consume the next reader's lines.
                 if let Some(left) = result.leftover {
                     let _ = tokio::time::timeout(GONE_WITHIN, left).await;
                 }
@@ -431,8 +433,8 @@ async fn writable(pipe: Option<&Sender>, backlog: &VecDeque<String>) {
     }
 }
 
-/// Creates the pipe if it is missing, owned by the scripts' user, and opens it. It is opened for
-/// reading too, so that writes succeed even without a reader.
+/// Opens the pipe. A missing pipe is created first, and belongs to the scripts' user. The pipe is
+/// opened for reading too, so that writes succeed even without a reader.
 fn open(path: &Path, owner: &RunAs) -> io::Result<OwnedFd> {
     match nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR) {
         Ok(()) => {

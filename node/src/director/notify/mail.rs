@@ -20,9 +20,9 @@ use super::queue::Queue;
 /// The default for `smtp_connect_timeout`, as in keepalived.
 const CONNECT_WITHIN: Duration = Duration::from_secs(30);
 
-/// The steps of a delivery: name lookup, connection, server banner, EHLO, MAIL, RCPT, DATA and the
-/// message. keepalived applies `smtp_connect_timeout` to each step. Here the whole delivery is
-/// limited to that timeout times the number of steps.
+/// The number of steps in a delivery: name lookup, connection, server banner, EHLO, MAIL, RCPT,
+/// DATA and the message. keepalived applies `smtp_connect_timeout` to each step. Leasehold limits
+/// the whole delivery to that timeout times the number of steps.
 const STEPS: u32 = 8;
 
 /// Retries stop this long after the event, because the mail is outdated by then.

@@ -44,7 +44,7 @@ pub(crate) struct Inputs {
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Receiver<BTreeSet<GroupId>>,
     pub(crate) eligibility: watch::Receiver<Eligibility>,
-    /// Instances for which an advert of lower priority came from outside the cluster.
+    /// Instances that received an advert of lower priority from outside the cluster.
     pub(crate) lower_adverts: mpsc::Receiver<String>,
     /// State changes of real servers and quorums, from the health thread.
     pub(crate) server_changes: ServerChanges,
@@ -60,7 +60,8 @@ const REPORT_WITHIN: Duration = Duration::from_secs(5);
 /// At a stop, how long pending notifications may take (keepalived's `child_wait_time`).
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// How often to recheck a silence. It ends by the wall clock, which may be adjusted meanwhile.
+/// How often to check whether an alert silence has ended. Its end is a wall-clock time, and the
+/// wall clock may be adjusted.
 const SILENCE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the thread. At a stop, it ends once all notifications are delivered or time runs out.
@@ -75,7 +76,7 @@ pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()
     handle.context("starting the notify thread")
 }
 
-/// Runs until the daemon's stop has been notified, or an input channel is closed.
+/// Runs until the notifications about the daemon's stop are sent, or an input channel is closed.
 pub(crate) async fn run(mut inputs: Inputs) {
     let first_report = inputs.eligibility.wait_for(|report| *report != Eligibility::default());
     // After a timeout, carry on and treat all interfaces as down.
@@ -95,8 +96,8 @@ struct NotifyThread {
     notifier: Notifier,
     /// The previous configuration, used to notify of deleted instances and groups.
     config: Arc<Config>,
-    /// The epochs of leases that are open or still have addresses bound. The loss of a lease is
-    /// notified only when it is closed and its addresses are unbound.
+    /// The epochs of the leases that are open or still have addresses bound. Notifications about a
+    /// lost lease are sent only after the lease is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
     /// The health thread has sent its last event.
     health_ended: bool,
@@ -123,8 +124,9 @@ impl NotifyThread {
             tokio::select! {
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
-                    // Only a new configuration matters here. Leases are notified when they open or
-                    // close on this director, not when the log moves them.
+                    // Only a new configuration matters here. Notifications about a lease are sent
+                    // when the lease opens or closes on this director, not when the Raft log
+                    // changes.
                     let state = self.inputs.state.borrow_and_update();
                     if Arc::ptr_eq(&state.config, &self.config) { continue }
                 }
@@ -233,8 +235,8 @@ impl NotifyThread {
             self.health_ended = true;
             return;
         };
-        // Apply a pending configuration first: it may have added both the server and the
-        // recipients.
+        // Apply a pending configuration first: it may have added both this server and the
+        // recipients of the notification.
         if self.inputs.state.is_outdated() {
             self.update().await;
         }

@@ -10,8 +10,8 @@ use leasehold_dataplane::checker::{Name, Subject};
 use leasehold_model::{Config, Script};
 
 /// The instance, group or server that an event is about. Events with the same key are delivered in
-/// order, and the same state is not mailed twice in a row. When all states are sent again, they are
-/// sorted by key.
+/// order, and the same state is not mailed twice in a row. Keys also determine the order in which
+/// all current states are resent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Instance(String),
@@ -20,7 +20,7 @@ pub(super) enum Key {
 }
 
 /// Whether an event is about VRRP or load balancing. Each category has its own queues and limits,
-/// so a thousand failing real servers delay no notification about an instance.
+/// so even a thousand failing real servers can't delay a notification about an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Category {
     Vrrp,
@@ -90,7 +90,7 @@ impl Key {
     }
 }
 
-/// The instances, groups and servers of a configuration, for which notifications can occur.
+/// The keys that can get notifications: the instances, groups and servers of a configuration.
 #[derive(Debug)]
 pub(super) struct Keys {
     config: Arc<Config>,

@@ -81,8 +81,8 @@ impl<T> Queue<T> {
         self.state().closed
     }
 
-    /// Runs `work`, but abandons it shortly after the queue is closed, because the closing task
-    /// waits for deliveries in progress.
+    /// Runs `work`, but abandons it shortly after the queue is closed. Otherwise a slow delivery
+    /// would hold up the task that closed the queue.
     pub(super) async fn run_unless_closed<Done>(
         &self,
         work: impl Future<Output = Done>,
@@ -103,8 +103,9 @@ impl<T> Queue<T> {
         let _ = tokio::time::timeout(pause, self.closed()).await;
     }
 
-    /// Resolves when the queue is closed. Only the consumer may call this. It may swallow a wake-up
-    /// meant for `pop`, which is harmless because `pop` checks the queue before it waits.
+    /// Resolves when the queue is closed. Only the consumer may call this method. The method may
+    /// consume a wake-up meant for `pop`. That is harmless, because `pop` checks the queue before
+    /// waiting.
     async fn closed(&self) {
         while !self.is_closed() {
             self.changed.notified().await;

@@ -49,7 +49,8 @@ pub(super) struct Scripts {
     /// The subject of each queued script, by its number.
     waiting: BTreeMap<u64, Key>,
     number: u64,
-    /// Subjects with a script queued and none running: quorums first, then in order of arrival.
+    /// The subjects that have a queued script and no running script. Quorums come first, and the
+    /// rest are in order of arrival.
     ready: VecDeque<Key>,
     running: JoinSet<(Planned, Ended)>,
     running_keys: BTreeMap<Id, Key>,
@@ -114,8 +115,8 @@ impl Scripts {
         }
     }
 
-    /// Marks `key` as ready to run. Quorum scripts go first: there may be so many scripts of real
-    /// servers that a stopping daemon can't run them all.
+    /// Marks `key` as ready to run. Quorum scripts go first, because a stopping daemon may not have
+    /// time to run all the real servers' scripts.
     fn mark_ready(&mut self, key: Key) {
         match &key {
             Key::Server(_, Subject::VirtualServer) => self.ready.push_front(key),

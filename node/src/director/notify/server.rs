@@ -13,9 +13,9 @@ use super::notification::{Call, Key, MailContent, Notification, NotificationKind
 use super::queue::Queue;
 use crate::member::events::Reporter;
 
-/// The capacity of the queue of changes, which take about 300 bytes each. It allows two changes for
-/// the maximum number of real and virtual servers, so nothing is lost if a whole site goes down and
-/// comes back.
+/// The capacity of the change queue. There is room for two changes per server, even with the
+/// maximum number of real and virtual servers. So nothing is lost if a whole site goes down and
+/// comes back. A change takes about 300 bytes.
 pub(super) const QUEUE_CAPACITY: usize = 2 * (MAX_DESTINATIONS + MAX_SERVICES);
 
 /// The maximum length of a reason in the event journal, in bytes.
@@ -27,8 +27,8 @@ pub(crate) struct ServerChange {
     pub(crate) event: Event,
     /// The cause as human-readable text.
     pub(crate) cause: String,
-    /// The epoch of the lease under which this director serves the virtual server, or 0 if it does
-    /// not.
+    /// The epoch of the lease under which this director serves the virtual server. 0 if this
+    /// director does not serve the virtual server.
     pub(crate) epoch: Epoch,
     unix_ms: u64,
 }
@@ -77,8 +77,8 @@ impl ServerChange {
     }
 
     /// Records the change in the event journal. Every director runs the checks, so to avoid
-    /// duplicates only the director that serves the virtual server records it. Changes made by an
-    /// operator are skipped: the command has its own event.
+    /// duplicates, a director records only changes of the virtual servers that it serves. Changes
+    /// made by an operator are skipped, because the operator's command has its own event.
     pub(super) fn report(&self, reporter: &Reporter) {
         let Event { server: (service, protocol), subject, up, cause, .. } = &self.event;
         let is_recorded = match cause {
@@ -161,8 +161,8 @@ impl ServerChange {
         Some(Call { setting, script, arguments: Vec::new() })
     }
 
-    /// By default, real servers send mail and virtual servers don't, as with keepalived
-    /// (`validate_check_config` of `check_data.c`).
+    /// By default, mail is sent for real servers but not for virtual servers. keepalived does the
+    /// same (`validate_check_config` in `check_data.c`).
     fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<MailContent> {
         let event = &self.event;
         let default = match event.subject {

@@ -24,8 +24,8 @@ const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
 /// may change state at once.
 const LVS_START_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Limits concurrent script starts, separately for VRRP and LVS. Scripts of instances can then
-/// start even if all scripts of real servers hang on a file server.
+/// Limits concurrent script starts, separately for VRRP and LVS. An instance's scripts can then
+/// start even if all real-server scripts hang on a file server.
 static VRRP_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 static LVS_STARTING: Semaphore = Semaphore::const_new(PARALLEL);
 
@@ -124,8 +124,8 @@ impl Sinks {
     }
 
     async fn reconcile_pipes(&mut self, alerts: &Alerts) {
-        // A path must never have two readers, even if it moves to another setting. So a new pipe
-        // waits until the old pipe at its path has shut down.
+        // A path must never have two readers, even if the path moves from one FIFO setting to
+        // another. So a new pipe waits until the old pipe at the same path has shut down.
         self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
         for (which, mut pipe) in std::mem::take(&mut self.pipes) {
             let settings = fifo::Settings::new(which, alerts);
@@ -236,7 +236,7 @@ fn hold(held: &mut BTreeMap<Key, Arc<Notification>>, notification: &Arc<Notifica
         return;
     }
     let earlier = held.remove(&notification.key);
-    // A real server is up or down, so its second change undoes the first.
+    // A real server has only two states, so a second change undoes the first.
     let is_undone = notification.key.category() == Category::Lvs
         && earlier.is_some_and(|earlier| earlier.state != notification.state);
     if notification.kind == NotificationKind::State && !is_undone {

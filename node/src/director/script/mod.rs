@@ -29,15 +29,16 @@ use crate::support::priority;
 use output::Output;
 pub(crate) use security::Unsafe;
 
-/// The search path for programs named without a slash, and the only environment variable that a
-/// program gets by default.
+/// The search path for programs whose name has no slash. By default, `PATH` is also the only
+/// environment variable that a program gets.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// If no user is configured, programs run as the first of these that exists.
 const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "nobody"];
 
-/// The wait from SIGTERM to SIGKILL, and again from SIGKILL to giving up: a process that is blocked
-/// on a disk or a file server dies only when that I/O ends.
+/// How long to wait after SIGTERM before sending SIGKILL, and after SIGKILL before giving up.
+/// SIGKILL may not work at once: a process that is blocked on a disk or a file server dies only
+/// when that I/O ends.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// A program to run, and how.
@@ -48,7 +49,8 @@ pub(crate) struct Job {
     pub(crate) run_as: RunAs,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) timeout: Duration,
-    /// No lease depends on the result, so the program and its children run at normal CPU priority.
+    /// True if no lease depends on the result. The program and its children then run at normal CPU
+    /// priority.
     pub(crate) is_patient: bool,
 }
 
@@ -161,23 +163,23 @@ impl Job {
     }
 }
 
-/// A timed-out run that could not be ended: a start that hangs on a file server, or an unkillable
-/// process. Resolves when it is gone.
+/// A run that timed out but could not be ended: either its start hangs on a file server, or its
+/// process can't be killed. The future resolves when the run is gone.
 pub(crate) type Leftover = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs the program until it exits or times out. Dropping the future kills it.
+/// Runs the program until it exits or times out. Dropping the future kills the program.
 ///
-/// If it exits in time, its children are left alone: a program may start a daemon.
+/// If the program exits in time, its children are left alone, because it may have started a daemon.
 ///
 /// A start can hang on an unresponsive file server. `starting` limits how many threads can hang
-/// that way: further starts wait for a permit until they time out.
+/// that way. Further starts wait for a permit, and time out if they get none.
 pub(crate) async fn run(job: Job, starting: &'static Semaphore) -> Ended {
     let over = sleep_until(Instant::now() + job.timeout);
     run_until(job, starting, over).await.ended
 }
 
-/// Like [`run`], for a repeated check; the caller awaits any [`Leftover`] before the next run.
-/// Reads standard output too, where many checks say why they fail.
+/// Like [`run`], but for a repeated check. The caller must await any [`Leftover`] before the next
+/// run. Also reads standard output, because many checks print the reason for a failure there.
 pub(crate) async fn run_check(job: Job, starting: &'static Semaphore) -> RunResult {
     let over = sleep_until(Instant::now() + job.timeout);
     execute(job, starting, over, true).await

@@ -59,8 +59,8 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The last two non-empty lines of output, joined. Two, because programs such as `killall`
-    /// print the cause one line before their final message.
+    /// The last two non-empty lines of output, joined. One line is not enough: programs such as
+    /// `killall` print the cause on the line before their final message.
     pub(super) fn line(&mut self) -> Option<String> {
         // Read directly, because tokio may not have noticed yet that the pipe is readable.
         let mut bytes = vec![0; PIPE_BYTES];

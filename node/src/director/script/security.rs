@@ -1,4 +1,5 @@
-//! Root runs only programs that root alone can change (keepalived's `enable_script_security`).
+//! Refuses to run a program as root if another user can change the program. This matches
+//! keepalived's `enable_script_security`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -37,7 +38,7 @@ pub(crate) enum Unsafe {
 }
 
 /// Resolves `path` as the kernel does, and checks that only root can change each component. Returns
-/// the path without symbolic links, which only root can redirect afterwards.
+/// the path without symbolic links. Only root can make that path refer to another file.
 pub(super) fn check(path: &Path) -> Result<PathBuf, Unsafe> {
     let mut resolved = PathBuf::from("/");
     step(&resolved)?;

@@ -297,7 +297,8 @@ async fn a_failure_reports_the_user_and_the_last_output() {
     assert_eq!(details("echo well >&2").await, "");
 }
 
-/// A script's background child keeps writing after the daemon that read its output has exited.
+/// A script's background child keeps writing after the daemon has exited, so nothing reads the
+/// child's output.
 #[test]
 fn a_background_child_neither_blocks_nor_dies_without_a_reader() {
     let folder = open_folder();

@@ -1,5 +1,5 @@
-//! Detects that this machine would not forward the replies of NAT real servers, which reach their
-//! clients through the director.
+//! Checks that this machine forwards packets. The replies of NAT real servers reach their clients
+//! through the director, so they need forwarding.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -65,9 +65,9 @@ impl Forwarding {
     }
 }
 
-/// Returns a fault for each NAT network whose forward chain has the policy drop, as set by Docker
-/// and ufw. The chain's rules may still accept the traffic, so this fault counts against a director
-/// only if another director does not have it.
+/// Returns a fault for each NAT network whose forward chain has the policy `drop`. Docker and ufw
+/// set this policy. The chain's rules may still accept the traffic, so the fault counts against a
+/// director only if some other director is free of this fault.
 pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault> {
     let nat = || config.virtual_servers.iter().filter(|server| translates(server));
     let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
@@ -113,7 +113,8 @@ fn obstacles() -> BTreeMap<Family, String> {
         if let Some(setting) = sysctl::no_forwarding(family) {
             return Some((family, format!("{setting} is 0")));
         }
-        // Rules are not evaluated, so only a chain with policy drop and no rules is sure to drop.
+        // Rules are not evaluated. So a drop is certain only if a chain has the policy `drop` and
+        // no rules.
         let chain = chains.iter().find(|chain| chain.all && chain.concerns(family))?;
         Some((family, format!("the firewall drops all forwarded packets ({chain})")))
     };

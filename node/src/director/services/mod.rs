@@ -34,7 +34,7 @@ pub(crate) struct Inputs {
     pub(crate) programmed: watch::Receiver<u64>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
-    /// The last serial of `desired` whose services are in the kernel, or have failed.
+    /// The last serial of `desired` for which programming the services has succeeded or failed.
     pub(crate) services_ready: watch::Sender<u64>,
     pub(crate) servers: VirtualServers,
 }
@@ -120,7 +120,7 @@ impl Services {
         }
     }
 
-    /// Reports to the leader the instances whose services can't all be served here.
+    /// Reports to the leader each instance with a service that can't be served here.
     fn report_impaired(&self, Desired { state, open, .. }: &Desired) {
         // For groups that are open here, use the real result instead of the service probe's.
         let probed = self.probes.groups().filter(|(group, _)| !open.contains_key(group));
@@ -132,7 +132,7 @@ impl Services {
         self.inputs.eligibility.send_if_modified(|eligibility| {
             let differs = eligibility.impaired != now;
             eligibility.impaired = now;
-            // A change of only the revision is not urgent: the next regular renewal carries it.
+            // If only the revision changed, the report can wait for the next regular renewal.
             eligibility.services_checked = Some(self.probes.revision());
             differs
         });

@@ -1,9 +1,9 @@
-//! The groups whose services this kernel refused, and the backoff for retrying them.
+//! Tracks the groups whose services this kernel refused, and retries them with backoff.
 //!
-//! Only a holder finds out for sure which services its kernel accepts. The director keeps reporting
-//! a failure after the group has moved away, or the group would come straight back. A successful
-//! retry clears the failure. A retry programs the services while no client uses them, and removes
-//! them again.
+//! Only a holder finds out for sure which services its kernel accepts. So the director keeps
+//! reporting a failure after the group has moved away. Otherwise the group would come straight
+//! back. A retry programs the services while no client uses them, and then removes them. A
+//! successful retry clears the failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,8 +12,8 @@ use leasehold_dataplane::service::{self, Health, Key, Service};
 use leasehold_model::{Backoff, GroupId, Overrides};
 use leasehold_raft::state::State;
 
-/// The delay before the services of a group that moved away are retried. Each failed retry doubles
-/// it.
+/// After a group has moved away, its services are retried after this delay. Each failed retry
+/// doubles the delay.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// A group's services as configured, regardless of the health of its real servers.
@@ -31,8 +31,8 @@ struct Failure {
 }
 
 impl ServiceFailures {
-    /// The groups that are due for a retry, except the groups in `served`, which are programmed
-    /// anyway.
+    /// The groups that are due for a retry. Groups in `served` are left out, because their services
+    /// are programmed anyway.
     pub(crate) fn due(&self, served: &BTreeSet<GroupId>, now: Instant) -> BTreeSet<GroupId> {
         let due =
             self.0.iter().filter(|(group, failure)| failure.due <= now && !served.contains(group));

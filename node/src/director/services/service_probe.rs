@@ -13,7 +13,8 @@ use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol, Revision};
 use leasehold_raft::state::State;
 
-/// In a burst of changes, the search for new kinds uses about `1 / SEARCH_SHARE` of the time.
+/// During a burst of changes, searching for new kinds of service uses about `1 / SEARCH_SHARE` of
+/// this thread's time.
 const SEARCH_SHARE: u32 = 20;
 
 /// How often a failed service probe is retried, in case the missing module or program was

@@ -25,10 +25,11 @@ pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
 /// The inputs from which the services are computed.
 pub(super) type Facts = (Desired, Health);
 
-/// The interval of the periodic reconcile. Outside changes, as by `ipvsadm`, cause no event.
+/// The interval of the periodic reconcile. Changes by other programs, such as `ipvsadm`, cause no
+/// event.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The periodic reconcile uses at most `1 / LOOK_SHARE` of this thread's time.
+/// The periodic reconcile uses at most `1 / RECONCILE_SHARE` of this thread's time.
 const RECONCILE_SHARE: u32 = 20;
 
 const DRAIN_FOR: Duration = Duration::from_secs(60);
@@ -141,7 +142,8 @@ impl VirtualServers {
             self.loads.send_replace(Loads::default());
             BTreeMap::new()
         } else {
-            // Journal first, so that the cleanup after a crash knows these services as ours.
+            // Write the journal first, so that the cleanup after a crash recognizes these services
+            // as ours.
             let all = self.journal.keys().iter().chain(self.table.keys()).copied().collect();
             let noted = self.journal.write(all).and_then(|()| {
                 let wanted = config.global.lvs_sync_daemon.is_some();
@@ -305,8 +307,8 @@ impl VirtualServers {
     }
 }
 
-/// Programs the services with the configured balancer, IPVS or nftables. Opening either balancer
-/// removes our services from the other. A balancer that fails is closed.
+/// Programs the services with the configured balancer, IPVS or nftables. Opening one balancer
+/// removes our services from the other balancer. After an error, the balancer is closed.
 fn put(
     balancer: &mut Option<(Dataplane, Balancer)>,
     choice: Dataplane,
@@ -322,11 +324,11 @@ fn put(
     Ok(done)
 }
 
-/// The groups whose services belong in this kernel: the open groups, or all groups with
-/// `lvs_sync_daemon`.
+/// The groups whose services belong in this kernel: the open groups, or all groups if
+/// `lvs_sync_daemon` is set.
 ///
-/// A standby needs the services because the kernel links a synced connection to its real server
-/// only when a sync message arrives, and can't tunnel a connection that has no real server. The
+/// A standby needs the services before a takeover. The kernel links a synced connection to its real
+/// server only when a sync message arrives, and it can't tunnel a connection without that link. The
 /// fence keeps clients away from groups that are not open.
 fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
     let state = &desired.state;

@@ -1,8 +1,8 @@
 //! Reads the numbers in tracked files whenever inotify reports a change.
 //!
-//! Directories are watched, not files: a file may be missing, or be replaced by a rename. The
-//! watches are added again every second. That is cheap for existing ones, and catches directories
-//! that were created or removed, or lie behind a symbolic link that was changed.
+//! The watches are on directories, because a file may be missing or be replaced by a rename. All
+//! watches are added again every second, which is cheap if a watch already exists. This catches
+//! directories that were created or removed, and changed symbolic links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -30,8 +30,8 @@ const BYTES_MAX: u64 = 127;
 /// By file: its number, and a warning if its content is not a clean number.
 pub(super) type Readings = BTreeMap<String, (i64, Option<String>)>;
 
-/// Reads `files` and sends their numbers, at once and on every change. Before that, writes the
-/// `init_file` value, if any, to each file named in `first`.
+/// Reads `files` and sends their numbers, at once and on every change. Before the first read, each
+/// file named in `first` gets its `init_file` value, if it has such a value.
 ///
 /// Each round runs on a blocking thread. If a file server hangs, nothing else waits, and the files
 /// keep their last numbers.
@@ -111,8 +111,8 @@ impl Watches {
                     Some(Ok(watch)) => {
                         set.insert(watch);
                     }
-                    // A missing directory has no file to read. If a watch fails otherwise, as at
-                    // the inotify limit, the files are read in every round.
+                    // A missing directory has no file to read. If a watch fails for another reason,
+                    // such as the inotify limit, the files are read in every round.
                     Some(Err(Errno::ENOENT | Errno::ENOTDIR)) | None => {}
                     Some(Err(_)) => missing = true,
                 }

@@ -35,7 +35,8 @@ use scripts::Scripts;
 /// The capacity of the observation queue. When it is full, sources wait.
 const OBSERVED: usize = 256;
 
-/// A result from a tracking task. `task` identifies the sender, so that a replaced task is ignored.
+/// A result from a tracking task. `task` identifies the sender, so that results from a replaced
+/// task can be ignored.
 #[derive(Debug)]
 enum Observed {
     Script(scripts::Report),
@@ -115,14 +116,14 @@ struct Tracker {
     config: Arc<Config>,
     revision: Revision,
     groups: Vec<(String, GroupId)>,
-    /// A group is new, so its first grant may be waiting for this director's results.
+    /// Set when a group is new: the group's first grant may be waiting for this director's results.
     is_awaited: bool,
     tracked: Tracking,
     scripts: Scripts,
     files: Source<BTreeMap<String, TrackFile>>,
     processes: Source<BTreeMap<String, TrackProcess>>,
     quorums: BTreeMap<String, (TrackProcess, Quorum)>,
-    /// By tracked process: a description of its last count that was out of range.
+    /// For each tracked process: a description of the latest out-of-range count.
     bad_counts: BTreeMap<String, String>,
     /// Files for which `init_file` was handled already: it applies only once.
     initialised: BTreeSet<String>,
@@ -296,8 +297,8 @@ impl Tracker {
             all.map(|(name, (_, quorum))| (name.clone(), condition(name, quorum))).collect();
     }
 
-    /// Surrenders instances with a fault at once, even if no other director can take them. Call it
-    /// after `report`, or the leader would grant them straight back.
+    /// Immediately surrenders each instance that has a fault, even if no other director can take
+    /// it. Call this after `report`, or the leader would grant the lease straight back.
     fn give_up(
         &self,
         held: &[HeldInstance<'_>],
@@ -339,7 +340,8 @@ impl Tracker {
         known.map(|(name, condition)| (name.clone(), *condition == Condition::Healthy)).collect()
     }
 
-    /// Evaluates each instance, and reports its fault, priority change and remark if they changed.
+    /// Evaluates each instance. Reports the faults, priority adjustments and remarks if any of them
+    /// changed.
     fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
         let verdicts = evaluate(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
@@ -368,8 +370,8 @@ impl Tracker {
         let complete = is_complete.then_some(self.revision);
         eligibility.send_if_modified(|report| {
             let tracked = complete.or(report.tracked).or(Some(Revision::default()));
-            // Notifying the watchers triggers a renewal. A change of only the revision can wait for
-            // the next regular renewal.
+            // Notifying the watchers triggers a renewal. If only the revision changed, the report
+            // can wait for the next regular renewal.
             let is_urgent = report.priority_delta != deltas
                 || report.faults != faults
                 || report.remarks != remarks
@@ -393,6 +395,6 @@ fn describe_bad_count(count: u32, process: &TrackProcess) -> Option<String> {
             "has too few copies running: found {count}, expected at least {least}"
         ));
     }
-    // Omit the count: it would change the report, and trigger a renewal, with every fork.
+    // Omit the count. Otherwise every fork would change the report and trigger a renewal.
     (count > most).then(|| format!("has too many copies running: expected at most {most}"))
 }

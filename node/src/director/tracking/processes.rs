@@ -86,7 +86,8 @@ fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
 }
 
 fn matches_any(pid: u32, names: &Names) -> bool {
-    // Reading a command line may block. If any name needs the command line, request a scan instead.
+    // Reading a command line may block. So if any tracked name is matched against the command line,
+    // request a scan instead of reading it here.
     if names.values().any(ProcessName::is_full) {
         return true;
     }

@@ -31,7 +31,7 @@ struct Running {
     /// The script counts as failed only because of `init_fail`: no run has failed, but fewer than
     /// `rise` runs have succeeded.
     is_rising: bool,
-    /// The failure that last made the script count as failed.
+    /// The reason why the script was last marked as failed.
     why: String,
     /// Why the last run could not be started at all.
     unusable: Option<String>,
@@ -113,7 +113,7 @@ impl Scripts {
             return;
         }
         if running.unusable.take().is_some() {
-            tracing::info!(script = %name, "the script starts again, and is no longer ignored");
+            tracing::info!(script = %name, "the script can be started again, so it is no longer ignored");
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
@@ -153,8 +153,8 @@ fn argv(job: &Result<Job, WordsError>) -> Option<&[String]> {
     job.as_ref().ok().map(|job| job.argv.as_slice())
 }
 
-/// Limits concurrent starts of tracked scripts. Notify scripts have their own semaphores, so starts
-/// that hang here don't delay them.
+/// Limits concurrent starts of tracked scripts. Notify scripts have their own semaphores, so a hung
+/// start of a tracked script does not delay notify scripts.
 static STARTING: Semaphore = Semaphore::const_new(64);
 
 async fn repeat(

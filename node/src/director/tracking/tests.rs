@@ -219,7 +219,7 @@ async fn no_script_runs_twice_at_once() {
     let mut world = World::new();
     let (lock, log) = (world.path("lock"), world.path("log"));
     let (lock, written) = (lock.display(), log.display());
-    // Far longer than its interval.
+    // The script runs far longer than its interval.
     let text = format!(
         "if mkdir {lock}; then sleep 0.15; rmdir {lock}; echo once >> {written}; \
          else echo twice >> {written}; fi"
@@ -303,7 +303,8 @@ async fn a_file_counts_whichever_way_it_is_written() {
     fs::write(&beside, "0x10").unwrap();
     fs::rename(&beside, &path).unwrap();
     world.expect(32, None).await;
-    // An out-of-range number keeps the last value. The second file shows that both were read.
+    // After an out-of-range number, the last value is kept. The fault from the second file proves
+    // that both files were read.
     fs::write(&path, "99999999999").unwrap();
     fs::write(world.path("fault"), "1").unwrap();
     world.expect(32, Some("file fault has 1, not 0")).await;
@@ -447,7 +448,8 @@ async fn a_process_that_restarts_within_the_delay_causes_no_fault() {
     world.expect(1, Some("process lb has too few")).await;
 }
 
-/// A file that only a real server's check uses is read too, and does not affect any instance.
+/// The thread also reads a file that is used only by a `FILE_CHECK`. Such a file does not affect
+/// any instance.
 #[tokio::test]
 async fn the_number_for_a_file_check_is_published() {
     let mut world = World::new();
@@ -476,7 +478,7 @@ async fn the_number_for_a_file_check_is_published() {
     assert_eq!(fs::read_to_string(&path).unwrap(), "4\n");
     fs::write(&path, "-7").unwrap();
     expect_number(&mut world, Some(-7)).await;
-    // A rename, as `sed -i` does.
+    // Replace the file by renaming, as `sed -i` does.
     fs::write(world.path("new"), "8").unwrap();
     fs::rename(world.path("new"), &path).unwrap();
     expect_number(&mut world, Some(8)).await;

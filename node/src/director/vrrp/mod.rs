@@ -1,7 +1,7 @@
 //! The vrrp thread: sends adverts for the instances held here, and listens for other routers.
 //!
-//! The thread follows the leases and makes no decisions about them, with one exception. If an
-//! instance is configured to yield to a foreign master, it asks the lease thread to surrender the
+//! The thread follows the leases and makes no decisions about them, with one exception. When an
+//! instance must yield to a foreign master, this thread asks the lease thread to surrender the
 //! lease.
 
 mod routers;
@@ -162,7 +162,7 @@ impl VrrpThread {
                     if changed.is_err() { return }
                     self.reconcile();
                 }
-                // A closed channel is ignored: the kernel thread ends before this one.
+                // Ignore a closed channel: the kernel thread ends before the vrrp thread.
                 Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
                 () = wake::at_boot(due) => {
                     self.routers.handle_timeout(boot_now());
@@ -280,14 +280,14 @@ impl VrrpThread {
         self.listen_again();
     }
 
-    /// Joins again on interfaces that were missing, or have been recreated.
+    /// Rejoins the multicast groups on interfaces that were missing or have been recreated.
     fn listen_again(&mut self) {
         for error in self.receiver.refresh() {
             tracing::debug!(%error, "can't join the VRRP multicast group yet");
         }
     }
 
-    /// Passes the current state of its lease to each router.
+    /// Updates each router with the current state of its lease.
     fn handle_leases(&mut self) {
         let open = self.inputs.open.borrow_and_update().clone();
         self.epochs = epochs(&open);
@@ -380,12 +380,14 @@ impl VrrpThread {
         }
     }
 
-    /// Notes an instance's foreign master for the next report, and logs it if it persists.
+    /// Records an instance's foreign master for the next report. Logs the foreign master if it
+    /// keeps advertising.
     fn check_foreign_master(&mut self, index: usize) {
         let now = boot_now();
         let instance = self.routers.at(index);
         let master = instance.router.foreign_master(now);
-        // Wait an interval: a director's advert may arrive before the log names it as the holder.
+        // Wait one advert interval before logging: a new holder's advert may arrive before the Raft
+        // log shows the new holder.
         let interval =
             Duration::from_millis(instance.router.settings().expected.interval_ms.into());
         let lasting = master.filter(|foreign| now.since(foreign.since) >= interval);
@@ -468,8 +470,8 @@ impl VrrpThread {
     }
 }
 
-/// Compares two lists, ignoring sequence numbers. These rise with every advert, and the guard
-/// computes its own.
+/// Compares two lists, ignoring sequence numbers. The numbers rise with every advert, and the guard
+/// computes its own sequence numbers.
 fn same(old: &[Farewell], new: &[Farewell]) -> bool {
     old.len() == new.len()
         && old.iter().zip(new).all(|(before, after)| before.eq_ignoring_sequence(after))

@@ -1,5 +1,5 @@
-//! A director's virtual routers, indexed by interface and VRID and by their next timeout, so that a
-//! packet costs about the same with thousands of instances as with one.
+//! A director's virtual routers. They are indexed by interface and VRID, and by their next timeout.
+//! Handling a packet therefore takes about the same time however many instances there are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -186,8 +186,8 @@ impl Instance {
         let AdvertParams { interface, send_interface: leaves_by, to, send_options: manner, .. } =
             &self.adverts;
         let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
-            // The macvlan was removed with the lease. Use its parent: receivers ignore the MAC
-            // address.
+            // The macvlan was removed with the lease. Send from the parent interface instead:
+            // receivers ignore the MAC address.
             Err(VrrpError::NoInterface { .. }) if priority == 0 => {
                 transmitter.send(interface, source, to, &advert, *manner)
             }

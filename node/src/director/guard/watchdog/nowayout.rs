@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-/// The device number of `/dev/watchdog`. The kernel's watchdog core assigns it to `watchdog0`,
-/// unless a driver outside the core, such as `ipmi_watchdog`, has taken it first.
+/// The device number of `/dev/watchdog`. The kernel's watchdog core assigns this number to
+/// `watchdog0`, unless a driver outside the core, such as `ipmi_watchdog`, took the number first.
 const MISC_DEVICE: (u64, u64) = (10, 130);
 
 /// Whether `nowayout` is set for the character device with this number. Fails if the device is not
@@ -24,16 +24,19 @@ pub(super) fn is_set(sysfs: &Path, (major, minor): (u64, u64)) -> anyhow::Result
         return is_set_in_core(&first);
     }
     read_flag(&sysfs.join("module/ipmi_watchdog/parameters/nowayout")).context(
-        "its driver does not report whether it can be disarmed; set --watchdog-device to a device \
-         listed in /sys/class/watchdog, or load the softdog module",
+        "its driver does not report whether the watchdog can be disarmed; set \
+         --watchdog-device to a device listed in /sys/class/watchdog, or load the softdog \
+         module",
     )
 }
 
 fn is_set_in_core(folder: &Path) -> anyhow::Result<bool> {
     let class = fs::read_link(folder.join("subsystem")).unwrap_or_default();
     ensure!(class.ends_with("watchdog"), "it is not a watchdog device");
-    read_flag(&folder.join("nowayout"))
-        .context("can't check whether it can be disarmed; the kernel needs CONFIG_WATCHDOG_SYSFS")
+    read_flag(&folder.join("nowayout")).context(
+        "can't check whether the watchdog can be disarmed; the kernel needs \
+             CONFIG_WATCHDOG_SYSFS",
+    )
 }
 
 /// Reads a boolean: the watchdog core shows 0 or 1, and a module parameter shows N or Y.

@@ -22,7 +22,7 @@ fn real() -> SocketAddr {
     "10.0.0.1:80".parse().unwrap()
 }
 
-/// Two instances, and a virtual server on the VIP of the first.
+/// Two instances, and a virtual server on the first instance's VIP.
 fn config(omega: bool) -> Config {
     let mut config = Config::default();
     for (name, vrid, vip) in [("VI_1", 1, "192.168.1.100"), ("VI_2", 2, "192.168.1.101")] {
@@ -180,8 +180,7 @@ async fn a_server_whose_vip_is_moved_or_removed_keeps_its_last_epoch() {
     assert_eq!(world.events().await, down(11));
     world.hold(&[(1, 11), (2, 14)], 1);
     assert_eq!(world.events().await.len(), 2);
-    // Remove the VIP from all instances. The events have the epoch of the last lease that served
-    // it.
+    // Remove the VIP from all instances. The events carry the epoch of the VIP's last lease.
     let mut gone = world.config.clone();
     gone.instances.get_mut("VI_2").unwrap().virtual_ipaddress.clear();
     world.configure(gone);

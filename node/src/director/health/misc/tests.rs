@@ -127,7 +127,7 @@ async fn a_program_that_cannot_start_gives_an_unknown_outcome() {
     unknown_user.script.user = Some("no-such-user".to_owned());
     assert!(unknown(probe(&unknown_user).await).contains("user no-such-user does not exist"));
     if geteuid().is_root() {
-        // Root does not run a world-writable program.
+        // A world-writable program is refused if it would run as root.
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("program");
         fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();

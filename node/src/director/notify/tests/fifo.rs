@@ -244,7 +244,7 @@ async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
     assert_eq!(sink.next().await, "new INSTANCE \"VI_1\" MASTER 100");
 }
 
-/// A reader that the daemon did not start keeps running, so it still knows all states.
+/// An external reader is not restarted, so it still knows all states.
 #[tokio::test]
 async fn changing_the_script_group_does_not_resend_the_states() {
     let folder = open_folder();

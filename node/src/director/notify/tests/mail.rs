@@ -14,8 +14,8 @@ use crate::director::notify::mail::{Mail, Mailed, run};
 use crate::director::notify::queue::Queue;
 use crate::director::notify::transition::Change;
 
-/// Starts a relay that replies to each connection's MAIL command with the next of `answers`. The
-/// returned channel yields the lines that each client sent.
+/// Starts a relay. For each connection, the relay takes the next entry of `answers` as its reply to
+/// the MAIL command. The returned channel yields the lines that each client sent.
 async fn relay(answers: Vec<&'static str>) -> (SmtpServer, mpsc::Receiver<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

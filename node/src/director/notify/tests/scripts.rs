@@ -194,7 +194,7 @@ async fn script_starts_keep_their_minimum_interval() {
     assert!(began.elapsed() >= 4 * apart, "{:?}", began.elapsed());
 }
 
-/// A semaphore without permits simulates that all permits are held by hung starts.
+/// A semaphore without permits simulates hung starts that hold all permits.
 #[tokio::test]
 async fn hung_starts_delay_only_scripts_of_the_same_category() {
     let folder = open_folder();
@@ -218,7 +218,8 @@ async fn the_total_number_of_queued_scripts_is_bounded() {
         scripts.handle_notification(&notification, &Alerts::default());
     }
     assert_eq!(scripts.dropped(), 5);
-    // An instance whose script was dropped can queue a new script, which drops the oldest again.
+    // Instance 1's script was dropped. The instance can still queue a new script, and the oldest
+    // queued script is then dropped.
     scripts.handle_notification(
         &notification("1", State::Backup, 7, &every("true")),
         &Alerts::default(),

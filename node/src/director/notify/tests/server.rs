@@ -184,8 +184,7 @@ fn an_unmailed_recovery_or_a_removed_server_suppresses_no_later_mail() {
     assert!(!is_mailed(&mut mailed, false, true), "it was the last one mailed");
     assert!(!is_mailed(&mut mailed, true, false));
     assert!(is_mailed(&mut mailed, false, true), "it came back in between");
-    // A real server that is not in the configuration has no remembered state, so DOWN is mailed
-    // again.
+    // No state is remembered for a real server outside the configuration, so DOWN is mailed again.
     mailed.retain(&Arc::new(Keys::new(&Arc::default(), &configured(&[1]))));
     assert!(is_mailed(&mut mailed, false, true));
     assert!(is_mailed(&mut mailed, false, true));
@@ -267,7 +266,7 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
             }
         }
     };
-    // Half the time limit of a hung script.
+    // Wait only half as long as a hung script may run.
     let line = timeout(Duration::from_secs(15), line).await.expect("it waits for others");
     assert_eq!(line, "MASTER");
 }

@@ -94,7 +94,7 @@ fn config(fifo: &Path, notify: Notify) -> Config {
     config
 }
 
-/// A pipe that scripts may write to too.
+/// Creates a pipe that scripts are also allowed to write to.
 fn pipe(folder: &Path) -> PathBuf {
     let path = folder.join("fifo");
     nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRUSR).unwrap();
@@ -207,7 +207,7 @@ async fn a_change_of_the_configuration_is_followed() {
     let mut new_lines = lines_of(&new_path);
     daemon.state.send_replace(Arc::new(state(config(&new_path, gone))));
     assert_eq!(next(&mut new_lines).await, "INSTANCE \"web\" BACKUP 100");
-    // A deleted instance is notified with the scripts from its previous configuration.
+    // The notification for a deleted instance uses the scripts from the previous configuration.
     let mut without = config(&new_path, Notify::default());
     without.instances.clear();
     daemon.state.send_replace(Arc::new(state(without)));
