@@ -58,8 +58,8 @@ impl Diagnostic {
         self.marked_in(self.row().and_then(|row| text.split('\n').nth(row)))
     }
 
-    /// Like [`marked`](Self::marked), for many diagnostics that are sorted by position. Calls
-    /// `text_of` once for each file, and scans each file once.
+    /// Like [`marked`](Self::marked), but for many diagnostics, which must be sorted by position.
+    /// Each file is fetched with `text_of` and scanned only once.
     pub fn all_marked<T: AsRef<str>>(all: &[&Self], text_of: impl Fn(&str) -> T) -> Vec<String> {
         let mut marked = Vec::new();
         for of_file in all.chunk_by(|a, b| a.file() == b.file() && a.row() <= b.row()) {
@@ -103,8 +103,8 @@ impl Diagnostic {
 
 /// A source excerpt shows at most this many characters around the diagnostic's column.
 const EXCERPT: usize = 96;
-/// A line of more bytes gets no excerpt, because the line would be scanned again for each
-/// diagnostic.
+/// Lines longer than this many bytes get no excerpt, because each diagnostic would scan the whole
+/// line again.
 const MAX_MARKED_LINE: usize = 16 << 10;
 
 impl Place {
@@ -168,8 +168,8 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// The limit on errors, and separately on warnings. It bounds the memory used for a file with an
-/// error in every line.
+/// At most this many errors are kept, and as many warnings. The limit bounds memory use when every
+/// line of a file has an error.
 pub(crate) const MAX_DIAGNOSTICS: usize = 1000;
 
 /// Collects diagnostics without duplicates, and at most [`MAX_DIAGNOSTICS`] of each severity.
@@ -184,7 +184,7 @@ pub(crate) struct DiagnosticSet {
 #[derive(Clone, Debug, Default)]
 struct SeverityCount {
     count: usize,
-    /// The notice that further diagnostics were dropped. It has the position of the first of them.
+    /// The notice that further diagnostics were dropped, at the position of the first dropped one.
     more: Option<Diagnostic>,
 }
 

@@ -53,8 +53,8 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
     })
 }
 
-/// An IP address without a port matches the only real server with that address. If there are
-/// several, it matches the one with the virtual server's port.
+/// An IP address without a port matches if exactly one real server has that address. If several
+/// have it, the real server with the virtual server's port matches.
 fn real_server_named(server: &VirtualServer, asked: &str) -> Option<SocketAddr> {
     let mut all = server.real_servers.iter().map(|real| real.address);
     let Ok(ip) = asked.parse::<IpAddr>() else {

@@ -23,8 +23,8 @@ pub fn decode(bytes: &[u8]) -> String {
         return text;
     }
     let text = text.replace("\r\r\n", "\n").replace("\r\n", "\n");
-    // keepalived does not treat a stray CR in an LF file as a line end, so it must not end a
-    // comment here.
+    // Convert lone CRs only if they are the file's usual line end. In an LF file, keepalived does
+    // not end a line at a stray CR, so that CR must not end a comment here either.
     let ends_lines = text.matches('\r').count() >= text.matches('\n').count();
     if ends_lines { text.replace('\r', "\n") } else { text }
 }

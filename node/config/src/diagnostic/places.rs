@@ -11,7 +11,8 @@ pub(crate) type Path = Vec<String>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PathId(usize);
 
-/// Maps paths to file positions. It is a tree, so that a long path takes no extra memory per value.
+/// Maps paths to file positions. The paths are stored as a tree, so common prefixes take memory
+/// only once.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
     nodes: Vec<Node>,
@@ -53,8 +54,8 @@ impl Places {
         self.nodes[id.0].place = Some((self.files.len() - 1, line, column));
     }
 
-    /// Records that the value was reported as unreadable. This suppresses further errors about the
-    /// placeholder that replaces the value.
+    /// Marks the value as unreadable. A placeholder replaces such a value, and errors about the
+    /// placeholder are suppressed.
     pub(crate) fn set_unread(&mut self, mut id: PathId) {
         self.nodes[id.0].is_unread = true;
         while !std::mem::replace(&mut self.nodes[id.0].has_unread, true) {

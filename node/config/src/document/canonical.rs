@@ -97,7 +97,7 @@ fn url(url: &mut Url, host: Option<&str>) {
     }
 }
 
-/// Drops a weight that equals the default, `otherwise`.
+/// Drops the weight if it equals the default weight, which is given in `otherwise`.
 pub(crate) fn weight(weight: &mut Weight, otherwise: i16) {
     weight.weight = weight.weight.filter(|weight| *weight != otherwise);
 }
@@ -115,7 +115,7 @@ pub(crate) fn global(global: &mut Global) {
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
 }
 
-/// Drops default values, and per-director notify settings that equal the instance's.
+/// Drops default values. Also drops a director's notify settings if they equal the instance's.
 pub(crate) fn instance(instance: &mut Instance) {
     instance.adverts.unicast_ttl = instance.adverts.unicast_ttl.filter(|ttl| *ttl != u8::MAX);
     let default = instance.default_vmac_name();
@@ -136,7 +136,8 @@ pub(crate) fn instance(instance: &mut Instance) {
     }
 }
 
-/// Rewrites a `/0` destination as the default route, if it has the gateway's address family.
+/// Rewrites a `/0` destination as the default route, if the destination and the gateway have the
+/// same address family.
 pub(crate) fn route(route: &mut Route) {
     let v4 = route.via.is_none_or(|via| via.is_ipv4());
     route.to = route.to.filter(|to| to.prefix != 0 || to.address.is_ipv4() != v4);

@@ -43,7 +43,7 @@ fn rows(prefix: &str, shape: &Shape, table: &Table, shown: &mut BTreeSet<Vec<&st
     out
 }
 
-/// Writes one row for each group of variants in which the key has the same description.
+/// Writes the rows of one key. Variants that describe the key identically share a row.
 fn variant_rows(name: &str, key: &Key, variants: &[(&str, Table)]) -> String {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for (word, table) in variants {

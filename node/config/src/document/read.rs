@@ -91,7 +91,8 @@ impl<'a> At<'a> {
         read(&At { value: &Spanned::new(span(), DeValue::Table(table)), ..*self })
     }
 
-    /// A cursor with the path of `key` and the position of this table, to report on an absent key.
+    /// A cursor for reporting on the absent `key`. It has the path of `key` and the file position
+    /// of this table.
     pub(super) fn in_place_of(&'a self, key: &'a str) -> Self {
         let id = self.reader.places.borrow_mut().step(self.id, key);
         Self { parent: Some(self), id, name: key, ..*self }

@@ -144,8 +144,8 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 let to = line.value("a network such as 10.0.0.0/8", destination);
                 (route.to, named) = (to.flatten(), true);
             }
-            // These give the address family of a default route, which has no address to infer it
-            // from.
+            // `inet` and `inet6` give the address family of a default route, which has no
+            // destination address.
             "inet" => {}
             "inet6" => v6 = true,
             "via" | "gw" => {

@@ -14,7 +14,8 @@ use crate::text::Lookalike;
 const MAX_MEMORY: usize = 880 << 20;
 /// The limit on tables. Each table may become a virtual server, which doubles its memory use.
 const MAX_TABLES: usize = 400_000;
-/// For a longer text only the first syntax error is reported, since the parser has no error limit.
+/// In a text longer than this, only the first syntax error is reported, because the parser does not
+/// limit the number of errors.
 const MAX_RECOVERED: usize = 512 << 10;
 
 pub(super) fn parse<'a>(
@@ -48,7 +49,7 @@ pub(super) fn parse<'a>(
         if explained.contains(&place.line) {
             continue;
         }
-        // The parser reports too deep nesting with several messages that all mention recursion.
+        // The parser has several messages for excessive nesting. All of them mention recursion.
         if error.message().contains("recursion") {
             explained.insert(place.line);
             let error = Diagnostic::error(Some(place), "tables or lists are nested too deeply");

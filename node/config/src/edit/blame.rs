@@ -83,8 +83,9 @@ impl EditValidator<'_> {
         line
     }
 
-    /// Finds the argument that unset the key that `message` starts with, or whose value `message`
-    /// quotes.
+    /// Finds the argument that caused `message`. If the message starts with a key that an argument
+    /// unset, returns that argument. Otherwise returns an argument whose value appears in the
+    /// message.
     fn blamed_word(&self, message: &str) -> Option<usize> {
         let tokens: Vec<&str> = message.split([' ', ',', ':']).collect();
         let assignments = &self.edit.assignments;
@@ -101,8 +102,9 @@ impl EditValidator<'_> {
     }
 }
 
-/// When two instances conflict, validation blames the one that sorts later: "FIRST has ...
-/// already". If FIRST is the edited instance, this swaps the two, so that the edit is blamed.
+/// When two instances conflict, validation reports the error on the instance that sorts later:
+/// "FIRST has ... already". If FIRST is the edited instance, swaps the two instances, so that the
+/// error points at the edit.
 fn blame_edited(edited: &[String], mut finding: Finding) -> Finding {
     if let ([section, name], [same, other, _]) = (edited, finding.path.as_mut_slice())
         && section == same

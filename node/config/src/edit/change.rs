@@ -26,8 +26,8 @@ pub(super) fn change(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
 }
 
 /// The fast path: edits and validates one virtual server without visiting the others. Returns
-/// `None` if there is any diagnostic, since it may depend on the other servers, or if the edited
-/// server could collide with another.
+/// `None` if the edited server could collide with another server. Also returns `None` if there is
+/// any diagnostic, because a diagnostic may depend on the other servers.
 fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
     let key = match &edit.names {
         Names::Real { server, .. } => ParsedName::of(server.trim()).key(),
@@ -37,7 +37,8 @@ fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
         Names::Server { .. } | Names::Instance { .. } | Names::Global => return None,
     };
     let mut before = config.excerpt([&key]);
-    // Drop the files that only other servers check: they would get a false "not tracked" warning.
+    // Keep only the tracked files that this excerpt uses. The other files would get a false
+    // "unused" warning.
     let tracking = config.instances.values().map(|instance| &instance.tracking);
     let tracking = tracking.chain(config.sync_groups.values().map(|group| &group.tracking));
     let used = tracking

@@ -73,7 +73,7 @@ fn words(table: &'static Table, node: &Node, skipped: &[&str]) -> Vec<String> {
     parts("", table, node, skipped)
 }
 
-/// The arguments for one setting. Uses the short form if it reads back the same, and TOML
+/// The arguments for one setting. Uses the short form if parsing it gives the same value, and TOML
 /// otherwise.
 fn setting(name: &str, kind: &'static Kind, node: &Node) -> Vec<String> {
     let short = short(kind, node).filter(|short| {

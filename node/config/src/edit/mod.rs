@@ -90,7 +90,8 @@ impl Edit {
     }
 
     /// # Errors
-    /// If the named object is missing, or exists already for `add`, or the result is invalid.
+    /// If the named object is missing, if `add` names an existing object, or if the result is
+    /// invalid.
     pub fn apply(&self, config: &Config) -> Result<Edited, Refused> {
         change::change(self, config)
     }

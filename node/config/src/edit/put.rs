@@ -116,8 +116,8 @@ fn direct(forward: Option<&Node>) -> Option<String> {
     }
 }
 
-/// Cleans up after an unset. An empty table is removed, unless its presence has a meaning, as with
-/// `tls = {}`.
+/// Removes a table that is empty after a key was unset. Keeps an empty table that has a meaning,
+/// such as `tls = {}`.
 fn prune(map: &mut BTreeMap<String, Node>, name: &str, kind: &Kind) {
     let Some(child) = map.get_mut(name) else { return };
     match kind {

@@ -64,7 +64,8 @@ impl Renderer {
         self.end(mark);
     }
 
-    /// Opens a mark. Outer marks precede inner ones.
+    /// Starts a mark, which records the span of text that a command argument produced. Outer marks
+    /// precede inner marks.
     fn begin(&mut self, node: &Node) -> Option<usize> {
         let word = node.word?;
         self.marks.push(Mark { from: self.at, to: self.at, word });
@@ -100,7 +101,7 @@ impl Renderer {
         }
     }
 
-    /// With `lines`, each table starts a new line, which keeps columns cheap to count.
+    /// If `lines` is set, each table starts a new line. Short lines make it cheap to count columns.
     fn list(&mut self, items: &[Node], lines: bool) {
         self.put("[");
         for (nth, item) in items.iter().enumerate() {

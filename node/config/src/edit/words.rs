@@ -222,8 +222,8 @@ impl Parser {
         if self.verb == Verb::Set && self.assignments.is_empty() {
             return Err(Usage("nothing to set; give at least one KEY=VALUE".to_owned()));
         }
-        // Apply assignments that create a table, such as `check=...` and `check.type=...`, before
-        // those that modify it, such as `check.retry=...`.
+        // Order the assignments so that a table is created before it is modified: `check=...` and
+        // `check.type=...` come before `check.retry=...`.
         let creating_keys = ["type", "path", "address", "connect", "tunnel", "command", "begins"];
         self.assignments.sort_by_key(|assignment| {
             let last = assignment.path.last().map(String::as_str).unwrap_or_default();

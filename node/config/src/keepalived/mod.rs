@@ -99,9 +99,11 @@ fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Rep
     (config, places, report)
 }
 
-/// Warns if `source` includes the same file as another node's keepalived.conf, because on the
-/// nodes' own machines that file may differ. `opened` is the index of `source` among the report's
-/// files. `readers` maps each included file to the first source that included it.
+/// Warns if `source` and another node's keepalived.conf include the same file. Each node may have
+/// its own version of that file, but the import reads only the local version.
+///
+/// `opened` is the index of `source` among the report's files. `readers` maps each included file to
+/// the first source that included it.
 fn warn_of_shared_includes<'a>(
     source: &Source<'a>,
     opened: usize,
@@ -119,8 +121,10 @@ fn warn_of_shared_includes<'a>(
     };
     let place = Place { file: (*name).clone(), line: 1, column: 1 };
     let message = format!("{first} and {node} both include {name}{more} from this machine");
-    let hint =
-        format!("if {node} has its own version, copy it to this machine and include the copy");
+    let hint = format!(
+        "if {node} has its own version of the file, copy that version to this machine and \
+             include the copy"
+    );
     report.push(Diagnostic::warning(Some(place), message).hint(hint));
 }
 

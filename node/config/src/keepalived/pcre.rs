@@ -105,8 +105,8 @@ impl Options {
         Ok(())
     }
 
-    /// The pattern with the options as inline flags. Without `utf` PCRE2 compares bytes, hence
-    /// `-u`: `a.b` with `caseless` becomes `(?i-u)a.b`.
+    /// Returns the pattern with the options as inline flags: `a.b` with `caseless` becomes
+    /// `(?i-u)a.b`. `-u` is added because PCRE2 compares bytes unless `utf` is set.
     pub(super) fn inline(self, pattern: &str) -> String {
         let set = FLAGS.iter().zip(self.flags).filter(|(_, is_set)| *is_set);
         let mut flags: String = set.map(|((_, flag), _)| *flag).collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnostic::{Diagnostic, MAX_DIAGNOSTICS};
 
-/// The most line numbers, and the most file names, that a merged warning lists.
+/// A merged warning lists at most this many line numbers, and at most this many file names.
 const SHOWN: usize = 8;
 
 /// For each warning message, the line numbers where it occurs in each file.

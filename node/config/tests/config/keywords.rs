@@ -41,7 +41,8 @@ fn every_keyword_has_a_row_in_each_of_its_blocks() {
     assert!(missing.is_empty(), "keywords without a row: {missing:#?}");
 }
 
-/// A row must be a keyword of keepalived, of its manual, or an address, route or rule option.
+/// Every row must name a keyword from keepalived or its manual, or an option of an address, route
+/// or rule.
 #[test]
 fn every_row_is_a_real_keyword() {
     let list = list();
@@ -58,8 +59,8 @@ fn every_row_is_a_real_keyword() {
     }
 }
 
-/// At the top level and in `global_defs`, every unsupported keyword gives a warning with the note
-/// from its row, and no keyword of the table is reported as unknown.
+/// Covers the top level and `global_defs`. Every unsupported keyword must give a warning with the
+/// note from its row. No keyword of the table may be reported as unknown.
 #[test]
 fn ignored_keywords_are_reported_with_the_reason() {
     for keyword in keepalived::keywords() {

@@ -216,7 +216,8 @@ fn exponential_definitions_are_refused() {
     }
 }
 
-/// Oversized input quickly gives an error with a position, or a truncated list of diagnostics.
+/// Oversized input is handled quickly. The result is an error with a position, or a truncated list
+/// of diagnostics.
 #[test]
 fn oversized_input_is_refused_with_a_position() {
     let cases = [

@@ -58,7 +58,7 @@ fn check(config: Option<&leasehold_model::Config>, diagnostics: &[Diagnostic]) {
     assert!(config.is_some() != errors, "a configuration, or an error");
     for diagnostic in diagnostics {
         assert!(!diagnostic.message.is_empty());
-        // Marking a column must not panic on a line that does not fit the position.
+        // `marked` must not panic if the diagnostic's position is outside the given text.
         let _ = diagnostic.marked("a\tb");
     }
     let Some(config) = config else { return };

@@ -81,7 +81,8 @@ pub(super) fn keep(folder: &Path, name: &str, toml: bool, text: &str) -> String 
     path.display().to_string()
 }
 
-/// The slowest and the largest input of each parser, keepalived.conf first.
+/// Records the highest time and memory use of each parser. Index 0 is keepalived.conf, and index 1
+/// is TOML.
 pub(super) struct Records {
     folder: PathBuf,
     keeps: bool,

@@ -7,8 +7,9 @@ use super::service::field;
 use super::{Check, Syntax};
 use crate::diagnostic::{Diagnostic, DiagnosticSet, Places};
 
-/// Reports the settings that `dataplane` does not support or handles differently, regardless of
-/// `global.dataplane`. IPVS supports everything that [`validate`](super::validate) accepts.
+/// Reports the settings that `dataplane` does not support or handles differently. The value of
+/// `global.dataplane` is ignored. IPVS supports everything that [`validate`](super::validate)
+/// accepts.
 #[must_use]
 pub fn check_backend(config: &Config, dataplane: Dataplane) -> Vec<Diagnostic> {
     let mut check = Check::default();
@@ -77,7 +78,7 @@ impl Check {
         if marked {
             self.refuse(
                 field(server),
-                "a firewall mark gives no address for NAT to translate".to_owned(),
+                "a firewall mark (NAT needs an address to translate)".to_owned(),
             );
         }
         let scheduler = server.lb_algo.name();
@@ -158,8 +159,8 @@ impl Check {
         }
         self.at("persistence_timeout", |check| {
             check.warn(
-                "with nftables, persistence ignores the timeout: a hash of the client's address \
-                 picks the real server, which stays the same until the real servers change",
+                "with nftables, persistence ignores the timeout: a client's address is hashed, \
+                 so the client keeps its real server until the set of real servers changes",
                 "the virtual server behaves as with lb_algo sh",
             );
         });

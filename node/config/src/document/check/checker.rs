@@ -155,7 +155,8 @@ impl Check {
                         let message = "no TLS server name is sent for a url without a virtualhost";
                         let own = check
                             .by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
-                        let hint = &format!("set virtualhost, or give the name itself: {own}");
+                        let hint =
+                            &format!("set virtualhost, or set the server name directly: {own}");
                         check.at("sni", |check| check.warn(message, hint));
                     }
                 }

@@ -37,8 +37,8 @@ impl Check {
                 SHELL,
             );
         } else if !program.contains('/') && program != "leasehold" {
-            // `leasehold` is exempt: imported BFD scripts call it without a path, since its
-            // location varies.
+            // No warning for `leasehold`: its install location varies, so imported BFD scripts call
+            // it without a path.
             self.warn(
                 format!("{program} has no path, so each director looks it up in PATH"),
                 WHOLE_PATH,

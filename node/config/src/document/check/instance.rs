@@ -32,8 +32,8 @@ impl Check {
             self.at("priority", |check| {
                 check.error(
                     "the priority of an instance must be 1 to 254",
-                    "omit it to make directors without their own priority spares; 255 is only \
-                     allowed as a single director's priority",
+                    "to get spares, omit this setting: a director without a priority is a \
+                     spare; 255 can only be set for a single director",
                 );
             });
         }
@@ -56,7 +56,7 @@ impl Check {
         self.preemption(instance);
         self.adverts(instance, &config.global);
         self.vips(instance);
-        // For a keepalived.conf, the importer gives this warning.
+        // Warn only for TOML. For a keepalived.conf, the importer has its own warning.
         if matches!(self.syntax, Syntax::Toml) && is_idle(config, name, instance) {
             let hint = "add virtual_ipaddress, or a notify_master that moves the address";
             self.warn(format!("{name} has no virtual address"), hint);
@@ -85,7 +85,7 @@ impl Check {
         }
     }
 
-    /// Refuses settings that need neighbours on the instance's interface, if that is `lo`.
+    /// If the instance's interface is `lo`, refuses the settings that need neighbours on the link.
     fn loopback(&mut self, instance: &Instance) {
         if !directors(instance).any(|director| instance.interface_at(director) == LOOPBACK) {
             return;
@@ -267,7 +267,8 @@ impl Check {
         }
     }
 
-    /// Checks the label's length on each director, where the interface may have a longer name.
+    /// Checks the label's length on each director. A label begins with the interface name, which
+    /// may be longer on some directors.
     fn label_on_directors(&mut self, instance: &Instance, vip: &Vip, label: &str) {
         for director in instance.directors.keys() {
             let there = instance.label_of(vip, director).unwrap_or_default();
@@ -283,8 +284,8 @@ impl Check {
     }
 
     /// Refuses duplicate VIPs: an address in two leases would have two holders. A link-local
-    /// address such as `fe80::1` may occur once per link, so those are compared per director and
-    /// interface.
+    /// address such as `fe80::1` may occur once per link, so link-local addresses are compared per
+    /// director and interface.
     pub(super) fn unique_addresses(&mut self, config: &Config) {
         let directors = config.instances.values().flat_map(|instance| instance.directors.keys());
         let directors: BTreeSet<&str> = directors.map(String::as_str).chain([""]).collect();
@@ -318,7 +319,8 @@ impl Check {
     }
 }
 
-/// The directors that have settings of their own, plus an empty name for all other directors.
+/// The names of the directors with their own settings, plus an empty name that represents all other
+/// directors.
 fn directors(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.directors.keys().map(String::as_str).chain([""])
 }

@@ -32,8 +32,8 @@ pub(crate) use service::{is_within_service_limits, service_matches};
 pub const MAX_INSTANCES: usize = 4096;
 /// The capacity of the fence's address map.
 pub const MAX_VIPS: usize = 16384;
-/// The limit on tracked scripts, and separately on tracked processes. Tracked files are limited to
-/// `MAX_DESTINATIONS` instead, since each real server may have its own file.
+/// The limit on tracked scripts. The same limit applies to tracked processes. Tracked files are
+/// limited to `MAX_DESTINATIONS` instead, since each real server may have its own file.
 pub(super) const MAX_TRACKED: usize = 4096;
 /// The limit on unicast peers of one instance.
 pub(super) const MAX_PEERS: usize = 255;
@@ -97,8 +97,8 @@ pub fn validate(config: &Config) -> Vec<Diagnostic> {
     findings(config).into_iter().map(|finding| finding.into_diagnostic(config)).collect()
 }
 
-/// Warns about directors that the configuration names but that are not cluster members. This is not
-/// an error, because they may join later.
+/// Warns if the configuration names a director that is not a cluster member. This is not an error,
+/// because the director may join later.
 #[must_use]
 pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnostic> {
     let in_instances = config.instances.iter().flat_map(|(name, instance)| {
@@ -164,7 +164,8 @@ struct Check {
     findings: Vec<Finding>,
     errors: usize,
     warnings: usize,
-    /// Regular expressions that compiled. Compiling is slow, and many checks share a pattern.
+    /// Caches the regular expressions that are known to be valid. Compiling is slow, and many
+    /// checks share a pattern.
     valid_patterns: BTreeSet<String>,
     path: Path,
 }
@@ -214,8 +215,8 @@ impl Check {
         self.report(Severity::Warning, message.into(), hint);
     }
 
-    /// Whether all counts are within their limits. An error points at the first item of its
-    /// section.
+    /// Whether all counts are within their limits. If a section has too many items, the error
+    /// points at its first item.
     fn limits(&mut self, config: &Config) -> bool {
         let first = |names: Option<&String>| names.cloned().unwrap_or_default();
         let vips: usize = config.instances.values().map(|instance| instance.vips().count()).sum();
@@ -253,8 +254,8 @@ impl Check {
         }
     }
 
-    /// Refuses names that are too long or contain a control character, at most one per section. A
-    /// control character could forge lines in the notify FIFO and in `status`.
+    /// Refuses names that are too long or contain a control character. Reports at most one name per
+    /// section. A control character could forge lines in the notify FIFO and in `status`.
     fn names(&mut self, config: &Config) {
         fn bad<V>(all: &BTreeMap<String, V>) -> Option<&String> {
             all.keys().find(|name| name.len() > MAX_NAME || name.contains(char::is_control))

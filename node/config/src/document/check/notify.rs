@@ -78,8 +78,8 @@ impl Check {
             if let Some(path) = path {
                 self.at(name, |check| {
                     check.absolute(name, path);
-                    // The VRRP and LVS FIFOs may share a path with each other, but not with
-                    // `notify_fifo`, which would then get each line twice.
+                    // The VRRP and LVS FIFOs may share a path. Neither may use the path of
+                    // `notify_fifo`, because that FIFO would get each line twice.
                     if name != "notify_fifo" && Some(path) == alerts.notify_fifo.as_ref() {
                         let message = format!("{path} is already used as notify_fifo");
                         check.error(message, "remove this setting; notify_fifo gets all changes");

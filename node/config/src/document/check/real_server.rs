@@ -142,7 +142,8 @@ impl Check {
             Forward::Dr => "DR",
             Forward::Tun(_) => "TUN",
         };
-        // Port 0 keeps each packet's own port, as a group with several ports needs.
+        // With port 0, each packet keeps its destination port. A group with several ports needs
+        // this.
         let marks = !matches.is_empty() && !has_address(matches);
         if address.port() == 0 && (marks || matches!(server.service, Service::Group(_))) {
             return;
@@ -176,8 +177,8 @@ impl Check {
             self.at("lthreshold", |check| {
                 check.error(
                     format!("lthreshold {lower} is above uthreshold {upper}"),
-                    "lower lthreshold; it is the number of connections below which the real \
-                     server gets new ones again",
+                    "reduce lthreshold; the real server gets new connections again when it has \
+                     fewer than lthreshold",
                 );
             });
         }

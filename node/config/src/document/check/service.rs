@@ -1,5 +1,5 @@
-//! Validates services. Addresses, marks and groups must be unique, and each must belong to an
-//! instance whose holder serves it.
+//! Validates services. Each address, firewall mark and group must be unique, and must belong to an
+//! instance. The holder of that instance serves the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +25,8 @@ type Key = (ServiceMatch, Option<Protocol>);
 
 impl Check {
     pub(super) fn virtual_servers(&mut self, config: &Config) {
-        // Count first, so that the limit on diagnostics can't hide this error.
+        // Check the counts first. Otherwise other errors could reach the limit on diagnostics and
+        // hide this error.
         let mut fit = true;
         self.at("virtual_server", |check| fit = check.count(config));
         self.at("virtual_server_group", |check| {
@@ -303,8 +304,8 @@ impl Check {
             return self.at("instance", |check| {
                 check.error(
                     format!("{address} is a virtual address of instance {owner}"),
-                    "remove the instance setting; the holder of the address serves the virtual \
-                     server",
+                    "remove `instance`; a virtual server is served by the director that holds \
+                     its address",
                 );
             });
         }
@@ -314,7 +315,7 @@ impl Check {
             (Some(name), Some(first)) => check.warn(
                 format!(
                     "{} of any instance: the holder of {name} serves this virtual server, but \
-                     sends no ARP replies for it",
+                     sends no ARP replies for such an address",
                     not_vips_text(*first, unowned.len())
                 ),
                 "add the address to virtual_ipaddress, unless it is routed to the directors",
@@ -328,9 +329,10 @@ impl Check {
                 ),
             ),
             (None, None) if !has_address && !matches.is_empty() => check.error(
-                "the virtual server has only a firewall mark, so it is unclear which instance it \
-                 belongs to",
-                "set instance = \"NAME\"; the holder of that instance then serves it",
+                "it is unclear which instance the virtual server belongs to: it has a firewall \
+                 mark but no address",
+                "set instance = \"NAME\"; the holder of that instance then serves the virtual \
+                 server",
             ),
             (Some(_) | None, None) => {}
         });
@@ -364,8 +366,8 @@ pub(super) fn field(server: &VirtualServer) -> &'static str {
     }
 }
 
-/// The addresses and marks of a virtual server. An invalid group yields none, since it may be too
-/// large to expand.
+/// The addresses and marks of a virtual server. Returns nothing for an invalid group, which may be
+/// too large to expand.
 pub(crate) fn service_matches(config: &Config, server: &VirtualServer) -> Vec<ServiceMatch> {
     let sound = |group: &VirtualServerGroup| {
         group.entries.iter().all(|entry| match entry {

@@ -94,8 +94,8 @@ impl Check {
                 let scheduler = server.lb_algo.name();
                 check.warn(
                     format!(
-                        "{name} is shared, so with lb_algo {scheduler} connections break when a \
-                         director starts or stops serving"
+                        "{name} is shared, so lb_algo {scheduler} would break connections \
+                         whenever a director starts or stops serving"
                     ),
                     "set lb_algo = \"mh\", which picks the same real server on every director",
                 );

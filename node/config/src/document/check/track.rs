@@ -51,8 +51,8 @@ impl Check {
         }
     }
 
-    /// A lease is named after its sync group or ungrouped instance, so these names must not
-    /// collide.
+    /// Refuses a sync group with the same name as an ungrouped instance. Each has a lease that is
+    /// named after it, so the lease names would collide.
     fn lease_name(&mut self, config: &Config, name: &str, grouped: &BTreeSet<&str>) {
         if config.instances.contains_key(name) && !grouped.contains(name) {
             let message =
@@ -158,7 +158,7 @@ impl Check {
         if process.quorum == 0 && process.quorum_max.is_none() {
             self.at("quorum", |check| {
                 check.warn(
-                    "quorum 0 without quorum_max never fails",
+                    "with quorum 0 and no quorum_max, the process never counts as failed",
                     "raise quorum, or set quorum_max to limit the number of processes",
                 );
             });

@@ -38,7 +38,7 @@ pub(crate) struct Codec<V> {
     pub(super) read: Read<V>,
     pub(super) write: Write<V>,
     usage: Usage,
-    /// If set, overrides the default that the field gets from its table's struct.
+    /// If set, replaces the field's default, which otherwise comes from the struct of the table.
     default: Option<V>,
 }
 
@@ -67,8 +67,8 @@ impl<V: Value> Codec<V> {
         )
     }
 
-    /// Makes this codec the short form of a `W`, for [`either`]. The short form is written only if
-    /// it loses no information.
+    /// Turns this codec into the short form of a `W`, for use with [`either`]. The short form is
+    /// written only if it loses no information.
     pub(super) fn short_for<W: Value>(self, expand: fn(V) -> W, shorten: fn(&W) -> V) -> Codec<W> {
         self.map(expand, move |long| (expand(shorten(long)) == *long).then(|| shorten(long)))
     }
@@ -101,15 +101,16 @@ impl<V: Value> Codec<V> {
         Self { write: Box::new(move |value, out, _| write(value, out)), ..self }
     }
 
-    /// Reads an invalid value as `stand_in`, so that its key stays in a table of named values.
+    /// Replaces an invalid value with `stand_in`. In a table of named values, the name then stays
+    /// defined.
     pub(super) fn recovering(self, stand_in: V) -> Self {
         let Self { shape, read, write, .. } = self;
         Self::new(shape, move |at| read(at).or_else(|| Some(stand_in.clone())), write)
     }
 }
 
-/// Options for the value's key in its table. Call these last: a derived codec does not inherit
-/// them.
+/// Options for the key that holds this value. Call these methods last, because a derived codec does
+/// not inherit the options.
 impl<V> Codec<V> {
     /// See [`Presence::Required`].
     pub(super) fn required(mut self) -> Self {
@@ -139,7 +140,7 @@ impl<V> Codec<V> {
         self
     }
 
-    /// For a default that is [`Dependent`] on another setting.
+    /// Overrides the default. Use this when the default is [`Dependent`] on another setting.
     pub(super) fn with_default(mut self, default: V) -> Self {
         self.default = Some(default);
         self

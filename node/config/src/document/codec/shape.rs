@@ -64,17 +64,18 @@ pub(crate) enum Presence {
     Optional,
     /// Optional in a document, but always written, even if it has the default value.
     AlwaysWritten,
-    /// If the setting is missing or invalid, its default is used and the rest is still validated.
+    /// A missing or invalid value is an error. Validation continues with the default in its place.
     Required,
     /// Required, and has no usable default: without this setting the whole table is dropped.
     Essential,
 }
 
-/// The short form with which an editing command sets a whole table in one argument.
+/// A short form, which lets an editing command set a whole table in one argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Short {
     Never,
-    /// The value of this key represents the table, as in the document: `notify=/bin/alert`.
+    /// The argument is the value of this one key: `notify=/bin/alert`. The document has the same
+    /// short form.
     Value(&'static str),
     /// Like `Value`, but the table is kept when its last key is unset.
     ValueOrEmpty(&'static str),
@@ -82,8 +83,8 @@ pub(crate) enum Short {
     Boolean,
     /// `NAT`, `DR`, or `TUN` for an IPIP tunnel.
     Forward,
-    /// The value of this key, which also identifies the table in a list: `check=tcp`. Only commands
-    /// have this form; the document does not.
+    /// The argument is the value of this one key: `check=tcp`. The key also identifies the table in
+    /// a list. Only commands have this form; the document does not.
     Identity(&'static str),
     /// `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0`.
     Vip,
@@ -92,7 +93,7 @@ pub(crate) enum Short {
 }
 
 impl Shape {
-    /// The table in this shape, looking through lists, named values and long forms.
+    /// The table in this shape. The table may be nested in a list, a named value or a long form.
     pub(crate) fn table(&self) -> Option<&Table> {
         match self {
             Self::Table(table) | Self::Variants { merged: table, .. } => Some(table),
@@ -129,7 +130,7 @@ impl Table {
         self.keys.iter().map(|key| key.name).collect()
     }
 
-    /// Adds the keys that only `other` has, keeping the order that they have in `other`.
+    /// Adds the keys of `other` that this table lacks, in the order of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         let mut next = self.keys.len();
         for key in other.keys.iter().rev() {

@@ -56,7 +56,7 @@ impl<T: Value> Settings<T> {
         self
     }
 
-    /// Nothing is read unless `guard` accepts the combination of keys in the table.
+    /// Sets a precondition: the table is read only if `guard` accepts its combination of keys.
     pub(crate) fn guard(self, guard: fn(&At<'_>, &[Key]) -> bool) -> Self {
         Self { guard, ..self }
     }
@@ -216,7 +216,8 @@ impl<T: Value, V: Value> Definition<T, V> for Codec<V> {
 }
 
 /// A key whose codec depends on earlier rows. For example, flag names depend on the scheduler.
-/// Within one table, the function must use [`Codec::with_default`] either always or never.
+/// Within one table, either all codecs that the function returns must use [`Codec::with_default`],
+/// or none.
 pub(crate) struct Dependent<T, V>(pub(crate) fn(&T) -> Codec<V>);
 
 impl<T: Value, V: Value> Definition<T, V> for Dependent<T, V> {

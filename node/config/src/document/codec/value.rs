@@ -105,8 +105,8 @@ pub(crate) fn choice<V: Value>(choices: impl IntoIterator<Item = (&'static str, 
     })
 }
 
-/// A value with a short and a long form. `short` is written if it can express the value. `short`
-/// also reports a TOML type that fits neither form.
+/// A value with a short and a long form. The short form is written if it can express the value. If
+/// the TOML type fits neither form, the `short` codec reports the error.
 pub(crate) fn either<V: Value>(short: Codec<V>, long: Codec<V>) -> Codec<V> {
     let long_type = long.shape.toml_type();
     Codec::new(
@@ -150,7 +150,8 @@ pub(crate) fn sorted<V: Value + Keyed>(item: Codec<V>) -> Codec<Sorted<V>> {
     Codec::new(shape, read, move |items, out, layout| out.list(layout, items, &item.write))
 }
 
-/// A list of strings, sorted and without duplicates. A path refers to an item by its text.
+/// A list of strings, sorted and without duplicates. The path of an error names an item by its
+/// text, not by its index.
 pub(crate) fn set<V: Value + Ord>(item: Codec<V>) -> Codec<Vec<V>> {
     sequence(item, |at, read| {
         let mut items = Vec::new();

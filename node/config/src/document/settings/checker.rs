@@ -78,7 +78,8 @@ fn common(kind: Kind, own: Settings<CheckKind>) -> Settings<Check> {
         retry: number(checks::RETRY).alias("retry"),
         /// The delay between a failed check and its retry.
         delay_before_retry_ms: Dependent(retry_delay),
-        /// How many consecutive successes bring a real server that is down back up.
+        /// How many consecutive successes are needed before a failed real server is marked up
+        /// again.
         rise: number(checks::RISE),
         /// The first check is delayed by a random time up to this value.
         warmup_ms: number(checks::WARMUP_MS).or("0").alias("warmup"),
@@ -146,9 +147,9 @@ fn tls() -> Settings<TlsCheck> {
         /// The server name to send in the TLS handshake, or true to send the URL's virtual host.
         sni: either(sni_switch, sni_name),
         /// Which certificates to accept. `"any"` accepts all, even expired ones. `"system"`
-        /// requires a currently valid certificate for the server name (or else the address), issued
-        /// by an authority that this machine trusts. `"/path.pem"` does the same with the
-        /// authorities in that file.
+        /// requires a currently valid certificate from an authority that this machine trusts. The
+        /// certificate must match the server name, or the address if there is no name.
+        /// `"/path.pem"` does the same with the authorities in that file.
         trust: trust,
     }
 }
@@ -187,8 +188,8 @@ fn pattern() -> Settings<Option<Pattern>> {
         no_match: boolean(),
         /// The match must begin at this byte offset or later.
         min_offset: number(0..=u32::MAX),
-        /// The match must begin before this byte offset, which must exceed `min_offset`; 0 for no
-        /// limit.
+        /// The match must begin before this byte offset; 0 for no limit. A limit must exceed
+        /// `min_offset`.
         max_offset: number(0..=u32::MAX),
     }
     .guard(|at, keys| {
@@ -248,8 +249,8 @@ fn udp() -> Settings<UdpCheck> {
     settings! { UdpCheck::default();
         /// The datagram to send, as two hexadecimal digits per byte; at most 65507 bytes.
         payload: payload.alias("payload"),
-        /// The expected reply, as a table or just the value of `begins`. If this is not set, the
-        /// check passes without a reply, and fails only on an ICMP error.
+        /// The expected reply: a table, or just the value of `begins`. Without this setting the
+        /// check needs no reply, and fails only on an ICMP error.
         reply: reply().optional(),
     }
 }
@@ -298,7 +299,7 @@ fn file() -> Settings<FileCheck> {
         /// The name of a `[file.NAME]`.
         track_file: text().required(),
         /// The number in the file is multiplied by this value and added to the real server's
-        /// weight. With 0, the real server is down unless the number is 0.
+        /// weight. If this value is 0, the real server is up only while the file contains 0.
         weight.weight: number(-MAX_FILE_WEIGHT..=MAX_FILE_WEIGHT).or("the file's"),
         /// Inverts the effect of the weight.
         weight.reverse: boolean().default_means("the file's"),

@@ -1,5 +1,5 @@
-//! Lists settings as text, so that the keepalived.conf import can report which differ between
-//! nodes.
+//! Lists settings as text. The keepalived.conf import compares these lists to find the settings
+//! that differ between nodes.
 
 use std::sync::LazyLock;
 
@@ -15,8 +15,8 @@ use crate::document::write::Entries;
 /// A key and the TOML of its value.
 pub(crate) type Setting = (&'static str, String);
 
-/// Defines functions that list the settings of a table. They skip inner sections, and the `except`
-/// keys, which the import merges by separate rules.
+/// Defines functions that list the settings of a table. The functions skip inner sections. They
+/// also skip the keys in `except`, because the import merges those keys by separate rules.
 macro_rules! compared {
     ($(fn $name:ident($type:ty) = $settings:expr $(, except $except:expr)*;)*) => {$(
         pub(crate) fn $name(value: &$type) -> Vec<Setting> {

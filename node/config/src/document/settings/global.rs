@@ -17,8 +17,8 @@ pub(super) fn global() -> Settings<Global> {
         vrrp_mcast_group4: from_str("an IPv4 address").or("224.0.0.18"),
         /// The multicast group of IPv6 adverts.
         vrrp_mcast_group6: from_str("an IPv6 address").or("ff02::12"),
-        /// The default `version` of instances. IPv6, and a fraction of a second in
-        /// `advert_int_ms`, always use version 3.
+        /// The default `version` of instances. An instance always uses version 3 if it has IPv6
+        /// VIPs or if `advert_int_ms` is not a whole number of seconds.
         vrrp_version: vrrp_version().or("2"),
         /// The default `garp` of instances.
         garp: garp("vrrp_garp").default_means("keepalived's"),

@@ -139,8 +139,7 @@ pub(super) fn garp(prefix: &str) -> Codec<Garp> {
         master_refresh_s: seconds().or("0").alias(keyword("master_refresh")),
         /// How many times each address is announced in a periodic refresh.
         master_refresh_repeat: number(1..=1000).or("1").alias(keyword("master_refresh_repeat")),
-        /// The delay between receiving an advert of lower priority and the second burst of
-        /// announcements.
+        /// How long after an advert of lower priority the second burst of announcements is sent.
         lower_prio_delay_s: seconds().or("`master_delay_s`").alias(keyword("lower_prio_delay")),
         /// How many times each address is announced after an advert of lower priority is received.
         lower_prio_repeat:

@@ -30,9 +30,9 @@ pub(super) fn notify() -> Settings<Notify> {
 
 pub(super) fn alerts() -> Settings<Alerts> {
     settings! { Alerts::default();
-        /// The user that runs scripts that have no user of their own.
+        /// The default user of scripts.
         script_user: text().or("`keepalived_script`, or else nobody").alias("script_user"),
-        /// The group that runs scripts that have no user of their own.
+        /// The default group of scripts. It applies only to scripts without their own `user`.
         script_group: text().or("the user's"),
         /// The path of a FIFO that every state change is written to.
         notify_fifo: text().optional().alias("notify_fifo"),
@@ -43,8 +43,8 @@ pub(super) fn alerts() -> Settings<Alerts> {
         vrrp_notify_fifo: text().optional().alias("vrrp_notify_fifo"),
         /// A program that is started with the path of `vrrp_notify_fifo` as its last argument.
         vrrp_notify_fifo_script: script().optional().alias("vrrp_notify_fifo_script"),
-        /// A FIFO for changes of real servers and quorums only. It may have the same path as
-        /// `vrrp_notify_fifo`, but not as `notify_fifo`.
+        /// A FIFO for changes of real servers and quorums only. Its path may equal
+        /// `vrrp_notify_fifo`, but must differ from `notify_fifo`.
         lvs_notify_fifo: text().optional().alias("lvs_notify_fifo"),
         /// A program that is started with the path of `lvs_notify_fifo` as its last argument.
         lvs_notify_fifo_script: script().optional().alias("lvs_notify_fifo_script"),

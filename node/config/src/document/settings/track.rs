@@ -65,9 +65,9 @@ pub(super) fn process() -> Settings<TrackProcess> {
         quorum: number(QUORUM),
         /// The maximum number of matching processes that counts as healthy.
         quorum_max: number(QUORUM).optional(),
-        /// How long enough processes must be running before the state becomes healthy.
+        /// The state becomes healthy after enough processes have been running for this long.
         fork_delay_ms: number(DELAY_MS),
-        /// How long too few processes must be running before the state becomes failed.
+        /// The state becomes failed after too few processes have been running for this long.
         terminate_delay_ms: number(DELAY_MS),
     }
     .finish(|process, _| canonical::weight(&mut process.weight, 0))

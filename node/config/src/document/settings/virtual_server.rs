@@ -38,8 +38,8 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         virtualhost: text().optional(),
         /// A real server is down until its checks have passed.
         alpha: boolean(),
-        /// Only the director that serves this virtual server runs scripts and notifies FIFOs, mail
-        /// and webhooks. When the director stops serving it, everything that is up is reported as
+        /// Scripts, FIFOs, mail and webhooks are triggered only on the director that serves this
+        /// virtual server. When that director stops serving, it reports everything that was up as
         /// down.
         omega: boolean(),
         /// A failed real server stays in the kernel's table, with weight 0.
@@ -75,8 +75,8 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
 pub(super) fn real_server() -> Settings<RealServer> {
     const INHERITED: &str = "the virtual server's";
     settings! { RealServer::new(UNREAD);
-        /// The address and port. With DR and TUN the port must be the service's port, or 0 for a
-        /// firewall mark or a group.
+        /// The address and port. With DR and TUN the port must equal the service's port. If the
+        /// service is a firewall mark or a group, use port 0 with DR and TUN.
         address: socket().required(),
         /// The real server's relative share of new connections.
         weight: number(0..=65535),
@@ -84,7 +84,7 @@ pub(super) fn real_server() -> Settings<RealServer> {
         lb_kind: forward().or(INHERITED).alias("lvs_method"),
         /// Above this many connections the real server gets no new connections; 0 for no limit.
         uthreshold: number(0..=u32::MAX),
-        /// Below this many connections the real server gets new connections again; 0 for three
+        /// Below this many connections the real server gets new connections again. 0 means three
         /// quarters of `uthreshold`.
         lthreshold: number(0..=u32::MAX),
         /// When the real server fails, it stays in the kernel's table, with weight 0.
@@ -138,7 +138,8 @@ fn service() -> Settings<Service> {
             );
         }
         if keys.service().is_none() {
-            // The placeholder for an invalid service is an address, whichever key was invalid.
+            // An invalid service is replaced by a placeholder address. Mark `address` as unread,
+            // even if another key was the invalid one.
             at.in_place_of("address").mark_unread();
         }
     })
@@ -282,7 +283,7 @@ fn persistence() -> Settings<Option<Persistence>> {
 
 fn damping() -> Codec<Damping> {
     settings! { Damping { flaps: 0, window_ms: 0, hold_ms: 0 };
-        /// The limit on a real server's changes from up to down within `window_ms`.
+        /// The limit on flaps within `window_ms`. A flap is a real server's change from up to down.
         flaps: number(checks::FLAPS).essential(),
         /// The time window in which flaps are counted.
         window_ms: number(checks::WINDOW_MS).essential(),

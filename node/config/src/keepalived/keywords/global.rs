@@ -87,8 +87,8 @@ const SSL: &[Row] = &[
     (
         "ca",
         NotApplicable,
-        "keepalived accepts any certificate even with this setting; to verify certificates, set \
-         tls.trust in TOML",
+        "even with this setting, keepalived accepts any certificate; to verify certificates, \
+         set tls.trust in TOML",
     ),
     ("password certificate key", NotYet, "SSL_GET sends no client certificate"),
 ];
@@ -132,7 +132,11 @@ const IDENTITY_AND_SCRIPTS: &[Row] = &[
         "use ExecStartPre= and ExecStopPost= in the systemd unit",
     ),
     ("script_user", Supported, "a user and a group; see [Scripts](#scripts) for the default"),
-    ("enable_script_security", Supported, "always on; if given, the default user is never root"),
+    (
+        "enable_script_security",
+        Supported,
+        "script security is always on; with this keyword, the default user is never root",
+    ),
     (
         "use_symlink_paths",
         NotApplicable,
@@ -203,8 +207,8 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "vrrp_strict",
         NotApplicable,
-        "unlike in keepalived, packets to the VIP are not dropped, and authentication, \
-         unicast_peer and preempt_delay are not refused",
+        "unlike keepalived, Leasehold accepts packets to the VIP and allows authentication, \
+         unicast_peer and preempt_delay",
     ),
     (
         "vrrp_skip_check_adv_addr",
@@ -240,8 +244,8 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "lvs_flush lvs_flush_on_stop lvs_flush_onstop",
         NotApplicable,
-        "Leasehold never touches services that other programs created, and updates its own \
-         individually",
+        "Leasehold updates its own services one by one, and never touches the services of \
+         other programs",
     ),
 ];
 
@@ -277,7 +281,7 @@ const DAEMON_SETTINGS: &[Row] = &[
         "vrrp_rlimit_rttime checker_rlimit_rttime bfd_rlimit_rttime vrrp_rlimit_rtime \
          checker_rlimit_rtime bfd_rlimit_rtime",
         NotApplicable,
-        "no such limit is set, because killing a busy daemon would take its VIPs down",
+        "Leasehold sets no CPU time limit, because killing a busy daemon would take its VIPs down",
     ),
     (
         "vrrp_netlink_cmd_rcv_bufs vrrp_netlink_cmd_rcv_bufs_force \

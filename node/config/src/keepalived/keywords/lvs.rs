@@ -66,7 +66,7 @@ const VIRTUAL_SERVER: &[Row] = &[
     (
         "sh-port sh-fallback mh-port mh-fallback",
         Supported,
-        "may come before or after lb_algo; keepalived ignores them before it",
+        "may come before or after lb_algo; keepalived ignores a flag that comes before lb_algo",
     ),
     ("flag-1 flag-2 flag-3", Supported, "the meaning depends on the scheduler"),
     (
@@ -95,8 +95,8 @@ const VIRTUAL_SERVER: &[Row] = &[
     (
         "ha_suspend",
         Supported,
-        "checks pause on directors that do not hold the VIP; for a group, on directors that hold \
-         none of its addresses",
+        "checks pause on directors that do not hold the VIP; for a group, they pause if the \
+         director holds none of the group's addresses",
     ),
     (
         "smtp_alert",
@@ -108,7 +108,8 @@ const VIRTUAL_SERVER: &[Row] = &[
     (
         "real_server",
         Supported,
-        "the port defaults to the virtual server's port, and is always that port with DR and TUN",
+        "the port defaults to the virtual server's port; DR and TUN always use the virtual \
+         server's port",
     ),
 ];
 
@@ -138,13 +139,13 @@ const CHECKER: &[Row] = &[
     (
         "retry",
         Supported,
-        "the default is 1, or 3 in DNS_CHECK and 0 in MISC_CHECK; the first check is not retried, \
+        "the default is 1 (3 in DNS_CHECK, 0 in MISC_CHECK); the first check is not retried, \
          as in keepalived",
     ),
     (
         "delay_before_retry",
         Supported,
-        "the default is 1 second, or 3 in HTTP_GET and SSL_GET, and delay_loop in DNS_CHECK",
+        "the default is 1 second (3 seconds in HTTP_GET and SSL_GET, delay_loop in DNS_CHECK)",
     ),
     ("connect_timeout", Supported, "the default is 5 seconds"),
     ("delay_loop", Supported, "the default is 60 seconds"),
@@ -259,7 +260,7 @@ const BFD: &[Row] = &[
     (
         "source_ip",
         Supported,
-        "used only to recognise a director's address; configure it in BIRD or FRR too",
+        "Leasehold uses it only to recognise a director's address; set it in BIRD or FRR too",
     ),
     ("weight", Supported, "-253 to 253 [reverse]"),
     (

@@ -104,8 +104,8 @@ pub(super) fn is_supported(name: &str) -> bool {
     SUPPORTED.contains(name)
 }
 
-/// The TOML key of the setting that `keyword` sets; most have the same name. The import uses the
-/// key to locate validation errors, and the export to name omitted settings.
+/// The TOML key that corresponds to `keyword`; most have the same name. The import uses the key to
+/// locate validation errors. The export uses the key to name omitted settings.
 pub(super) fn toml_key(keyword: &str) -> &str {
     match keyword {
         "vrrp_garp_interval" => "garp_interval_us",
@@ -176,7 +176,8 @@ static SUPPORTED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     served.map(|keyword| keyword.name).collect()
 });
 
-/// A hint for an unknown keyword: a similar keyword in `block`, or the block where `name` is valid.
+/// A hint for the unknown keyword `name`. Suggests a similar keyword of `block`, or names the block
+/// where `name` is valid.
 pub(super) fn suggest(block: Block, name: &str) -> Option<String> {
     // Many keywords of an instance have a global default with the prefix `vrrp_`.
     let twin = name.strip_prefix("vrrp_").map_or_else(|| format!("vrrp_{name}"), str::to_owned);

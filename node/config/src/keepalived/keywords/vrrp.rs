@@ -25,8 +25,7 @@ const INSTANCE: &[Row] = &[
     (
         "state",
         Supported,
-        "only decides whether nopreempt applies (it needs BACKUP) and the default priority (255 \
-         with MASTER)",
+        "has only two effects: nopreempt needs BACKUP, and MASTER makes the default priority 255",
     ),
     ("interface", Supported, "may differ between directors"),
     ("virtual_router_id", Supported, "1 to 255; must be the same on every director"),
@@ -123,7 +122,7 @@ const INSTANCE: &[Row] = &[
     (
         "strict_mode",
         NotApplicable,
-        "unlike in keepalived, packets to the VIP are not dropped, and no setting is refused",
+        "unlike keepalived, Leasehold accepts packets to the VIP and refuses no setting",
     ),
     ("v3_checksum_as_v2", Supported, "applies to VRRPv3 over IPv4"),
     (
@@ -146,7 +145,7 @@ const INSTANCE: &[Row] = &[
     (
         "timer_expired_backup thread_timer_expired",
         NotApplicable,
-        "always on: a director that was stalled for too long finds that its lease has expired",
+        "always on: if a director stalls for too long, its lease expires",
     ),
     (
         "notify_master notify_backup notify_fault notify_stop notify_deleted notify \

@@ -23,8 +23,8 @@ struct Session {
     weight: Option<Statement>,
     for_vrrp: bool,
     for_checkers: bool,
-    /// The values of `reverse` with which the session is tracked. Each value needs its own script:
-    /// see [`command`].
+    /// Whether the session is tracked with `reverse`, without it, or both. Each case needs its own
+    /// script: see [`command`].
     tracked: BTreeSet<bool>,
 }
 
@@ -59,8 +59,9 @@ impl Lower<'_> {
             if sessions.contains_key(&name.text) {
                 self.warn_repeated(&definition, &format!("bfd_instance {}", name.text), "first");
             } else {
-                // The lease makes a session to a director redundant, unless a `BFD_CHECK` uses it
-                // to check a real server.
+                // A BFD session to a director is redundant, because the lease detects the
+                // director's failure. The exception is a session that a `BFD_CHECK` uses for a real
+                // server.
                 let is_needless = |at| directors.contains(&at) && !checked.contains(&name.text);
                 sessions.insert(name.text.clone(), self.session(&definition, name, is_needless));
             }
@@ -109,12 +110,12 @@ impl Lower<'_> {
         if is_needless(neighbour) {
             let message = format!(
                 "bfd_instance {name} is not needed: {neighbour} is a director, and the lease \
-                 already detects when it fails"
+                 already detects a failed director"
             );
             self.report.warn(
                 at,
                 message,
-                "remove it; the track_bfd lines that refer to it are ignored too",
+                "remove the bfd_instance; its track_bfd lines are ignored too",
             );
             return None;
         }
@@ -188,8 +189,8 @@ impl Lower<'_> {
         true
     }
 
-    /// Looks up the session `name`, if `serves` accepts it for this use. Otherwise warns, unless
-    /// the session's definition was already warned about.
+    /// Returns the session `name` if it exists and `serves` accepts it. Otherwise warns, unless the
+    /// session's definition already has a warning.
     fn session_for<'s>(
         &mut self,
         name: &Word,
@@ -211,8 +212,8 @@ impl Lower<'_> {
     }
 }
 
-/// The command that queries a session. A session that the routing daemon does not have yet counts
-/// as healthy. Otherwise an import would take the VIP from every director.
+/// The command that queries a session. The session counts as healthy until it is configured in the
+/// routing daemon. Otherwise an import would make every director give up the VIP.
 fn command(session: &Session, reverse: bool) -> String {
     let missing = if reverse { "down" } else { "up" };
     format!("leasehold bfd {} --missing {missing}", session.neighbour)

@@ -115,8 +115,8 @@ pub(super) fn kind_of(statement: &Statement) -> Option<Kind> {
     CHECKERS.iter().find(|(name, _)| *name == statement.name()).map(|(_, kind)| *kind)
 }
 
-/// Whether `name` is a common check keyword that keepalived ignores in this kind of check, such as
-/// `connect_port` in `PING_CHECK`.
+/// Whether keepalived ignores the keyword `name` in this kind of check, although other kinds use
+/// it. An example is `connect_port` in `PING_CHECK`.
 pub(super) fn is_ignored_in(kind: Kind, name: &str) -> bool {
     let ignored = match kind {
         Kind::File => true,

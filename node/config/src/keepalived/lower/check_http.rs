@@ -182,7 +182,7 @@ impl Lower<'_> {
         };
         if pcre::is_possessive(&regex.value) {
             let message = "a possessive quantifier is treated as an ordinary greedy quantifier";
-            let hint = "check the pattern; it may match text that it does not match in keepalived";
+            let hint = "check the pattern; it may match more text in Leasehold than in keepalived";
             self.report.warn(regex.at, message, hint);
         }
         let least = min_offset.as_ref().map_or(0, |offset| offset.value);

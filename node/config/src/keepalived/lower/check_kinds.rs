@@ -43,14 +43,14 @@ impl Lower<'_> {
                 _ => {}
             }
         }
-        // If there are `host` blocks, keepalived checks the outer block's address only if the outer
-        // block has a connection option of its own.
+        // With `host` blocks, keepalived checks the address of the `SMTP_CHECK` itself only if a
+        // connection option is set outside the `host` blocks.
         if lines.connection.is_given() && !hosts.is_empty() {
             let connect = lines.connection.connect(target);
             hosts.insert(0, SmtpHost { connect, source: lines.connection.source.clone() });
         } else if let Some(timeout) = lines.times.connect_timeout_ms.filter(|_| !hosts.is_empty()) {
-            let message = "only the host blocks are checked; with connect_timeout set here, \
-                           keepalived also checks the real server";
+            let message = "Leasehold checks only the host blocks; keepalived would also check \
+                           the real server, because connect_timeout is set here";
             self.report.warn(
                 timeout.at,
                 message,
@@ -184,7 +184,7 @@ impl Lower<'_> {
         let group = script.group.map(|group| group.trim_start_matches(':').to_owned());
         script.group = group.filter(|group| !group.is_empty());
         // A missing or zero timeout defaults to the virtual server's `delay_loop`, even if the
-        // check has its own.
+        // check has its own `delay_loop`.
         let outer = draft.times.delay_loop_ms.as_ref().map(|every| every.value);
         let outer = outer.unwrap_or_else(checks::default_delay_loop_ms);
         let timeout_ms = timeout_ms.filter(|timeout| *timeout != 0).or(Some(outer));

@@ -41,11 +41,11 @@ pub(crate) struct Router {
 }
 
 /// The settings that are read directly into the model: adverts, routes, tracking and notify
-/// scripts. All but the notify settings are shared by all directors.
+/// scripts. Only the notify settings may differ between directors.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// Fields that [`Router`] stores separately have placeholder values here until the files are
-    /// merged.
+    /// Some fields are stored in [`Router`] instead. Here they hold placeholders until the files
+    /// are merged.
     pub(crate) value: Instance,
     pub(crate) places: Positions,
     pub(crate) xmit_base: Option<Pos>,
@@ -84,7 +84,7 @@ impl Lower<'_> {
         router.broken = self.report.errors > errors;
         vip::warn_if_empty(self, &router, block);
         if router.interface.is_none() && !router.peers.is_empty() {
-            // With unicast, keepalived needs no interface if the VIPs name theirs.
+            // With unicast, keepalived needs no `interface` line if the VIPs have a `dev`.
             let dev = |vip: &At<Vip>| Some(At { value: vip.value.dev.clone()?, at: vip.at });
             router.interface = router.addresses.first().and_then(dev);
         }

@@ -46,8 +46,8 @@ pub(super) use virtual_server::LoweredServer;
 /// The contents of one director's keepalived.conf.
 #[derive(Debug, Default)]
 pub(super) struct NodeFile {
-    /// The position of `global_defs`, or of the first statement; for messages about absent
-    /// settings.
+    /// The position of `global_defs`, or else of the first statement. Messages about absent
+    /// settings point here.
     pub(super) at: Pos,
     /// The VRRP and alert settings of `global_defs`.
     pub(super) global: Global,
@@ -151,7 +151,8 @@ struct Lower<'a> {
     report: &'a mut Report,
     /// The weight in the definition of each tracked script, process and file.
     weights: BTreeMap<(Tracked, String), Weight>,
-    /// The definitions with `reverse` that some `track_*` line overrides with `noreverse`.
+    /// The definitions that have `reverse`, but are tracked with `noreverse` in some `track_*`
+    /// line.
     unreversed: BTreeSet<(Tracked, String)>,
     /// The scripts that are defined below the instance being read.
     scripts_below: BTreeSet<String>,
@@ -195,8 +196,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Reads every top-level `KEYWORD NAME { ... }` with one of `keywords`. `read` gets the name
-    /// and the lines, and returns `None` to have the block ignored.
+    /// Reads every top-level `KEYWORD NAME { ... }` whose keyword is in `keywords`. `read` gets the
+    /// block's name and lines. If `read` returns `None`, the block is ignored.
     fn named<T>(
         &mut self,
         statements: &[Statement],

@@ -92,8 +92,9 @@ impl Lower<'_> {
     }
 
     /// Reads an `smtp_alert*` line of `global_defs`; ignores other lines. `smtp_alert_vrrp` and
-    /// `smtp_alert_checker` override `smtp_alert` in any order (keepalived's
-    /// `vrrp_complete_instance` in `vrrp.c` and `validate_check_config` in `check_data.c`).
+    /// `smtp_alert_checker` override `smtp_alert`, whatever the order of the lines. See
+    /// keepalived's `vrrp_complete_instance` in `vrrp.c` and `validate_check_config` in
+    /// `check_data.c`.
     pub(super) fn smtp_alert_line(&mut self, line: &Statement, file: &mut NodeFile) {
         let name = line.name();
         let (slot, settings): (_, &[&str]) = match name {
@@ -111,9 +112,9 @@ impl Lower<'_> {
         }
     }
 
-    /// Resolves FIFOs that share a path like keepalived's `init_global_data` in `global_data.c`. A
-    /// VRRP or LVS FIFO with the path of `notify_fifo` is dropped. If the VRRP and LVS FIFOs share
-    /// a path, only the VRRP script reads it.
+    /// Handles FIFOs that share a path, in the same way as keepalived (`init_global_data` in
+    /// `global_data.c`). A VRRP or LVS FIFO with the path of `notify_fifo` is dropped. If the VRRP
+    /// and LVS FIFOs share a path, only the VRRP script reads it.
     pub(super) fn resolve_shared_fifos(&mut self, file: &mut NodeFile) {
         let place = |name: &str| file.places.find(name).unwrap_or(file.at);
         let Alerts {

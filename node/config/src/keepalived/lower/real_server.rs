@@ -27,15 +27,15 @@ pub(super) struct LoweredRealServer {
 }
 
 impl LoweredRealServer {
-    /// Whether `alpha` (down until the first success) applies to all its checks. `outer` is the
-    /// virtual server's setting.
+    /// Whether every check of this real server has `alpha` (down until the first success). `outer`
+    /// is the virtual server's `alpha`.
     pub(super) fn is_alpha(&self, outer: bool) -> bool {
         self.alpha.unwrap_or(outer) && self.check_alphas.iter().all(|own| *own != Some(false))
     }
 }
 
 impl Lower<'_> {
-    /// `port` is the service's port, the default for a real server that has none.
+    /// `port` is the service's port. It is used if the `real_server` line has no port.
     pub(super) fn real_server(
         &mut self,
         statement: &Statement,

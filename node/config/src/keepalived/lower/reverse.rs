@@ -1,6 +1,6 @@
 //! Implements `noreverse`, which the model lacks. In the model, `reverse` on a definition applies
-//! to all its trackers. To exempt one tracker, `reverse` is moved from the definition to the other
-//! trackers.
+//! to every tracker, that is, to every reference to the definition. If one tracker has `noreverse`,
+//! `reverse` is removed from the definition and set on each of the other trackers.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,8 @@ pub(super) fn move_to_trackers(unreversed: &BTreeSet<(Tracked, String)>, file: &
         .iter_mut()
         .for_each(|tracked| clear(Tracked::File, &tracked.name, &mut tracked.value.weight));
 
-    // A tracker with its own weight inherited `reverse` when its line was read.
+    // Skip trackers with their own weight: they already inherited `reverse` when their line was
+    // read.
     let inherit = |kind, (name, weight): (&String, &mut Weight)| {
         weight.reverse |= weight.weight.is_none() && moves(kind, name);
     };

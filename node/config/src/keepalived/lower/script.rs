@@ -13,8 +13,8 @@ const QUOTES: &str = "put quotes around a command and its arguments";
 type RunAs = (String, Option<String>);
 
 impl Lower<'_> {
-    /// Reads `COMMAND [USER [GROUP]]`. In `notify /bin/up now`, keepalived takes `now` for a user
-    /// and not for an argument, so that form gets a warning.
+    /// Reads `COMMAND [USER [GROUP]]`. Warns about a line like `notify /bin/up now`, because
+    /// keepalived treats `now` as a user name, not as an argument.
     pub(super) fn notify_script(&mut self, line: &Statement) -> Option<Script> {
         self.no_block(line);
         let first = self.first_argument(line, "give the path of a program")?;
@@ -36,8 +36,9 @@ impl Lower<'_> {
         Some(self.script(command, who, line.keyword.at))
     }
 
-    /// Reads the `script` of a `vrrp_script`. keepalived ignores a user and group after the quoted
-    /// command. Leasehold applies them, because the script would otherwise run as root.
+    /// Reads the `script` of a `vrrp_script`. A user and group may follow the quoted command.
+    /// keepalived ignores them, but Leasehold applies them, because the script would otherwise run
+    /// as root.
     pub(super) fn tracked_command(&mut self, line: &Statement) -> (String, Option<RunAs>) {
         if let [first, user, rest @ ..] = line.arguments.as_slice()
             && has_arguments_inside(first)
@@ -45,7 +46,7 @@ impl Lower<'_> {
         {
             self.no_block(line);
             let message = format!(
-                "{} is treated as the user that runs the script; keepalived ignores it",
+                "Leasehold runs the script as user {}; keepalived would ignore this word",
                 user.text
             );
             let hint = "put the user in a `user` line, and arguments inside the quotes";
@@ -70,8 +71,8 @@ impl Lower<'_> {
             }
             Some(extra) => {
                 let message = format!(
-                    "Leasehold passes these arguments to {command}; keepalived passes them only \
-                     if they are quoted with the command"
+                    "Leasehold passes these arguments to {command}; keepalived would pass them \
+                     only if the whole command line were in quotes"
                 );
                 self.report.warn(extra.at, message, QUOTES);
                 command =

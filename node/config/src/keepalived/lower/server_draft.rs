@@ -107,7 +107,8 @@ impl Lower<'_> {
         }
     }
 
-    /// The kernel serves port 0, which is every port, only with persistence.
+    /// Port 0 means every port. The kernel accepts port 0 only with persistence, so turn
+    /// persistence on.
     pub(super) fn persist_for_every_port(&mut self, draft: &mut ServerDraft, at: Pos) {
         if draft.persistence_timeout.is_none_or(|timeout| timeout.value == 0) {
             let message =
@@ -201,8 +202,9 @@ impl Lower<'_> {
         self.report.warn(at, message, hint);
     }
 
-    /// Applies `ip_family`. A firewall mark without it takes the family of the first real server,
-    /// preferring one without a tunnel, since a tunnel may connect different families.
+    /// Applies `ip_family`. Without `ip_family`, a firewall mark takes the family of the first real
+    /// server. Real servers without a tunnel are preferred, since a tunnel may connect different
+    /// families.
     pub(super) fn family(
         &mut self,
         draft: &ServerDraft,

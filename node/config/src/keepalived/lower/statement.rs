@@ -172,8 +172,8 @@ impl Lower<'_> {
         Some((user.text.clone(), statement.arguments.get(1).map(|group| group.text.clone())))
     }
 
-    /// The lines of a block that keepalived uses. Drops unknown keywords, and repeats of a keyword
-    /// for which keepalived keeps the first line. Warns about repeated keywords.
+    /// Returns the lines of a block that take effect in keepalived. Drops unknown keywords. Warns
+    /// about a repeated keyword, and drops the later lines if keepalived uses the first.
     pub(super) fn effective_lines<'s>(
         &mut self,
         block: Block,
@@ -182,7 +182,7 @@ impl Lower<'_> {
         let mut seen = BTreeSet::new();
         let counts = |statement: &&'s Statement| {
             let name = statement.name();
-            // Unknown keywords are kept in a check, since each kind of check has its own keyword
+            // Inside a health check, keep unknown keywords: each kind of check has its own keyword
             // table.
             if block != Block::Checker && keywords::find(block, name).is_none() {
                 return false;
@@ -204,7 +204,7 @@ impl Lower<'_> {
         lines.iter().filter(counts).collect()
     }
 
-    /// Whether the value is 0, which keepalived replaces with the default of 1; warns if so.
+    /// Whether the value is 0. If so, warns that it is treated as 1, keepalived's default.
     pub(super) fn is_zero_for_one(&mut self, statement: &Statement) -> bool {
         let Some(zero) = statement.arguments.first().filter(|word| word.text == "0") else {
             return false;

@@ -57,7 +57,7 @@ impl Lower<'_> {
 
     /// Warns about tracking weights that Leasehold applies but keepalived ignores. keepalived
     /// ignores the weights of a sync group's members unless the group has
-    /// `sync_group_tracking_weight`. Both apply the group's own weights.
+    /// `sync_group_tracking_weight`. Both programs apply the weights of the group itself.
     pub(super) fn warn_of_group_weights(&mut self, file: &NodeFile) {
         let weighted =
             file.routers.iter().filter(|router| self.is_weighted(&router.settings.value.tracking));
@@ -72,8 +72,8 @@ impl Lower<'_> {
                     "Leasehold applies the tracking weights of the members of {name}, but \
                      keepalived ignores them"
                 );
-                let hint = "add sync_group_tracking_weight to confirm this, or use weight 0 to \
-                            make a failure a fault";
+                let hint = "add sync_group_tracking_weight to confirm the weights, or use weight \
+                            0 so that a failure causes the FAULT state";
                 self.report.warn(*at, message, hint);
             }
         }
@@ -100,8 +100,8 @@ impl Lower<'_> {
         }
     }
 
-    /// Whether a tracked interface, script or file has a weight. keepalived ignores these weights
-    /// in a sync group, but not those of processes.
+    /// Whether a tracked interface, script or file has a weight. In a sync group, keepalived
+    /// ignores these weights. It does apply the weights of tracked processes.
     fn is_weighted(&self, tracking: &Tracking) -> bool {
         let own = |kind: Tracked, name: &str| {
             let defined = self.weights.get(&(kind, name.to_owned()))?;

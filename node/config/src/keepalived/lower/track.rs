@@ -223,8 +223,8 @@ impl Lower<'_> {
         }
         if kind == Tracked::Script && self.scripts_below.contains(&name.text) {
             let message = format!(
-                "{block} is defined after this instance: Leasehold tracks it, but keepalived does \
-                 not"
+                "{block} is defined after this instance: Leasehold tracks the script, but \
+                 keepalived would not"
             );
             self.report.warn(
                 name.at,
@@ -235,8 +235,8 @@ impl Lower<'_> {
         true
     }
 
-    /// Whether the definition of `name` has `reverse` and the tracker's `options` do not have
-    /// `noreverse`. Records in `unreversed` a definition that `noreverse` overrides.
+    /// Whether a tracker inherits `reverse` from the definition of `name`. `noreverse` in the
+    /// tracker's `options` prevents this; the definition is then recorded in `unreversed`.
     pub(super) fn inherits_reverse(&mut self, kind: Tracked, name: &str, options: &[Word]) -> bool {
         let key = (kind, name.to_owned());
         let reversed = self.weights.get(&key).is_some_and(|weight| weight.reverse);

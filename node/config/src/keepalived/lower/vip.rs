@@ -21,8 +21,8 @@ pub(super) fn addresses(lower: &mut Lower<'_>, block: &Statement) -> Vec<At<Vip>
     lines.iter().filter_map(|line| address(lower, line)).collect()
 }
 
-/// Keeps only the first line of a repeated address, as the kernel does when keepalived adds both.
-/// The same link-local address on different links is not a repeat.
+/// Keeps only the first line of a repeated address. keepalived tries to add both, and the kernel
+/// keeps the first. The same link-local address on different links is not a repeat.
 pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
     let (interface, mut seen) = (router.interface_name().to_owned(), BTreeSet::new());
     for list in [&mut router.addresses, &mut router.excluded] {
@@ -38,8 +38,9 @@ pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
     }
 }
 
-/// Refuses an unknown block of addresses in an instance without VIPs. It is probably a misspelt
-/// `virtual_ipaddress`, and applying the file would take the VIPs away.
+/// Reports an error if an instance has no VIPs but has an unknown block that contains addresses.
+/// The block is probably a misspelt `virtual_ipaddress`, and applying the file would remove the
+/// VIPs.
 pub(super) fn refuse_misspelt(lower: &mut Lower<'_>, lines: &[Statement]) {
     for statement in
         lines.iter().filter(|line| keywords::find(Block::Instance, line.name()).is_none())

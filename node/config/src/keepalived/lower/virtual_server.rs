@@ -249,8 +249,9 @@ fn common_port(group: &VirtualServerGroup) -> Option<u16> {
 fn put_reals(reals: Vec<LoweredRealServer>, server: &mut LoweredServer) {
     let value = &mut server.value;
     let (alpha, inhibit) = (value.alpha, value.inhibit_on_failure);
-    // In the model, a flag on the virtual server applies to all real servers without exception. If
-    // one real server turns it off, set it on each of the others instead.
+    // In the model, a real server can't turn off a flag of its virtual server. If a real server
+    // does so in the file, clear the flag on the virtual server and set it on the other real
+    // servers.
     value.alpha = alpha && reals.iter().all(|real| real.is_alpha(alpha));
     value.inhibit_on_failure =
         inhibit && reals.iter().all(|real| real.inhibit_on_failure != Some(false));

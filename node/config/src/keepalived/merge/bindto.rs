@@ -11,8 +11,8 @@ use leasehold_model::{CheckKind, Source, VirtualServer};
 use crate::keepalived::lower::LoweredServer;
 use crate::keepalived::report::Report;
 
-/// Identifies a `bindto` by real server, check index and host. The host is 0 for the check itself,
-/// and n for its nth SMTP `host`.
+/// Identifies a `bindto` by real server, check index and host number. Host 0 is the check itself,
+/// and host n is the check's nth SMTP `host` block.
 type SourceId = (SocketAddr, usize, usize);
 
 /// Each file's version of a virtual server, without the `bindto` settings that differ between

@@ -16,7 +16,7 @@ impl Merge<'_> {
         let Some(node) = member.node else {
             if priority == 255 {
                 let message = "priority 255 is allowed for only one director, but this file \
-                               applies to all: 254 is used";
+                               applies to all directors: 254 is used";
                 self.report.warn(
                     at,
                     message,
@@ -87,8 +87,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Builds one `unicast_peer` list from the peers and source addresses in all files. A single
-    /// file lists only the other directors as peers.
+    /// Builds one `unicast_peer` list from the peers and source addresses in all files. Each file
+    /// lists only the other directors as peers.
     pub(super) fn peers(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         let unicast = members.iter().any(|member| !member.router.peers.is_empty());
         for Member { node, router } in members {
@@ -113,8 +113,8 @@ impl Merge<'_> {
         instance.adverts.unicast_peer.dedup();
     }
 
-    /// Stores the notify settings that are equal in all files on the instance, and the rest per
-    /// director.
+    /// Merges the notify settings. A setting that is equal in all files is stored on the instance.
+    /// Any other setting is stored per director.
     pub(super) fn notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         let notify = |member: &Member<'_>| member.router.settings.value.notify.clone();
         let mut own: Vec<Notify> = members.iter().map(notify).collect();

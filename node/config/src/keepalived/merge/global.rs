@@ -8,7 +8,8 @@ use crate::keepalived::keywords::values::timeouts_text;
 use crate::keepalived::lower::{LoweredSyncDaemon, NodeFile};
 use crate::keepalived::report::At;
 
-/// Global defaults that are not compared here, but in the scripts and instances that use them.
+/// These global defaults are not compared directly. The scripts and instances that use them are
+/// compared instead.
 const DEFAULTS: [&str; 3] = ["script_user", "script_group", "vrrp_version"];
 
 impl Merge<'_> {
@@ -81,7 +82,7 @@ impl Merge<'_> {
         self.config.global.lvs_timeouts = self.optional("lvs_timeouts", all, timeouts_text);
     }
 
-    /// Merges a setting that a file may omit. The files that have it are compared.
+    /// Merges a setting that a file may omit. Only the files that have the setting are compared.
     fn optional<T>(
         &mut self,
         key: &str,

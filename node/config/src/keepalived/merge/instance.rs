@@ -40,8 +40,8 @@ impl Merge<'_> {
             self.instance(name, members);
         }
         if members.keys().any(|name| !self.config.instances.contains_key(*name)) {
-            // These sections are validated against the instances. With an instance missing, that
-            // would give false errors.
+            // Skip the validation of these sections. They refer to instances, so a missing instance
+            // would cause false errors.
             for section in ["sync_group", "script", "process", "file", "virtual_server"] {
                 self.places.put_unread(&[section]);
             }
@@ -61,14 +61,14 @@ impl Merge<'_> {
                 let others = seen.entry((vrid.value, address)).or_default();
                 twin =
                     twin.or_else(|| others.iter().find(|other| other.is_twin_of(member)).copied());
-                // Two entries per node suffice: at least one of them has a different name than any
-                // later member.
+                // Keep at most two instances per node. Their names differ, so a later instance
+                // can't have the same name as both.
                 if others.iter().filter(|other| other.node == member.node).count() < 2 {
                     others.push(*member);
                 }
             }
-            // A node that has both names really has two routers, for example with fe80::1 on two
-            // links.
+            // If one node defines both names, they are two separate routers. For example, the node
+            // may have fe80::1 on two links.
             let has_both = |twin: &Member<'_>| {
                 members[twin.router.name.as_str()].iter().any(|other| other.node == member.node)
             };

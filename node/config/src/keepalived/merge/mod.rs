@@ -28,8 +28,8 @@ type Files<'a> = [(Option<&'a str>, NodeFile)];
 
 const SAME: &str = "make it the same on every node";
 
-/// The TOML keys on which the files must agree. A difference would make nodes miss each other's
-/// adverts, misdirect a node's traffic, or give a node's scripts more privileges.
+/// The TOML keys on which the files must agree. If these differed, nodes could miss each other's
+/// adverts, traffic could be misdirected, or a node's scripts could gain privileges.
 const MUST_AGREE: [&str; 13] = [
     "virtual_router_id",
     "advert_int",
@@ -143,8 +143,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Reports that the TOML setting `key` has the value `mine` in the first file and `theirs` in
-    /// another.
+    /// Reports that the TOML setting `key` differs between two files. `mine` is the value in the
+    /// first file, and `theirs` is the value in the other file.
     fn report_difference(&mut self, key: &str, mine: &str, first: Pos, theirs: &str, other: Pos) {
         let name = keywords::of_toml_key(key);
         if !MUST_AGREE.contains(&key) {
@@ -183,7 +183,8 @@ impl Merge<'_> {
     }
 }
 
-/// Makes a comparison for [`Merge::named`] that reports each of the `settings` that differs.
+/// Returns a `compare` function for [`Merge::named`]. The function reports every difference in
+/// `settings`.
 fn by_settings<T>(
     settings: impl Fn(&T) -> Vec<Setting>,
 ) -> impl Fn(&mut Merge<'_>, &Named<T>, &Named<T>) {

@@ -15,8 +15,8 @@ const DEFAULT_USER: &str = "keepalived_script";
 type RunAs<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Merge<'_> {
-    /// Decides which user runs the scripts that name no user. The files must agree on this user,
-    /// whether they set `script_user` or rely on keepalived's default.
+    /// Decides the default user of scripts. The files must agree on this user, whether they set
+    /// `script_user` or rely on keepalived's default.
     pub(super) fn script_user(&mut self, files: &Files<'_>, machine: &dyn Includes) {
         let default = self.default_user(files, machine);
         let mut all = files.iter().filter_map(|(_, file)| {
@@ -62,7 +62,8 @@ impl Merge<'_> {
         let (user, hint) = if machine.has_user(DEFAULT_USER) {
             (
                 DEFAULT_USER,
-                "create that user on every director; otherwise the scripts are not run there",
+                "create that user on every director; a director without the user does not run \
+                 the scripts",
             )
         } else {
             (

@@ -9,14 +9,14 @@ use crate::document::write::sync_group_settings;
 use crate::keepalived::lower::{LoweredSyncGroup, Named};
 use crate::keepalived::report::Report;
 
-/// The notify scripts that are called the same way for a sync group and for its members. `notify`
-/// is excluded, because its arguments name the group or instance.
+/// The notify scripts that get the same arguments for a sync group as for an instance. `notify` is
+/// excluded, because its arguments name the group or instance.
 const MOVABLE_SCRIPTS: [&str; 4] =
     ["notify_master", "notify_backup", "notify_fault", "notify_stop"];
 
-/// Moves a sync group's notify script that differs between the files to a member instance that has
-/// no such script. An instance can have a different script per director, and members change state
-/// together.
+/// If a sync group's notify script differs between the files, moves the script to a member
+/// instance. The instance must not have such a script yet. This works because an instance can have
+/// a different script per director, and all members change state together.
 pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
     // For each sync group: the index of every file that defines it, and the group's index in that
     // file.
@@ -69,8 +69,9 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
 }
 
 impl Merge<'_> {
-    /// Differing notify scripts are an error. A sync group has only one set of scripts, and running
-    /// another director's script could move an address to that director.
+    /// Reports an error if the notify scripts differ. A sync group has one set of scripts for all
+    /// directors, and a script written for one director could move an address to the wrong
+    /// director.
     pub(super) fn compare_sync_groups(
         &mut self,
         first: &Named<LoweredSyncGroup>,

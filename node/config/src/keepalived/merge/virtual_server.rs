@@ -55,7 +55,9 @@ impl Merge<'_> {
             for node in absent_nodes(files, members.iter().map(|(node, _)| *node)) {
                 let service = &first.value.service;
                 let message = format!("virtual_server {service} is not in the file of {node}");
-                let hint = format!("{node} will also serve it while it holds the VIP");
+                let hint = format!(
+                    "{node} will still serve this virtual server while {node} holds the VIP"
+                );
                 self.report.warn(first.at, message, &hint);
             }
             let index = self.config.virtual_servers.len().to_string();
@@ -75,10 +77,12 @@ impl Merge<'_> {
         }
     }
 
-    /// Chooses the instance whose holder serves a firewall mark, or an address that is not a VIP.
-    /// keepalived.conf can't express this, since every keepalived node serves everything. The order
-    /// of preference: the instance of the server's other addresses, the first instance of the same
-    /// family, the first instance.
+    /// Chooses an instance for a virtual server that has a firewall mark or an address that is not
+    /// a VIP. The holder of that instance serves the virtual server. keepalived.conf has no such
+    /// setting, since every keepalived node serves everything.
+    ///
+    /// Prefers the instance that has the server's other addresses, then the first instance of the
+    /// same family, then the first instance.
     fn choose_instance(&mut self, first: &LoweredServer, server: &mut VirtualServer) {
         if self.config.instances.len() < 2 {
             return;
@@ -102,15 +106,16 @@ impl Merge<'_> {
         let Some(name) = taken.map(str::to_owned) else { return };
         let service = &server.service;
         let message = format!(
-            "it is unclear which instance {service} belongs to: the holder of {name} will serve it"
+            "the instance of {service} is unclear, so {name} is chosen: its holder will serve \
+             this virtual server"
         );
         server.instance = Some(name);
         let hint = "to choose another instance, set instance = \"NAME\" in the TOML document";
         self.report.warn(first.at, message, hint);
     }
 
-    /// Compares two files' versions of a virtual server. Each pair has the original, for positions,
-    /// and its value without the per-node `bindto`.
+    /// Compares two files' versions of a virtual server. Each version is a pair: the original
+    /// server, which supplies the positions, and a copy without the per-node `bindto`.
     fn compare_servers(
         &mut self,
         (first, mine): (&LoweredServer, &VirtualServer),

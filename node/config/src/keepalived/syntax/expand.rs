@@ -14,8 +14,8 @@ const MAX_DEPTH: usize = 32;
 /// The limit on expanded characters, so that a generator can't exhaust memory.
 pub(super) const MAX_CHARS: usize = 6 << 20;
 const MAX_SUBSTITUTIONS: usize = 1000;
-/// The limit on characters processed. It bounds the time spent on input that multiplies without
-/// producing output, such as nested generators of empty lines.
+/// The limit on characters processed. It bounds the time spent on input that expands a lot but
+/// produces no output, such as nested generators of empty lines.
 const MAX_WORK: usize = 128 << 20;
 /// The fixed cost of a line, counted toward `MAX_WORK`.
 const LINE_WORK: usize = 64;
@@ -26,8 +26,8 @@ const MAX_LINE: usize = 1 << 20;
 /// The longest name in `$NAME` or `${NAME}`.
 const MAX_NAME: usize = 255;
 
-/// Expands `source` and the files it includes. `nodes` names all nodes of this import, so that an
-/// `@id` that matches none of them can be reported.
+/// Expands `source` and the files it includes. `nodes` lists all nodes of this import; an `@id`
+/// that matches none of them is reported.
 pub(super) fn expand(
     source: &Source<'_>,
     nodes: &BTreeSet<&str>,

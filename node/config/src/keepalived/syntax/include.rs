@@ -14,13 +14,14 @@ pub struct Included {
 
 /// Reads included files and looks up users for the importer, which does no I/O itself.
 pub trait Includes {
-    /// Returns the matches of `pattern`, a glob without braces relative to the directory of `from`.
+    /// Returns the files that match `pattern`. The pattern is a glob without braces, and is
+    /// relative to the directory of `from`.
     ///
     /// # Errors
     /// If a file can't be read.
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String>;
 
-    /// Whether the machine with these files has a user of this name.
+    /// Whether a user of this name exists on the machine that the files are read from.
     fn has_user(&self, _name: &str) -> bool {
         false
     }
@@ -41,8 +42,8 @@ const MAX_PATTERNS: usize = 1000;
 /// The limit on the total size of the files that one line includes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The include keywords for which a wildcard without a match is an error. keepalived's `includem`
-/// differs: it fails if the directory is missing, but not if the directory has only other files.
+/// With these keywords, a wildcard that matches nothing is an error. keepalived's `includem` is
+/// less strict: it fails only if the directory is missing.
 const STRICT: [&str; 3] = ["includem", "includew", "includea"];
 
 /// Splits an include line into keyword and pattern; `None` for any other line.
@@ -84,7 +85,7 @@ pub(super) fn files(
                     report.warn(
                         at,
                         message,
-                        "check the path; keepalived ignores this without a message",
+                        "check the path; keepalived would silently ignore a path without a match",
                     );
                 } else {
                     report.error(at, message, "correct the path, or remove the line");

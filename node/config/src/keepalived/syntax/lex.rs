@@ -45,7 +45,7 @@ fn report_non_text(ch: Char, report: &mut Report) {
 
 /// A source line.
 pub(super) struct Line {
-    /// The start of the line; an empty line has no character to give a position.
+    /// The position where the line starts. It is stored separately because `chars` may be empty.
     pub(super) at: Pos,
     /// The text before the comment, if there is one.
     pub(super) chars: Vec<Char>,
@@ -65,8 +65,8 @@ impl<'a> Lines<'a> {
         let at = Pos { file, line: 1, column: 1 };
         let unmarked = text.strip_prefix('\u{feff}');
         if unmarked.is_some() {
-            let hint = "save the file without it; keepalived reads the mark as a part of the first \
-                 keyword";
+            let hint = "save the file without the mark; keepalived would read the mark as a part \
+                        of the first keyword";
             report.warn(at, "the file begins with a byte order mark", hint);
         }
         Self { rest: unmarked.unwrap_or(text).split('\n'), at, warned: BTreeSet::new() }
@@ -84,8 +84,8 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Strips the comment like keepalived's `decomment`: `#` or `!` starts one unless it is escaped
-/// with a backslash or inside double quotes. Single quotes do not protect it.
+/// Strips the comment, as keepalived's `decomment` does. `#` or `!` starts a comment, except after
+/// a backslash or inside double quotes. Single quotes make no difference.
 fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Char> {
     let mut kept: Vec<Char> = Vec::new();
     let (mut quoted, mut escaped) = (false, false);
@@ -222,7 +222,8 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
     let escaped = escaped.then(|| written.iter().map(|ch| ch.c).collect());
     let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
     if !quoted && chars[0].c == '\'' {
-        let message = "this ' is read as a part of the word, not as a quote, as in keepalived";
+        let message = "this ' does not start a quote: Leasehold and keepalived both read it as a \
+                       part of the word";
         report.warn(at, message, "to quote the value, write \" instead");
     }
     (Word { text, at, escaped, quoted }, index)

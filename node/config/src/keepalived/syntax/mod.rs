@@ -32,8 +32,8 @@ pub(super) fn statements(
     parse::parse(tokens, report)
 }
 
-/// Whether the text has Jinja or Go template placeholders. Placeholders in comments are ignored,
-/// and so are those in a command's format option, as in `docker inspect -f '{{.State.Running}}'`.
+/// Whether the text has Jinja or Go template placeholders. Ignores comments, and a command's format
+/// option such as `docker inspect -f '{{.State.Running}}'`.
 pub(super) fn is_template(text: &str) -> bool {
     text.lines().any(|line| {
         let Some(start) = line.find("{{").or_else(|| line.find("{%")) else { return false };

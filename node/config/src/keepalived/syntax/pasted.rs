@@ -9,8 +9,9 @@ use crate::text::Lookalike;
 /// Keywords whose argument may contain any characters in keepalived.
 const FREE_TEXT: [&str; 3] = ["auth_pass", "router_id", "regex"];
 
-/// Reports lookalike characters, and replaces typographic quotes that are errors with ASCII quotes.
-/// `warned` has the characters that were already reported for this file.
+/// Reports characters that only look like ASCII. If a typographic quote is reported as an error, it
+/// is also replaced with an ASCII quote. `warned` holds the characters that were already reported
+/// for this file.
 pub(super) fn check_lookalikes(
     mut line: Vec<Char>,
     warned: &mut BTreeSet<char>,

@@ -92,8 +92,8 @@ impl Writer<'_> {
     }
 }
 
-/// The inverse of [`Options::inline`]: `(?i-u)ok` becomes `ok` with `caseless`. Tries the simplest
-/// candidates first, and returns the first whose import gives `regex` again.
+/// The inverse of [`Options::inline`]: `(?i-u)ok` becomes `ok` with `caseless`. Tries candidates
+/// from the simplest up, and returns the first candidate that converts back to `regex`.
 fn to_pcre(regex: &str) -> Option<Pcre> {
     let flags = regex.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
     let known = |flags: &str| flags.chars().all(|c| "imsxU-u".contains(c));

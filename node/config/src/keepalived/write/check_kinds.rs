@@ -56,8 +56,8 @@ impl Writer<'_> {
         self.optional("max_reply_length", (!default).then_some(max_length));
     }
 
-    /// `own` is the check's interval, the default timeout in Leasehold. `every` is the virtual
-    /// server's `delay_loop`, the default timeout in keepalived.
+    /// `own` is the check's interval, which Leasehold uses as the default timeout. `every` is the
+    /// virtual server's `delay_loop`, which keepalived uses as the default timeout.
     pub(super) fn misc(&mut self, misc: &MiscCheck, own: u32, every: u32) {
         let MiscCheck { script, timeout_ms, dynamic } = misc;
         let command = Script { user: None, group: None, ..script.clone() };

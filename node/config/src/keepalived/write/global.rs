@@ -115,8 +115,8 @@ impl Writer<'_> {
         self.flag("no_email_faults", *no_email_faults);
         let mut script_user = script_user.as_deref();
         if script_user.is_none() && self.needs_user {
-            let why = "the user `nobody` is written, because keepalived's default may be root; \
-                       change it to keepalived_script if that user exists";
+            let why = "the user `nobody` is written, because keepalived's default may be root; if \
+                 the user keepalived_script exists, use it instead";
             self.leave_out("script_user", why);
             script_user = Some("nobody");
         }

@@ -117,7 +117,7 @@ impl Writer<'_> {
         let fraction =
             instance.family() == Family::Inet && !instance.advert_int_ms.is_multiple_of(1000);
         let is_v3 = self.config.global.vrrp_version == Some(VrrpVersion::V3);
-        // At its default, version 2, keepalived would round a fractional interval.
+        // keepalived defaults to version 2, which would round a fractional interval.
         let version = version.or((fraction && !is_v3).then_some(VrrpVersion::V3));
         self.optional("version", version.map(VrrpVersion::word));
         let source = instance.directors.get(self.director).and_then(|director| director.src_ip);
@@ -162,19 +162,20 @@ impl Writer<'_> {
         }
         let mut others: Vec<&IpAddr> = all.iter().filter(|peer| Some(**peer) != source).collect();
         if others.is_empty() {
-            // Without any peer keepalived would multicast.
+            // Keep the director's own address: with an empty list, keepalived would use multicast.
             others.extend(all);
         }
         if let Some(source) = source.filter(|source| !all.contains(source)) {
             let why = format!(
-                "the list lacks this director's src_ip {source}, so Leasehold sends it no adverts"
+                "the list lacks this director's src_ip {source}, so Leasehold sends no adverts \
+                 to this director"
             );
             self.leave_out("unicast_peer", why);
         }
         if instance.family() == Family::Inet6 && source.is_none() {
             let director = self.director;
-            let why =
-                "it is not set, so IPv6 adverts are sent from the interface's link-local address";
+            let why = "src_ip is not set, so keepalived will send IPv6 adverts from the \
+                       interface's link-local address";
             self.at_named("director", director, |writer| writer.leave_out("src_ip", why));
         }
         self.list("unicast_peer", &others);
@@ -281,7 +282,7 @@ impl Writer<'_> {
         let mut of_groups =
             groups.filter(|group| group.members.iter().any(|member| member == name));
         if of_groups.any(|group| group.notify.notify_priority_changes == Some(true)) {
-            // Otherwise keepalived would inherit `on` from the sync group.
+            // Write `off` explicitly, or keepalived would inherit `on` from the sync group.
             notify.notify_priority_changes.get_or_insert(false);
         }
         let own = instance.directors.get(self.director).map(|director| &director.notify);

@@ -76,7 +76,8 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
     };
     writer.everything();
     if writer.needs_user && config.global.alerts.script_user.is_none() {
-        // `global_defs` was written before the script that needs its `script_user`.
+        // A script needs `script_user`, but `global_defs` is already written. Write the whole file
+        // again.
         writer =
             Writer { text: String::new(), left_out: Vec::new(), unwritable: Vec::new(), ..writer };
         writer.everything();
@@ -98,7 +99,8 @@ fn has_own_script_without_user(config: &Config) -> bool {
     scripts.any(|script| script.user.is_none())
 }
 
-/// A part of a TOML path: one key, or an array's key and an index, shown as `name` in messages.
+/// One step of a TOML path: a key, or an array's key with an index. Messages show the step as
+/// `name`.
 struct Step {
     keys: Vec<String>,
     name: Option<String>,
@@ -198,8 +200,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes a line without which keepalived would ignore the whole block. Fails the export if
-    /// `original` could not be `quoted` or is too long.
+    /// Writes a mandatory line: without it, keepalived would ignore the whole block. `quoted` is
+    /// the quoted form of `original`. The export fails if `quoted` is `None` or too long.
     fn required(&mut self, word: &str, quoted: Option<String>, original: &str) {
         match quoted.filter(|quoted| self.fits(quoted)) {
             Some(quoted) => self.line(&format!("{word} {quoted}")),

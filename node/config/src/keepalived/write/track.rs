@@ -219,8 +219,8 @@ impl Writer<'_> {
         self.line(&format!("{word} weight {weight}{}", reverse(setting)));
     }
 
-    /// `is_own` returns whether a script is set for this director only. That decides which TOML
-    /// path is reported if the script is omitted.
+    /// `is_own` returns whether a script is set for this director only. If the script is omitted,
+    /// the result selects the TOML path to report.
     pub(super) fn notify(&mut self, notify: &Notify, is_own: impl Fn(&str) -> bool) {
         for (word, script) in notify.scripts() {
             let Some(script) = script else { continue };

@@ -41,8 +41,8 @@ impl Writer<'_> {
         if server.instance.is_some() {
             self.leave_out(
                 "instance",
-                "keepalived serves a virtual server on every node, regardless of which holds the \
-                 VIP",
+                "keepalived serves a virtual server on every node, not only on the holder of \
+                 the VIP",
             );
         }
         if let Service::Fwmark(fwmark) = &server.service {
@@ -176,8 +176,9 @@ impl Writer<'_> {
     }
 }
 
-/// Chooses the virtual server's `delay_loop`. It is the interval of the first `FILE_CHECK`, since a
-/// `FILE_CHECK` can't set its own, or else the interval of the first check.
+/// Chooses the virtual server's `delay_loop`. Uses the interval of the first `FILE_CHECK`, because
+/// that kind of check can't set its own interval. Without a `FILE_CHECK`, uses the interval of the
+/// first check.
 fn delay_loop_ms(server: &VirtualServer) -> u32 {
     let checks = || server.real_servers.iter().flat_map(|real| &real.checks);
     let of_file = checks().find(|check| matches!(check.kind, CheckKind::File(_)));

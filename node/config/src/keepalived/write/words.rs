@@ -55,8 +55,9 @@ pub(super) fn escaped(text: &str) -> Option<String> {
     Some(out)
 }
 
-/// Formats `COMMAND [USER [GROUP]]`. For readability, a command with double quotes goes in single
-/// quotes, unless it has a character that is special to keepalived's preprocessor.
+/// Formats `COMMAND [USER [GROUP]]`. A command that contains double quotes is put in single quotes,
+/// for readability. This is not done if the command has a character that is special to keepalived's
+/// preprocessor.
 pub(super) fn script(script: &Script) -> Option<String> {
     let Script { command, user, group } = script;
     let wanted = words::split(command).ok()?;

@@ -159,7 +159,7 @@ fn assert_round_trip(config: &Config) {
     };
     let mut read = read.unwrap_or_else(|| panic!("{}", shown()));
     if left_out.remove(["global", "alerts", "script_user"].map(String::from).as_slice()) {
-        // The default user must not come back as root.
+        // The export writes `nobody` as the default user, so that scripts do not run as root.
         expected.global.alerts.script_user.get_or_insert("nobody".to_owned());
     }
     for path in &left_out {

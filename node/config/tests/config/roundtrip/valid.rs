@@ -159,7 +159,7 @@ fn weight(draw: &mut Draw, most: u32, otherwise: Option<i16>) -> Weight {
 }
 
 fn track_script(draw: &mut Draw) -> TrackScript {
-    // Only commands that keepalived splits like a shell can be exported as tracked scripts.
+    // A tracked script can be exported only if keepalived splits its command as a shell would.
     let command = draw.pick(&["/bin/true", "/usr/bin/test \"-e\" '/run/a b'", "/bin/true {#}"]);
     let Script { user, group, .. } = script(draw);
     let interval_ms = draw.pick(&[1000, 2000, 500, 4_294_000, 86_400_000]);

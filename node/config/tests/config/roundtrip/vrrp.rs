@@ -58,7 +58,8 @@ fn instance(draw: &mut Draw, config: &Config, number: u8) -> Instance {
     instance.garp = garp(draw);
     instance.tracking = tracking(draw, config);
     instance.dont_track_primary = draw.rarely(4);
-    // This reuses an earlier choice: drawing a new one would change all documents in the test data.
+    // Reuse the random choice for `dont_track_primary`. Drawing another number would change all
+    // documents in the test data.
     instance
         .track_gateway
         .extend(instance.dont_track_primary.then(|| address(family, number, 200, 1)));
@@ -110,8 +111,8 @@ fn adverts(draw: &mut Draw, family: Family, number: u8, instance: &mut Instance)
     };
     let own: Vec<IpAddr> = instance.directors.values().filter_map(|own| own.src_ip).collect();
     let mut unicast_peer = Vec::new();
-    // IPv6 unicast needs the source address of every director, including those the instance does
-    // not name.
+    // IPv6 unicast needs the source address of every director, even of directors that the instance
+    // does not name.
     let all_known = own.len() == DIRECTORS.len();
     if draw.flag() && (family == Family::Inet || all_known) {
         unicast_peer.extend(own.iter().filter(|_| !draw.rarely(4)).copied());
