@@ -166,7 +166,7 @@ fn time_forwarding(bed: Bed, mut fences: Vec<(&'static str, Ebpf)>) {
     });
 }
 
-/// Attaches the programs to both of the director's interfaces, until the result is dropped.
+/// Attaches the programs to both of the director's interfaces. Dropping the result detaches them.
 fn attach(object: &mut Ebpf) -> Vec<impl Sized + use<>> {
     let places = PROGRAMS.into_iter().flat_map(|program| [(program, "eth0"), (program, "eth1")]);
     let link = |((name, side), interface)| {
@@ -177,8 +177,8 @@ fn attach(object: &mut Ebpf) -> Vec<impl Sized + use<>> {
     places.map(link).collect()
 }
 
-/// Measures forwarded packets per second. Call it in the director's namespace, where `eth1` counts
-/// them.
+/// Measures forwarded packets per second. Call it in the director's namespace, because it reads the
+/// packet counter of `eth1`.
 fn forwarding_rate(sender: &UdpSocket, to: IpAddr) -> u128 {
     let forwarded = || -> u128 {
         let table = fs::read_to_string("/proc/thread-self/net/dev").unwrap();

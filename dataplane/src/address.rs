@@ -22,9 +22,9 @@ use crate::netlink::{connect, dump};
 /// The most netlink requests in flight at once.
 const IN_FLIGHT: usize = 128;
 
-/// The longest lifetime of a VIP. An address that is permanent, or has a DHCP lease's longer
-/// lifetime, was not bound by this or an earlier run of the director. So the lifetime marks our
-/// addresses, and this mark survives any crash.
+/// The longest lifetime of a VIP. An address with a longer lifetime, such as a permanent or DHCP
+/// address, was not bound by any run of the director. So the short lifetime marks our addresses,
+/// and this mark survives any crash.
 const OURS_AT_MOST_S: u32 = 60;
 
 /// The addresses of this network namespace.

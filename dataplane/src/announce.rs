@@ -16,7 +16,7 @@ use rtnetlink::Handle;
 
 use crate::{DataplaneError, links, sysctl};
 
-/// How many times to wait for a full device queue before giving up on unsent frames.
+/// How many times to wait for space in a full device queue before giving up on unsent frames.
 const MAX_WAITS: u32 = 20;
 const WAIT: Duration = Duration::from_millis(1);
 /// Frames sent before yielding to other tasks.

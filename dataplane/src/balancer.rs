@@ -36,7 +36,7 @@ pub enum Balancer {
 #[derive(Debug)]
 pub struct DesiredServices<'a> {
     pub table: &'a Table,
-    /// Services that we own, and remove if `table` lacks them.
+    /// The services that we own. An owned service is removed if it is not in `table`.
     pub owned: &'a BTreeSet<Key>,
     pub sync: Option<&'a Sync>,
     /// The sync daemon was removed from the configuration: stop it.
@@ -173,8 +173,9 @@ impl Balancer {
         }
     }
 
-    /// Sends only `ops`, without reading the kernel. Returns false if a request failed, or with
-    /// nftables, which takes only whole tables. The caller must then call [`apply`](Self::apply).
+    /// Sends only `ops`, without reading the kernel. Returns false if a request failed. Always
+    /// returns false with nftables, which takes only whole tables. After false, the caller must
+    /// call [`apply`](Self::apply).
     pub fn amend(&mut self, ops: &[Op]) -> bool {
         match self {
             Self::Ipvs(ipvs) => ipvs.execute(ops).is_ok_and(|failures| failures.is_empty()),

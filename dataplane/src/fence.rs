@@ -156,9 +156,9 @@ impl Fence {
         self.0.transit.end(vips.map(raw_vip))
     }
 
-    /// Marks the fence of a stopped daemon, which stays attached and closed. If another program on
-    /// this machine then binds and announces a transit VIP (see [`raw::Transit`]), the fence
-    /// releases that VIP.
+    /// Marks the fence as belonging to a stopped daemon. The fence stays attached and closed. If
+    /// another program on this machine then binds and announces a transit VIP (see
+    /// [`raw::Transit`]), the fence releases that VIP.
     ///
     /// # Errors
     /// If there is no fence, or the kernel refuses the write.
@@ -166,8 +166,9 @@ impl Fence {
         raw::Transit::adopt(pin_dir)?.set_stopped(true)
     }
 
-    /// Removes the VIPs of the fence in `pin_dir` from the fences that stopped nodes left in this
-    /// network namespace. A stopped fence with no VIPs left is removed.
+    /// Stopped nodes may have left fences in this network namespace. Removes from those fences
+    /// every VIP that the fence in `pin_dir` also has. A stopped fence with no VIPs left is
+    /// removed.
     ///
     /// # Errors
     /// If the kernel refuses.
@@ -186,9 +187,10 @@ impl Fence {
         Ok(())
     }
 
-    /// Other nodes' fences that are attached in this network namespace and contain a VIP for which
-    /// `ours` is true. They matter because a packet must pass every fence. Fences of stopped nodes
-    /// are left out: see [`replace_stopped`](Self::replace_stopped).
+    /// The fences of other nodes that could block our VIPs, since a packet must pass every fence. A
+    /// fence is listed if it is attached in this network namespace and contains a VIP for which
+    /// `ours` is true. Fences of stopped nodes are left out: see
+    /// [`replace_stopped`](Self::replace_stopped).
     ///
     /// # Errors
     /// If the kernel cannot be queried.
@@ -209,8 +211,8 @@ impl Fence {
         Ok(found)
     }
 
-    /// The fences pinned below `parent`, one directory per node, that are attached in this network
-    /// namespace.
+    /// The fences that are pinned below `parent` and attached in this network namespace. `parent`
+    /// has one directory per node.
     ///
     /// # Errors
     /// If the kernel cannot be queried.

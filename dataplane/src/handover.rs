@@ -1,8 +1,8 @@
-//! Sends the connections of the VIPs that a director gives up to the other directors.
+//! When a director gives up VIPs, sends their connections to the other directors.
 //!
-//! The kernel's own sync is not enough for a handover. It sends a connection only from its third
-//! packet on, and in batches that wait for up to three seconds. The next holder would reset the
-//! connections that it has missed.
+//! The kernel's own sync is not enough for a handover. The kernel sends a connection only from the
+//! third packet on, and in batches that wait for up to three seconds. The next holder would reset
+//! every connection that was not synced yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,10 +15,10 @@ use leasehold_model::{BootNanos, Family, Forward, Protocol, SyncDaemon};
 use crate::fence::boot_now;
 use crate::ipvs::{self, Ipvs};
 
-/// The most connections to read. A larger table takes too long, and the VIP is down meanwhile.
+/// The most connections to read. Reading more would take too long, and the VIP is down meanwhile.
 const MAX_CONNECTIONS: u64 = 50_000;
 
-/// The kernel has already synced a connection that began to close this many seconds ago.
+/// This many seconds after a connection begins to close, the kernel has synced it.
 const SYNCED_AFTER_S: u32 = 5;
 
 /// The kernel's timeouts for these states, in seconds.
@@ -40,7 +40,9 @@ pub struct Leaving {
 
 #[derive(Debug, thiserror::Error)]
 pub enum HandoverError {
-    #[error("IPVS has {0} connections, and only {MAX_CONNECTIONS} can be read in time")]
+    #[error(
+        "IPVS has {0} connections, but at most {MAX_CONNECTIONS} can be read during a handover"
+    )]
     TooMany(u64),
     #[error("reading the connection table took too long")]
     Late,
@@ -50,8 +52,8 @@ pub enum HandoverError {
     Io(#[from] io::Error),
 }
 
-/// Sends the connections, and returns their number. Call it after their traffic has stopped. It
-/// gives up at `until`, because it could then overwrite the next holder's newer state.
+/// Sends the connections, and returns their number. Call it after their traffic has stopped.
+/// Sending ends at `until`, because later messages could overwrite the next holder's newer state.
 ///
 /// # Errors
 /// If not all connections were sent.
@@ -111,8 +113,8 @@ impl Selector<'_> {
         if let Kind::Template(_) = connection.kind {
             // The receiver restarts this timeout whenever the client returns.
             connection.expires = service.settings.persistence.as_ref()?.timeout_s;
-            // A template for all ports has port 0, with which the receiver would not find the real
-            // server.
+            // A template for all ports has port 0. The receiver needs the real server's actual port
+            // to find that server.
             connection.real = server.address;
         }
         let mark = match key {
@@ -181,8 +183,8 @@ mod tests {
 
     use super::*;
 
-    /// The entry sent for a `line` of the connection table, by a director that gives up 10.0.0.1
-    /// with these services. Each service forwards to 10.9.0.1:80 by NAT.
+    /// The entry that is sent for `line` of the connection table. The director gives up 10.0.0.1,
+    /// which has `services`. Each service forwards to 10.9.0.1:80 by NAT.
     fn sent(services: &[&str], line: &str) -> Option<Synced> {
         let settings = Settings {
             scheduler: "rr".to_owned(),

@@ -63,7 +63,7 @@ impl HelloSocket {
         Ok(Self { socket, reply_sockets: [None, None], link_addresses: BTreeMap::new() })
     }
 
-    /// Sends a hello on `interface`, described by `link`. Skips non-Ethernet interfaces.
+    /// Sends a hello on `interface`. `link` describes the interface. Skips non-Ethernet interfaces.
     ///
     /// # Errors
     /// If the frame can't be sent. A frame dropped by a full queue counts as ordinary packet loss.
@@ -76,8 +76,9 @@ impl HelloSocket {
         self.send(interface, link, |mac| hello.frame(mac))
     }
 
-    /// Probes `target` on `interface`, described by `link`: by ARP, or by a neighbour solicitation
-    /// from `source`, the interface's link-local address. `receive_replies` returns the replies.
+    /// Probes `target` on `interface`, which `link` describes. IPv4 uses ARP. IPv6 uses a neighbour
+    /// solicitation from `source`, the interface's link-local address. `receive_replies` returns
+    /// the replies.
     ///
     /// # Errors
     /// If the probe can't be sent, or a packet socket can't be opened.

@@ -26,7 +26,7 @@ pub struct Ipvs {
     client: Client,
     /// The last error from setting the timeouts, kept so that it is logged only once.
     timeouts_error: Option<String>,
-    /// Services confirmed gone from the kernel, and not added again since.
+    /// Services that are confirmed to be gone from the kernel, and have not been added again.
     absent: BTreeSet<Key>,
 }
 
@@ -67,8 +67,8 @@ impl Ipvs {
         let ops = diff(desired.table, &before, &none, drains, now, desired.drain_for);
         let mut failures = self.execute(&ops)?;
         if !failures.is_empty() {
-            // A dump is not atomic: during a concurrent change a service may be listed twice or not
-            // at all. Reread and retry, to distinguish that from a real refusal.
+            // A dump is not atomic: during a concurrent change, a service may be listed twice or
+            // not at all. A request may have failed only for that reason, so reread and retry.
             let now_there = self.read(|key| failures.contains_key(key))?;
             let table = desired.table.iter().filter(|(key, _)| failures.contains_key(*key));
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
@@ -186,8 +186,8 @@ impl Ipvs {
         Ok(())
     }
 
-    /// Starts and stops the sync daemons. If `wanted` is `None` and `end` is false, any running
-    /// daemon belongs to another program and is left alone.
+    /// Starts and stops the sync daemons. If `wanted` is `None` and `end` is false, nothing is
+    /// changed, because a running daemon then belongs to another program.
     fn set_sync(&mut self, wanted: Option<&Sync>, end: bool) -> Result<(), Error> {
         if wanted.is_none() && !end {
             return Ok(());
@@ -222,7 +222,7 @@ impl Ipvs {
     }
 }
 
-/// Whether `net.ipv4.vs.backup_only` is on. IPVS then balances nothing while a backup daemon runs.
+/// Whether `net.ipv4.vs.backup_only` is on. If so, IPVS stops balancing while a backup daemon runs.
 fn is_backup_only() -> bool {
     crate::sysctl::IpvsSwitch("backup_only").is_on().unwrap_or(false)
 }

@@ -36,7 +36,7 @@ pub struct Kernel {
     present: BTreeSet<Zoned>,
     /// VIPs that are already configured as the machine's own addresses, and are used as they are.
     served_by_own: BTreeSet<Zoned>,
-    /// VIPs still listed before the machine's own address even after being rebound.
+    /// VIPs that were rebound, but are still listed before the machine's own address.
     still_misordered: BTreeSet<Zoned>,
 }
 
@@ -50,12 +50,13 @@ pub struct Report {
     pub fence: Attached,
 }
 
-/// Rounds after which a remaining difference is an error. Unbinding an address may remove others of
-/// its subnet, which takes a second round to see and a third to confirm.
+/// The number of reconcile rounds after which a remaining difference is an error. Unbinding an
+/// address may remove other addresses of its subnet. The second round detects that, and the third
+/// round confirms the repair.
 const ROUNDS: usize = 3;
 
-/// The time limit for attaching the fence in one reconcile pass. Without it, addresses could expire
-/// while hundreds of interfaces are attached.
+/// The time limit for attaching the fence in one reconcile pass. Without a limit, addresses could
+/// expire while the fence is being attached to hundreds of interfaces.
 const ATTACHING_AT_MOST: Duration = Duration::from_millis(50);
 
 impl Kernel {
@@ -100,8 +101,8 @@ impl Kernel {
         Ok(attached)
     }
 
-    /// Lets this machine forward packets to exactly these VIPs while their fence is closed. VIPs
-    /// that any program had bound at the last reconcile pass are left out.
+    /// Lets this machine forward packets to exactly these VIPs while their fence is closed. A VIP
+    /// is skipped if it was bound at the last reconcile pass, by any program.
     ///
     /// # Errors
     /// If the kernel refuses a write.
@@ -225,8 +226,8 @@ impl Kernel {
         }
     }
 
-    /// The operations that rebind VIPs so that they are listed after the machine's own address.
-    /// Rebinding is tried only once each time VIPs are found before that address.
+    /// The operations that rebind VIPs so that they are listed after the machine's own address. If
+    /// a rebind does not fix the order, it is not repeated.
     fn put_in_order(
         &mut self,
         desired: &[Binding],

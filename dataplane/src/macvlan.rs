@@ -16,7 +16,7 @@ use rtnetlink::{Handle, LinkMacVlan, LinkUnspec};
 use crate::route::PROTOCOL;
 use crate::{DataplaneError, links};
 
-/// Our `IFLA_GROUP`. The kernel does not interpret the group, and sets it as the link is created.
+/// Our `IFLA_GROUP`. The kernel sets the group when it creates the link, and never interprets it.
 const GROUP: u32 = PROTOCOL as u32;
 
 /// Sysctls of the macvlan, as keepalived sets them. Client packets arrive on the macvlan while
@@ -27,7 +27,7 @@ const OWN: [(&str, &str); 4] = [
     ("accept_local", "1"),
     ("promote_secondaries", "1"),
 ];
-/// Sysctls of the parent, which would otherwise use its own MAC in ARP for the VIPs.
+/// Sysctls of the parent. Without them, the parent would use its own MAC in ARP for the VIPs.
 const PARENT: [(&str, &str); 3] = [("arp_ignore", "1"), ("arp_announce", "2"), ("arp_filter", "1")];
 /// IPv6 sysctls of the macvlan: no automatically configured addresses.
 const OWN_V6: [(&str, &str); 3] = [("addr_gen_mode", "1"), ("accept_ra", "0"), ("autoconf", "0")];
@@ -138,12 +138,13 @@ impl Macvlans {
     }
 }
 
-/// Sets the sysctls that the macvlan needs, on it and on its parent.
+/// Sets the sysctls that the macvlan needs, both on the macvlan and on its parent.
 fn set_sysctls(macvlan: &Macvlan) -> io::Result<()> {
     for (setting, value) in OWN {
         write("ipv4", &macvlan.name, setting, value)?;
     }
-    // The kernel uses the maximum of this and `all`; 2 (loose) overrides 1 (strict).
+    // The kernel uses the higher of this interface's `rp_filter` and that of `all`. So 2 (loose)
+    // overrides 1 (strict).
     let all = std::fs::read_to_string(setting("ipv4", "all", "rp_filter"))?;
     write("ipv4", &macvlan.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
     for (name, value) in PARENT {

@@ -37,7 +37,8 @@ pub(crate) fn connect(strict: bool) -> Result<Handle, DataplaneError> {
 /// Dumps `request` and collects what `pick` returns. `handle` must come from [`connect`].
 ///
 /// The kernel sends a long dump in parts. If the data changes between two parts, entries may be
-/// missing or duplicated. The kernel then flags the dump as interrupted, and it is repeated.
+/// missing or duplicated. The kernel then flags the dump as interrupted, and this function repeats
+/// the dump.
 pub(crate) async fn dump<T>(
     handle: &Handle,
     request: RouteNetlinkMessage,

@@ -32,7 +32,7 @@ pub enum NftError {
 /// How long to wait before retrying a refused service.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// The most `nft` runs spent finding refused services: enough to find about three among a thousand.
+/// The most `nft` runs used to find refused services. This finds about three among a thousand.
 const TRIES: usize = 40;
 
 /// The nftables backend of this network namespace.

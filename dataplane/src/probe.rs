@@ -24,9 +24,10 @@ const FRAME: usize = 2048;
 /// The MAC addresses that replied for each address.
 pub type Answers = BTreeMap<IpAddr, BTreeSet<Mac>>;
 
-/// Sends ARP probes (RFC 5227, 2.1.1), which update no ARP cache, or neighbour solicitations from
-/// the interface's link-local address, and collects other machines' replies. Blocks for all of
-/// `within`. A non-Ethernet interface yields no replies.
+/// Probes the addresses, and collects other machines' replies. IPv4 uses ARP probes (RFC 5227,
+/// 2.1.1), which update no ARP cache. IPv6 uses neighbour solicitations from the interface's
+/// link-local address. The call blocks for all of `within`. A non-Ethernet interface yields no
+/// replies.
 ///
 /// # Errors
 /// If frames cannot be sent or received on the interface.

@@ -16,8 +16,8 @@ use leasehold_dataplane_core::realserver::{
     restore_command, suffices, without_state,
 };
 
-/// The command timeout. It is generous, because only an operator waits, and a pause of the machine
-/// should not cause a failure.
+/// The command timeout. It is generous, so that a pause of the machine causes no failure. The wait
+/// delays only the operator.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -112,8 +112,9 @@ impl RealServers {
         Ok(commands)
     }
 
-    /// Undoes the changes for `vip` that no other VIP needs. Returns the commands that were run,
-    /// and a note for each setting that was left alone because another program changed it.
+    /// Undoes the changes for `vip` that no other VIP needs, and returns the commands that were
+    /// run. If another program has changed a setting, the setting is left alone and a note is
+    /// returned instead.
     ///
     /// # Errors
     /// If a change cannot be undone. The next call continues with that change.
@@ -193,7 +194,7 @@ fn lasting_routes(like: IpAddr) -> Result<Vec<String>> {
     Ok(default_routes(like)?.lines().map(without_state).collect())
 }
 
-/// The current state of what `change` affects, to restore later. `None` if no change is needed.
+/// Reads the state that `change` would overwrite, to restore later. `None` if no change is needed.
 fn observe(change: &SystemChange) -> Result<Option<String>> {
     Ok(match change {
         SystemChange::Module { interface, .. } => (!has_link(interface)?).then(String::new),
@@ -219,7 +220,7 @@ fn is_up(interface: &str) -> Result<bool> {
     Ok(flags.split(',').any(|flag| flag == "UP"))
 }
 
-/// A sysctl's effective value: for `rp_filter`, the maximum of the interface's and `all`'s.
+/// A sysctl's effective value. For `rp_filter`, the higher of the interface's value and `all` wins.
 fn effective(name: &str, is: &str) -> String {
     if !name.ends_with(".rp_filter") {
         return is.to_owned();

@@ -1,8 +1,8 @@
 //! `net.ipv4.vs.expire_quiescent_template`: whether persistent clients are moved off a real server
 //! of weight 0.
 //!
-//! The sysctl applies to all services of the network namespace. If we change it, the
-//! [`ServiceRecord`] notes that, so that it is restored even if the daemon dies.
+//! The sysctl applies to all services of the network namespace. The [`ServiceRecord`] notes any
+//! change that we make, so that the sysctl is restored even if the daemon dies.
 
 use std::io;
 
@@ -13,9 +13,9 @@ use crate::sysctl::IpvsSwitch;
 
 const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
 
-/// Sets the sysctl as the services of `table` need, unless that affects another program. `others`
-/// is true if another program has persistent services. Returns a warning if the sysctl could not be
-/// set.
+/// Sets the sysctl to the value that the services of `table` need, unless the change would affect
+/// another program. `others` is true if another program has persistent services. Returns a warning
+/// if the sysctl could not be set.
 pub fn reconcile(table: &Table, others: bool, record: &mut ServiceRecord) -> Option<String> {
     // Without IPVS the sysctl does not exist.
     let is_on = SETTING.is_on().ok()?;
@@ -39,7 +39,7 @@ pub fn reconcile(table: &Table, others: bool, record: &mut ServiceRecord) -> Opt
     };
     let why = done.err()?;
     Some(format!(
-        "{SETTING} was not changed: {why}; while it is 0, persistent clients keep using drained \
-         real servers; set it to 1 if that suits all services on this machine"
+        "{SETTING} was not changed: {why}; while this sysctl is 0, persistent clients keep \
+         using drained real servers; set it to 1 if that suits all services on this machine"
     ))
 }

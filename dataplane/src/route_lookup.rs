@@ -1,5 +1,5 @@
-//! Looks up the route that replies to clients would take. The kernel does the lookup, so all its
-//! rules and tables apply.
+//! Looks up the route for replies to clients. The kernel does the lookup, so all routing rules and
+//! tables apply.
 
 use std::net::IpAddr;
 

@@ -1,7 +1,7 @@
 //! Records which kernel services are ours, before they are created.
 //!
-//! The kernel stores no owner with a service. The next daemon and the guard use this record to find
-//! services that a dead daemon left behind and that are missing from the configuration.
+//! The kernel stores no owner with a service. A dead daemon may leave services behind that are not
+//! in the configuration. The next daemon and the guard use this record to find those services.
 //!
 //! There is no fsync: a daemon crash loses no completed write, and a machine crash also clears the
 //! kernel's services. If a write fails, the state stays in memory and the write is retried.
@@ -35,7 +35,7 @@ const NAMESPACE: &str = "/proc/self/ns/net";
 /// The line that records that we started the sync daemon.
 const SYNC: &str = "sync daemon";
 
-/// The line that records a sysctl changed for our services: see [`crate::returning`].
+/// The line that records that we changed `expire_quiescent_template`: see [`crate::returning`].
 const EXPIRE_TEMPLATES: &str = "expire_quiescent_template";
 
 /// The line that records the sysctl of [`crate::sloppy`].

@@ -1,8 +1,8 @@
 //! `net.ipv4.vs.sloppy_tcp`: IPVS schedules a TCP connection whose beginning it has not seen.
 //!
 //! A shared VIP needs this sysctl, since a router may send an open connection to another director.
-//! The sysctl affects the whole network namespace, so the [`ServiceRecord`] notes that it must be
-//! switched off again.
+//! The sysctl affects the whole network namespace, so the [`ServiceRecord`] notes that the sysctl
+//! must be switched off again.
 
 use std::io;
 
@@ -22,7 +22,10 @@ pub fn switch_on(record: &mut ServiceRecord) -> io::Result<()> {
     let noted = record.note_sloppy(true);
     // A full disk must not break connections: the record stays in memory, and is written later.
     if let Err(error) = noted {
-        tracing::warn!(%error, "cannot record setting sloppy_tcp, so a crash would leave it on");
+        tracing::warn!(
+            %error,
+            "cannot record that sloppy_tcp was switched on; it would stay on after a crash"
+        );
     }
     SETTING.set(true)
 }

@@ -12,7 +12,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
-/// The source table, written by the thread that binds VIPs and read on connect. Clones share it.
+/// The source table. The thread that binds VIPs writes it, and each connect reads it. All clones
+/// share one table.
 #[derive(Clone, Debug, Default)]
 pub struct Sources(watch::Sender<Arc<SourceTable>>);
 
@@ -43,8 +44,9 @@ impl Sources {
         TcpSocket::from_std_stream(socket.into()).connect(to).await
     }
 
-    /// A socket for checking `to`, bound as `source` specifies. Its source address is a VIP only if
-    /// `bindto` names that VIP, or if the machine has no other address on that network.
+    /// Opens a socket for checking `to`, and binds it as `source` specifies. The source address is
+    /// a VIP in only two cases: `bindto` names that VIP, or the machine has no other address on
+    /// that network.
     pub(crate) fn open(
         &self,
         source: &Source,

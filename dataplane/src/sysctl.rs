@@ -1,5 +1,6 @@
-//! Reads and checks the sysctls that VIPs and real servers depend on. It also sets two sysctls
-//! without which a VIP would do harm: `promote_secondaries`, and `arp_ignore` for shared VIPs.
+//! Reads and checks the sysctls that VIPs and real servers depend on. This module also sets two
+//! sysctls that keep a VIP from doing harm: `promote_secondaries`, and for shared VIPs
+//! `arp_ignore`.
 
 use std::path::PathBuf;
 use std::{fmt, fs, io};
@@ -59,7 +60,8 @@ const RULES: [Rule; 3] = [
     Rule {
         name: "arp_announce",
         good: &["1", "2"],
-        why: "otherwise ARP requests can use a VIP as their source, and the VIP may move",
+        why: "otherwise ARP requests can use a VIP as their source, although the VIP may move \
+             to another director",
     },
 ];
 
@@ -69,8 +71,8 @@ pub fn check(interface: &str) -> Vec<Finding> {
     RULES.iter().filter_map(|rule| rule.check(interface)).collect()
 }
 
-/// Ensures that removing an IPv4 address from `interface` keeps the others of its subnet. Returns
-/// false if the sysctl can't be set.
+/// Ensures that removing an IPv4 address from `interface` keeps the subnet's other addresses.
+/// Returns false if the sysctl can't be set.
 pub fn promote_secondaries(interface: &str) -> bool {
     const NAME: &str = "promote_secondaries";
     let is_set = |of: &str| read(of, NAME).is_some_and(|is| is != "0");

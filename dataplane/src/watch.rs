@@ -60,7 +60,8 @@ impl Watch {
     pub fn open() -> Result<Self, DataplaneError> {
         let open = || {
             let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
-            // Each address renewal is an event too. If this fails, the buffer overflows sooner.
+            // Each address renewal is an event too, so enlarge the buffer. A failure here only
+            // makes overflows more likely.
             let _ = setsockopt(&socket.socket_ref().as_fd(), sockopt::RcvBufForce, &BUFFER);
             socket.socket_mut().bind(&SocketAddr::new(0, GROUPS))?;
             Ok(socket)

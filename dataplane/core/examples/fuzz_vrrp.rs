@@ -78,7 +78,7 @@ fn kept(directory: &Path) -> Vec<Vec<u8>> {
     paths.iter().filter_map(|path| fs::read(path).ok()).collect()
 }
 
-/// Saves `input`, named after the outcome that got furthest through the checks.
+/// Saves `input` to a file. The file is named after the outcome that passed the most checks.
 fn keep(
     directory: &Path,
     outcomes: &BTreeSet<Option<Reason>>,

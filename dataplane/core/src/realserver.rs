@@ -105,8 +105,8 @@ fn sysctl(interface: &str, name: &str, value: &str) -> SystemChange {
     SystemChange::Sysctl { name, value: value.to_owned() }
 }
 
-/// Whether the effective value `is` of a sysctl works as well as `wanted`. For `rp_filter`, the
-/// effective value is the maximum of the interface's and of `all`.
+/// Whether a sysctl's effective value, given in `is`, works as well as `wanted`. For `rp_filter`,
+/// the effective value is the higher of the interface's value and the value of `all`.
 #[must_use]
 pub fn suffices(name: &str, wanted: &str, is: &str) -> bool {
     let as_good: &[&str] = match name.rsplit('.').next() {
@@ -125,8 +125,8 @@ pub fn without_state(route: &str) -> String {
     route.split_whitespace().filter(lasting).collect::<Vec<_>>().join(" ")
 }
 
-/// Whether `ip route append` can recreate this route from its `ip route show` line. It cannot for a
-/// multipath route, or one with attributes that another program manages.
+/// Whether `ip route append` can recreate this route from its `ip route show` line. False for a
+/// multipath route, and for a route with attributes that another program manages.
 #[must_use]
 pub fn is_replayable(route: &str) -> bool {
     const WITH_VALUE: [&str; 14] = [
@@ -161,8 +161,9 @@ pub fn leads_to(route: &str, gateway: IpAddr) -> bool {
 }
 
 impl ChangeRecord {
-    /// Records the state before `change` is applied, and returns true if the record changed. A
-    /// newer state replaces the recorded state, since another program has changed it meanwhile.
+    /// Records the state before `change` is applied, and returns true if the record changed. If
+    /// `change` is already recorded with a different state, another program has changed the setting
+    /// meanwhile, so the newer state is recorded instead.
     pub fn note(&mut self, change: &SystemChange, before: &str) -> bool {
         let Some(done) = self.done.iter_mut().find(|done| done.thing == *change) else {
             self.done.push(AppliedChange { thing: change.clone(), before: before.to_owned() });
@@ -172,8 +173,9 @@ impl ChangeRecord {
             SystemChange::Gateway(gateway) => {
                 let mut routes: Vec<&str> = before.lines().collect();
                 let is_ours = |route: &&str| leads_to(route, *gateway);
-                // The change is half applied, or another route was added. The routes that our route
-                // replaced are missing from `before`, so keep them in the record.
+                // The change is half applied, or another route was added. `before` lacks the
+                // original routes, because our route replaced them. Keep the original routes in the
+                // record.
                 if routes.is_empty() || routes.iter().any(is_ours) {
                     routes.retain(|route| !is_ours(route));
                     let new = routes
@@ -194,8 +196,9 @@ impl ChangeRecord {
         is_new
     }
 
-    /// Finds a conflicting gateway of the same family: one that another VIP uses, or that could not
-    /// be removed yet. Returns the VIP to take down first, and the conflicting gateway.
+    /// Finds a gateway of the same family that conflicts with `gateway`. Either another VIP uses
+    /// the conflicting gateway, or its removal has failed so far. Returns the VIP to take down
+    /// first, and the conflicting gateway.
     #[must_use]
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
         let used = self.vips.iter().filter_map(|(vip, setup)| Some((*vip, setup.gateway?)));

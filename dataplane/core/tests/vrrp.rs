@@ -33,7 +33,7 @@ fn fuzzed_packets_reach_every_drop_reason() {
     assert_eq!(met, every_outcome());
 }
 
-/// Each corpus file is named after an outcome that it produced when the fuzzer found it.
+/// Each corpus file is named after one of the outcomes that the fuzzer saw for that file.
 #[test]
 fn the_corpus_has_the_outcomes_of_its_names() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus/vrrp");

@@ -1,8 +1,9 @@
 //! Attaches the programs to interfaces: by tcx if the kernel has it, else by clsact filters.
 //!
-//! Both outlive the process: a tcx link because it is pinned, a filter because the qdisc holds it.
-//! A new program is always attached before the old one is detached. Two fences over the same maps
-//! drop the same packets as one, so the interface is never unfenced.
+//! Both kinds of attachment outlive the process: a tcx link is pinned, and a filter is held by the
+//! qdisc. A new program is always attached before the old program is detached, so the interface is
+//! never unfenced. The overlap is harmless, because both programs use the same maps and drop the
+//! same packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -75,14 +76,14 @@ impl Programs {
         Inspection::new(self.deadlines)
     }
 
-    /// The position of this version of the fence among the programs on one side of `interface`.
+    /// Finds the position of this version's program among the programs on one side of `interface`.
     pub(crate) fn position(
         &self,
         inspection: &mut Inspection,
         interface: &Interface,
         side: Side,
     ) -> Result<Position, FenceError> {
-        // An unpinned link ends with the process that holds it.
+        // An unpinned link would vanish when its process exits, so it counts as absent.
         if self.hook == Hook::Tcx && !self.pin(interface, side).exists() {
             return Ok(Position::Absent);
         }
@@ -90,7 +91,7 @@ impl Programs {
         Ok(position(&attached, self.tags[side.program(interface)]))
     }
 
-    /// Attaches the fence before all other programs, and then detaches its previous attachment.
+    /// Attaches the fence before all other programs, and then removes the fence's old attachment.
     pub(crate) fn attach_first(
         &mut self,
         inspection: &mut Inspection,
@@ -146,8 +147,8 @@ impl Programs {
         let link = FdLink::try_from(link).map_err(|error| failed(error.into()))?;
 
         // Pin under a temporary name and then rename, so that the old link is detached only when
-        // the new link replaces it. The old link may run later in the order, or belong to an older
-        // version or a deleted interface.
+        // the new link replaces it. An old link may exist if it ran behind another program, or if
+        // it belongs to an older version or a deleted interface.
         let moved = fs::create_dir_all(&self.links)
             .and_then(|()| pins::gone(fs::remove_file(&next)))
             .and_then(|()| link.pin(&next).map_err(pin_error))
@@ -206,7 +207,7 @@ impl Programs {
     }
 }
 
-/// Detaches the programs that use the maps in one layout's directory, in this network namespace.
+/// Detaches the programs that use the maps in `directory`. Affects only this network namespace.
 pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     pins::remove(&directory.join(LINKS))?;
     // Without the deadlines map, no filter can be identified as ours.
@@ -220,8 +221,8 @@ pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     Ok(())
 }
 
-/// Whether a program that uses the maps in one layout's directory is attached to an interface of
-/// this network namespace.
+/// Whether any interface of this network namespace has a program that uses the maps in `directory`,
+/// the directory of one layout.
 pub(crate) fn is_attached(directory: &Path) -> Result<bool, FenceError> {
     let Ok(deadlines) = maps::id(&directory.join(DEADLINES)) else { return Ok(false) };
     let mut inspection = Inspection::new(deadlines);

@@ -23,9 +23,9 @@ pub enum FenceError {
     NotMounted { path: PathBuf },
 
     #[error(
-        "/sys/fs/bpf was mounted in this container or mount namespace, so killing the container \
-         would remove the fence, and two directors could serve the same VIP; mount the host's \
-         /sys/fs/bpf with `-v /sys/fs/bpf:/sys/fs/bpf` or a hostPath volume"
+        "/sys/fs/bpf was mounted in this container or mount namespace, so killing the \
+         container would remove the fence; two directors could then serve the same VIP; mount \
+         the host's /sys/fs/bpf with `-v /sys/fs/bpf:/sys/fs/bpf` or a hostPath volume"
     )]
     PrivateMount,
 

@@ -51,9 +51,9 @@ pub struct Fence {
 impl Fence {
     /// Adopts the fence pinned in `pin_dir`, or loads one and pins it there.
     ///
-    /// Deadlines that an earlier process wrote are kept. Another version's fence with different
-    /// maps is closed now, and [`attach_all`](Self::attach_all) removes it once this fence has
-    /// VIPs. No other handle may change the VIPs during this call.
+    /// Deadlines that an earlier process wrote are kept. If another version left a fence with
+    /// different maps, that old fence is closed now. [`attach_all`](Self::attach_all) removes the
+    /// old fence once the new fence has VIPs. No other handle may change the VIPs during this call.
     ///
     /// A link-local address such as `fe80::1` may exist on several links. `zone_of` maps an
     /// interface name to the zone number of such a [`Vip`](crate::Vip) on that interface.
@@ -178,8 +178,8 @@ impl Fence {
         Ok(unguarded)
     }
 
-    /// Removes the fences of other layouts once this fence has its VIPs, which makes them
-    /// redundant.
+    /// Removes the fences of other layouts. They are redundant as soon as this fence has its VIPs,
+    /// and are kept until then.
     fn remove_predecessors(&mut self) -> Result<(), FenceError> {
         while let Some(other) = self.predecessors.last().filter(|_| self.gate.has_vips()) {
             attach::detach_layout(other)?;
@@ -189,8 +189,8 @@ impl Fence {
         Ok(())
     }
 
-    /// The other fences attached in this network namespace whose owners are running or were killed.
-    /// Searches the sibling directories of `pin_dir`.
+    /// The other fences that are attached in this network namespace, except fences whose owners
+    /// stopped cleanly. Searches the sibling directories of `pin_dir`.
     ///
     /// # Errors
     /// If the kernel cannot be queried.
@@ -206,7 +206,7 @@ impl Fence {
         attached_here(siblings(pin_dir, true)?)
     }
 
-    /// The fences pinned in directories below `parent` that are attached in this network namespace.
+    /// The fences that are pinned below `parent` and attached in this network namespace.
     ///
     /// # Errors
     /// If the kernel cannot be queried.
@@ -226,8 +226,8 @@ impl Fence {
     }
 }
 
-/// Calls `visit` for both sides of all interfaces, even after a failure. Ignores failures at
-/// interfaces that were deleted or renamed meanwhile: their link event will follow.
+/// Calls `visit` for both sides of all interfaces, even after a failure. A failure is ignored if
+/// the interface was deleted or renamed meanwhile, because a link event will follow.
 fn each_side(
     all: &[Interface],
     mut visit: impl FnMut(&Interface, Side) -> Result<(), FenceError>,

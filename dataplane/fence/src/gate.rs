@@ -1,8 +1,8 @@
 //! Access to the maps of a loaded fence: opening and closing slots, and reading drop counters.
 //!
-//! A gate loads and attaches nothing. So the guard can close a fence whose owner is dead, and the
-//! thread that owns the leases can write deadlines while another manages interfaces. Each opens its
-//! own gate: they share only the kernel's maps.
+//! A gate loads and attaches nothing. So the guard can close a fence whose owner is dead, and one
+//! thread can write the leases' deadlines while another thread manages interfaces. Each user opens
+//! its own gate; gates share only the kernel's maps.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -88,7 +88,7 @@ impl Gate {
         close_every_slot(&mut self.deadlines)
     }
 
-    /// The slot's deadline; `None` if it has none, and so is closed.
+    /// The slot's deadline. `None` if the slot has no deadline, which means that it is closed.
     ///
     /// # Errors
     /// If the kernel refuses the read.

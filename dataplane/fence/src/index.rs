@@ -28,7 +28,8 @@ impl Index {
         })
     }
 
-    /// Rebuilds the index from `vips`, whatever it contains: earlier releases do not maintain it.
+    /// Rebuilds the index from `vips`. The old index may be stale: earlier releases do not update
+    /// it.
     pub(crate) fn rebuild(&mut self, vips: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
         let actual = self.short_keys.iter().collect::<Result<_, _>>();
         self.write(&actual.map_err(reading(SHORT_KEYS))?, &short_keys(vips))
@@ -45,8 +46,8 @@ impl Index {
 
     fn write(&mut self, actual: &ShortKeys, wanted: &ShortKeys) -> Result<(), FenceError> {
         maps::reconcile(&mut self.short_keys, SHORT_KEYS, actual, wanted)?;
-        // The write is not atomic, but a remaining VIP's bit is set in both the old and the new
-        // value.
+        // The write is not atomic. That is safe, because the bit of every remaining VIP is set in
+        // both the old and the new value.
         self.prefilter.set(0, prefilter(wanted), 0).map_err(writing(PREFILTER))
     }
 }

@@ -37,8 +37,8 @@ pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
     Ok(interfaces.collect())
 }
 
-/// Whether no interface has this index. [`list`] cannot prove that: it may miss an interface while
-/// other interfaces are added or removed.
+/// Whether no interface has this index. Absence from [`list`] is no proof, because a listing may
+/// miss an interface while other interfaces are added or removed.
 pub(crate) fn is_gone(index: u32) -> bool {
     match if_indextoname(index) {
         Ok(name) => name.is_empty(),

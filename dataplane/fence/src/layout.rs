@@ -11,7 +11,7 @@ use aya::maps::{MapData, MapType};
 
 use crate::FenceError;
 
-/// The directory of this layout. Raise its number when a map changes shape, but not for a new map.
+/// This layout's directory. Raise the number when a map changes shape, not when a map is added.
 pub(crate) const DIRECTORY: &str = "layout1";
 /// Where the pinned links are, within a layout's directory.
 pub(crate) const LINKS: &str = "links";
@@ -46,7 +46,7 @@ pub type Vip = (IpAddr, u32);
 /// to 7.
 pub(crate) type Key = [u8; 16];
 
-/// A [`Key`] as four words, and its slot.
+/// A [`Key`] as four words, followed by the VIP's slot.
 pub(crate) type ShortKeyValue = [u32; 5];
 pub(crate) type Prefilter = [u8; 8192];
 /// The index of the VIP's interface, and whether to drop packets that arrive on that interface.
@@ -103,7 +103,7 @@ impl Shape {
         Self { name, kind, key_size: size_of::<K>(), value_size: size_of::<V>(), max_entries }
     }
 
-    /// Refuses a map that the programs and this crate would read differently.
+    /// Refuses a pinned map whose shape differs from this shape.
     pub(crate) fn check(&self, map: &MapData, path: &Path) -> Result<(), FenceError> {
         let foreign = |reason: String| FenceError::Foreign { path: path.to_path_buf(), reason };
         let info = map.info().map_err(|error| foreign(error.to_string()))?;

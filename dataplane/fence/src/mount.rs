@@ -1,10 +1,10 @@
 //! Whether the BPF file system outlives this process.
 //!
-//! A file system and its pins are destroyed with its last mount. So a file system that was mounted
-//! inside a container would take the fence down when the daemon is killed, while the VIPs stay
-//! bound on the host's network. A container cannot see the host's mounts, so the file system's age
-//! is used as evidence. If the container's network is destroyed with it too, losing the fence does
-//! no harm.
+//! A file system and its pins are destroyed with its last mount. If the file system was mounted
+//! inside a container, killing the daemon would destroy the fence, but the VIPs would stay bound on
+//! the host's network. A container cannot see the host's mounts, so this module uses the file
+//! system's age as evidence. Losing the fence does no harm if the network namespace is destroyed
+//! together with the container.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -42,14 +42,14 @@ fn lasts_as_long_as_the_network(device: u64) -> Option<bool> {
 /// Whether this container runs in the host's network namespace, or in another namespace that
 /// existed before the container.
 fn is_network_passed_in() -> Option<bool> {
-    // Only the host's namespace has this sysctl. Any other namespace's file is as old as the mount
-    // that keeps the namespace alive.
+    // Only the host's network namespace has this sysctl. For any other namespace, use the age of
+    // the namespace file, which is as old as the mount that keeps the namespace alive.
     let is_the_hosts = Path::new("/proc/sys/net/core/netdev_max_backlog").exists();
     let kept_since = oldest_time(&fs::metadata("/proc/self/ns/net").ok()?);
     Some(is_the_hosts || kept_since + TICK < start_of_init()?)
 }
 
-/// Whether the file system is older than PID 1, which means that it was passed into this container.
+/// Whether the file system is older than PID 1. If so, it was passed into this container.
 fn is_older_than_init(directory: &Path, device: u64) -> Option<bool> {
     // Some kernels create `progs.debug` in a new BPF file system, and nothing modifies it later.
     let paths = directory.ancestors().flat_map(|path| [path.to_owned(), path.join("progs.debug")]);

@@ -13,8 +13,8 @@ const BPFFS: &str = "/sys/fs/bpf";
 
 /// Makes sure that `pin_dir` can hold pins.
 ///
-/// It mounts nothing: a mount in the process's private mount namespace would vanish when the
-/// process dies, and take the fence with it just when it is needed.
+/// This function mounts nothing. A mount in the process's private mount namespace would vanish when
+/// the process dies. The fence would vanish too, exactly when it is needed.
 pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
     if pin_dir.file_name().is_none_or(|name| name.to_string_lossy().contains('.')) {
         return Err(FenceError::DottedName { path: pin_dir.to_path_buf() });
@@ -50,7 +50,7 @@ pub(crate) fn other_layouts(pin_dir: &Path) -> Result<Vec<PathBuf>, FenceError> 
     Ok(others)
 }
 
-/// Removes a directory of pins, links first, so that no program outlives the pins of its maps.
+/// Removes a directory of pins. Links go first, so that no program outlives the pins of its maps.
 pub(crate) fn remove(directory: &Path) -> Result<(), FenceError> {
     let failed =
         |source| FenceError::Pin { action: "remove", path: directory.to_path_buf(), source };

@@ -1,6 +1,6 @@
 //! Finds the fence's position among the programs on one side of an interface.
 //!
-//! A program that runs first can accept a packet, and the fence never sees it.
+//! If another program runs first and accepts a packet, the fence never sees that packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -72,7 +72,8 @@ pub(crate) struct Program {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// No program runs before the fence, except other fences, which never accept a packet early.
+    /// Only other fences run before this fence, if any program does. They never accept a packet
+    /// early.
     First,
     /// The named program runs before the fence.
     Behind(String),

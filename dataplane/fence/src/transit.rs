@@ -1,9 +1,11 @@
 //! What the fence does for VIPs that are not bound on this machine.
 //!
 //! The programs cannot ask the kernel whether an address is local, so a map lists the VIPs that are
-//! not. A packet to such a transit VIP can only be forwarded, so the fence lets it in. After the
-//! daemon has stopped, a transit VIP is removed from the fence as soon as this machine claims it on
-//! a link, which only another program can have caused.
+//! not bound here: the transit VIPs. A packet to a transit VIP can only be forwarded, so the fence
+//! lets the packet in.
+//!
+//! After the daemon has stopped, this machine claims a transit VIP on a link only if another
+//! program has bound the VIP. The VIP is then removed from the fence at once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,8 +63,8 @@ impl Transit {
         })
     }
 
-    /// Lets packets to exactly these VIPs be forwarded while they are closed. The VIPs must not be
-    /// bound.
+    /// Sets the transit VIPs to exactly `vips`. Packets to a transit VIP may be forwarded even
+    /// while the VIP is closed. These VIPs must not be bound.
     ///
     /// # Errors
     /// If the kernel refuses a write.
@@ -77,13 +79,14 @@ impl Transit {
         let written = maps::reconcile(&mut self.vips, TRANSIT, &self.known, &wanted);
         match written {
             Ok(()) => self.known = wanted,
-            // Any of the wanted VIPs may be in the map now, and `end` must still remove it.
+            // The write may have added any of the wanted VIPs, so cache them all for `end` to
+            // remove.
             Err(_) => self.known.extend(wanted.into_keys().map(|key| (key, UNKNOWN))),
         }
         written
     }
 
-    /// Drops packets to these VIPs again while they are closed. Call it before they are bound.
+    /// Ends transit for these VIPs: if closed, they get no packets. Call it before binding them.
     ///
     /// # Errors
     /// If the kernel refuses a write.
@@ -97,8 +100,9 @@ impl Transit {
         Ok(())
     }
 
-    /// Records whether the fence's owner has stopped. While stopped, a [transit VIP](Self::set) is
-    /// removed from the fence when this machine announces it, or replies for it on its interface.
+    /// Records whether the fence's owner has stopped. While the owner is stopped, a [transit
+    /// VIP](Self::set) is removed from the fence when this machine announces the VIP, or replies
+    /// for the VIP on the VIP's interface.
     ///
     /// # Errors
     /// If the kernel refuses the write.

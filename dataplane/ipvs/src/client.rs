@@ -22,9 +22,9 @@ const REPLY_TIMEOUT_S: u64 = 30;
 /// The batch size in bytes at which requests are sent in one system call.
 const BATCH: usize = 32 * 1024;
 
-/// The most requests in one system call. If all fail, their error replies arrive at once, at about
-/// 1 KiB of kernel memory each. They must fit in the smallest receive buffer that the system
-/// allows.
+/// The most requests in one system call. If all requests fail, their error replies arrive at once,
+/// and each reply takes about 1 KiB of kernel memory. The replies must fit in the smallest receive
+/// buffer that the system allows.
 const BATCH_REQUESTS: usize = 200;
 
 /// The size of the kernel's longest dump datagram.
@@ -301,9 +301,9 @@ impl Channel {
         }
     }
 
-    /// Sends `count` requests, of which only the last, numbered `last`, asks for an
-    /// acknowledgement. Returns the errors; a request with no error before that acknowledgement has
-    /// succeeded.
+    /// Sends `count` requests, and returns the errors. Only the last request, with the sequence
+    /// number `last`, asks for an acknowledgement. A request has succeeded if no error for it
+    /// arrives before that acknowledgement.
     fn execute(
         &mut self,
         batch: &[u8],

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 const TABLE: &str = "/proc/thread-self/net/ip_vs_conn";
 
-/// An entry of the table: a connection, or the template that keeps a persistent client at its real
-/// server.
+/// An entry of the table: a connection or a template. A template ties a persistent client to its
+/// real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connection {
     pub kind: Kind,
@@ -44,9 +44,9 @@ pub enum TcpState {
 /// Reads the table of this thread's network namespace. It leaves out SCTP, and entries that have
 /// the data of a persistence engine.
 ///
-/// The kernel resumes each read at a position, so an entry may be missed if another expires
-/// meanwhile. Older kernels, such as 6.1, also count up to that position each time: the time to
-/// read the table grows with the square of its size.
+/// The kernel resumes each read at a position, so an entry may be missed if another entry expires
+/// meanwhile. Older kernels, such as 6.1, also walk from the start to that position for each read.
+/// There, the time to read the table grows with the square of the table's size.
 ///
 /// # Errors
 /// If the kernel has no IPVS.

@@ -83,8 +83,8 @@ pub struct Flags {
 pub struct Persistence {
     /// The persistence timeout in seconds.
     pub timeout: u32,
-    /// Clients that share a prefix of this length count as one client. 32 or 128 separates all
-    /// clients.
+    /// Clients that share a prefix of this length count as one client. With 32 (IPv4) or 128
+    /// (IPv6), each address is a separate client.
     pub prefix: u8,
     /// A persistence engine, such as `sip`.
     pub engine: Option<String>,
@@ -240,8 +240,8 @@ fn mask(prefix: u8) -> u32 {
 }
 
 impl ServiceStatus {
-    /// Decodes the attributes inside `IPVS_CMD_ATTR_SERVICE`. `None` if the family or protocol is
-    /// unknown to this crate, which therefore cannot have created the service.
+    /// Decodes the attributes inside `IPVS_CMD_ATTR_SERVICE`. Returns `None` if this crate does not
+    /// know the family or protocol. Such a service must belong to another program.
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Error> {
         let (mut family, mut protocol, mut addressed) = (None, None, None);
         let (mut port, mut mark, mut flags, mut timeout, mut netmask) = (0, 0, 0, 0, None);

@@ -80,9 +80,9 @@ impl SyncSender {
     /// # Errors
     /// If a full message cannot be sent.
     pub fn push(&mut self, synced: &Synced) -> io::Result<()> {
-        // A receiver may still have an earlier connection from the same port to another real
-        // server. Only an active entry replaces that connection, so an inactive entry is sent as
-        // active first.
+        // A receiver may still have an earlier connection from the same client port, but to another
+        // real server. Only an active entry replaces the earlier connection. So an inactive entry
+        // is sent twice: first as active, then as inactive.
         self.append(&entry(synced, 0))?;
         let is_inactive = match synced.connection.kind {
             Kind::Tcp(state) => !state.is_active(),

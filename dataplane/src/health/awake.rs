@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 const PARTS: u32 = 8;
 
-/// Runs `step` with a timeout of `limit`, of which a pause uses at most one part. `None` on
-/// timeout.
+/// Runs `step` with a timeout of `limit`, and returns `None` on timeout. A pause of the machine
+/// uses up at most one of the timeout's `PARTS` parts.
 pub(super) async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Option<T> {
     let mut step = pin!(step);
     for _ in 0..PARTS {

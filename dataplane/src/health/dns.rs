@@ -1,9 +1,10 @@
 //! `DNS_CHECK`: a name server is up if it responds without an error, whatever records it returns.
 //!
-//! Sends one query over UDP, with recursion desired. As in keepalived, only NOERROR passes, even if
-//! empty or truncated (TC). Packets from another address, with another ID or that are not responses
-//! are ignored until `connect_timeout`. Unlike in keepalived, the response must also repeat the
-//! question.
+//! The check sends one query over UDP, with recursion desired. As in keepalived, only a NOERROR
+//! response passes, and it may be empty or truncated (TC). A packet is ignored if it comes from
+//! another address, has another ID, or is not a response. The check then keeps waiting until
+//! `connect_timeout`. Leasehold also requires the response to repeat the question; keepalived does
+//! not.
 
 use std::net::SocketAddr;
 

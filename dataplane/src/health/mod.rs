@@ -118,8 +118,8 @@ impl Prober {
         self
     }
 
-    /// Probes once. As in keepalived, each connect and each reply gets the check's
-    /// `connect_timeout`; a pause of this machine uses at most an eighth of it.
+    /// Probes once. As in keepalived, `connect_timeout` applies separately to each connect and each
+    /// reply. A pause of this machine uses up at most an eighth of that timeout.
     ///
     /// # Errors
     /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.

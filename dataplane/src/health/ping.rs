@@ -19,8 +19,8 @@ use super::{CheckError, Target};
 /// The buffer size: an IPv4 header with all options, an echo reply, and a byte to detect excess.
 const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
 
-/// Sends an echo request and waits for the reply. Replies to other requests are ignored, so they
-/// cannot hide that a real server is not responding.
+/// Sends an echo request and waits for the reply. Replies to other requests are ignored, because
+/// they could make a real server that does not respond look healthy.
 pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
     let failed = |error| target.failed(error);
     let (socket, echo) = open(target)?;
@@ -102,8 +102,8 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
     ]
 }
 
-/// Whether all errors queued on a raw socket concern other requests to the same address, such as a
-/// traceroute's. An empty queue means that an earlier call already examined the error.
+/// Whether all errors queued on a raw socket concern other requests to the same address, such as
+/// requests from traceroute. An empty queue means that an earlier call already examined the error.
 fn has_only_unrelated_errors(socket: &Datagrams, echo: &Echo) -> bool {
     loop {
         let mut bytes = [0; PACKET_MAX];

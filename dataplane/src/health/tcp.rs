@@ -24,9 +24,8 @@ pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Closes the connection with FIN. A reset fills the logs of many servers, and makes some block
-/// this machine after a while. Any banner is read, since unread data would make the kernel send a
-/// reset anyway.
+/// Closes the connection with FIN. Many servers log every reset, and some eventually block the
+/// sender. Any banner is read first, since unread data would make the kernel send a reset anyway.
 async fn close(mut stream: TcpStream) -> io::Result<()> {
     SockRef::from(&stream).set_linger(None)?;
     stream.shutdown().await?;

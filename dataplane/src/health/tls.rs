@@ -151,7 +151,7 @@ impl Tls {
         }
         let shared = shared(&self.key)?;
         let config = match &self.key.trust {
-            // The verifier and the algorithms, which use most memory, stay shared.
+            // The verifier and the algorithms use the most memory, and they stay shared.
             Trust::Any => {
                 let mut own = ClientConfig::clone(&shared);
                 own.resumption = Resumption::store(Arc::new(sessions::Sessions::default()));

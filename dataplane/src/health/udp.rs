@@ -1,9 +1,10 @@
 //! `UDP_CHECK`: sends a datagram, and expects a reply or just the absence of an ICMP error.
 //!
-//! As in keepalived, if no reply is required, the check passes when any datagram comes back or
-//! `connect_timeout` elapses without an ICMP error. So a server that never replies takes the whole
-//! timeout. The kernel reports an unused address after about three seconds (`ucast_solicit` and
-//! `mcast_solicit`), and a shorter timeout misses that report.
+//! If no reply is required, the check passes when any datagram comes back, or when
+//! `connect_timeout` elapses without an ICMP error. keepalived does the same. So checking a server
+//! that never replies takes the whole timeout. If no host has the address, the kernel reports that
+//! after about three seconds (`ucast_solicit` and `mcast_solicit`). A shorter timeout misses that
+//! report.
 
 use std::net::SocketAddr;
 

@@ -1,8 +1,9 @@
 //! Multicast group memberships, by interface.
 //!
-//! A membership belongs to the interface: once any socket joins, every socket of the namespace
-//! receives the group. So dedicated sockets that receive nothing hold the memberships. Several such
-//! sockets may be needed, since each has a limit (`net.ipv4.igmp_max_memberships` is 20).
+//! A membership belongs to the interface: once any socket joins a group, every socket of the
+//! namespace receives the group's packets. So the memberships are held by dedicated sockets, which
+//! receive nothing. Several such sockets may be needed, since each socket has a limit
+//! (`net.ipv4.igmp_max_memberships` is 20).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -139,8 +140,8 @@ mod tests {
 
     use super::*;
 
-    /// An IPv4 socket holds twenty memberships, so those of deleted interfaces must be dropped. A
-    /// renamed interface keeps the groups joined under its new name.
+    /// An IPv4 socket holds at most 20 memberships, so the memberships of deleted interfaces must
+    /// be dropped. A renamed interface keeps the groups that were joined under its new name.
     #[test]
     fn deleted_interfaces_leave_no_memberships() {
         let host = Host::new("memberships").expect("a namespace");

@@ -31,8 +31,8 @@ pub struct Arrival {
     pub packet: Result<Received, Malformed>,
 }
 
-/// Receives the adverts of the network namespace that it was opened in, except those that this
-/// machine sends.
+/// Receives adverts in the network namespace where the receiver was opened. Adverts sent by this
+/// machine are not received.
 #[derive(Debug)]
 pub struct Receiver {
     v4: AsyncFd<Socket>,
@@ -129,7 +129,7 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
     let length = message.bytes;
     bytes.truncate(length);
     let packet = Received::ipv4(bytes);
-    // An authentication header before another protocol is unrelated IPsec traffic.
+    // If the authentication header is not followed by VRRP, this is unrelated IPsec traffic.
     if matches!(packet, Err(Malformed::BadProtocol(_))) {
         return Ok(None);
     }

@@ -7,8 +7,8 @@ use leasehold_model::Family;
 use nix::ifaddrs::getifaddrs;
 
 /// The source address for adverts of `family` on `interface`: the first IPv4 address, or the IPv6
-/// link-local address (RFC 9568, 5.1.2.1). It is never one of the VIPs in `exclude`, which may be
-/// unbound at any time.
+/// link-local address (RFC 9568, 5.1.2.1). The VIPs in `exclude` are never chosen, because they may
+/// be unbound at any time.
 ///
 /// This reads every address of the namespace, so call it only when the interface has changed.
 #[must_use]

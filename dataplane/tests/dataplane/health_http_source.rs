@@ -90,7 +90,7 @@ fn an_address_or_interface_that_is_not_here_is_no_verdict() {
 }
 
 /// Two routes lead to the real server, and the first is preferred. An interface or a firewall mark
-/// selects the second route, which the server detects by the source address.
+/// selects the second route. The source address shows the server which route was used.
 #[test]
 fn an_interface_or_a_mark_selects_another_route() {
     let bed = Bed::new();
@@ -153,7 +153,7 @@ fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
     let bed = Bed::new();
     let real = SocketAddr::new(CLIENT_IP.into(), 80);
     let listener = in_ns(&bed.client, move || TcpListener::bind(real).expect("a free port"));
-    // With HTTP/1.0 the server closes first, which would normally leave it in TIME_WAIT.
+    // With HTTP/1.0 the server closes first, which normally leaves the server in TIME_WAIT.
     let (sender, receiver) = mpsc::sync_channel(1);
     let server = thread::spawn(move || {
         let mut answered = 0;

@@ -194,8 +194,8 @@ fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
     })
 }
 
-/// A concurrent change can hide a service from a listing. So an unlisted service is deleted too,
-/// but only once.
+/// A concurrent change can hide a service from a listing. So a delete request is sent even for an
+/// unlisted service, but only once.
 #[test]
 fn a_stale_service_is_deleted_even_if_it_was_not_listed() -> Result<()> {
     with_ipvs(|| {
@@ -321,7 +321,8 @@ fn with_backup_only_a_director_listens_only_while_it_serves_nothing() -> Result<
     })
 }
 
-/// Starts the backup daemon on `host`, with a service by address and one by the mark 7.
+/// Starts the backup daemon on `host`. Adds one service for an address, and one for firewall mark
+/// 7.
 fn listen(host: &Host) -> Result<leasehold_ipvs::SyncDaemon> {
     host.run("ipvsadm", &["--start-daemon", "backup", "--syncid", "5", "--sync-maxlen", "1024"])?;
     let services = "-A -t 10.0.0.1:80\n-A -f 7 -p\n-a -t 10.0.0.1:80 -r 10.9.0.2:80 -m\n\

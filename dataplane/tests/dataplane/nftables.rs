@@ -126,7 +126,7 @@ fn an_outside_change_to_the_table_is_repaired() {
     assert_eq!(nft(&list), is);
 }
 
-/// The test uses an `nft` that refuses any ruleset with a certain real server, as a kernel might.
+/// A mock `nft` refuses any ruleset that contains one particular real server, as a kernel might.
 #[test]
 fn one_service_that_is_refused_stops_no_other() {
     const AGAIN: &str = "LEASEHOLD_TEST_NFT_REFUSES";

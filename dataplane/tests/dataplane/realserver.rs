@@ -133,7 +133,8 @@ fn stricter_settings_stay_and_the_latest_outside_value_is_restored() {
     let mut servers = open(state.path());
     servers.up(vip(), DR).expect("it succeeds");
     assert_eq!((read("all/arp_ignore"), read("lo/arp_announce")), ("8".into(), "2".into()));
-    // If the sysctl is changed externally before another `up`, `down` restores that value.
+    // Another program changes the sysctl before the second `up`. `down` must restore that new
+    // value.
     std::fs::write(setting("lo/arp_announce"), "0").expect("root");
     servers.up(vip(), DR).expect("it succeeds");
     assert_eq!(read("lo/arp_announce"), "2");

@@ -21,9 +21,10 @@ use std::net::IpAddr;
 
 /// The frame that announces to all neighbours that `address` is at `mac`.
 ///
-/// IPv4: a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and every stack accepts.
-/// IPv6: an unsolicited neighbour advertisement with the override flag (RFC 4861, 7.2.6). `router`
-/// sets its router flag: a host drops its default route through a neighbour that clears it (7.2.5).
+/// For IPv4, this is a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and every
+/// stack accepts. For IPv6, it is an unsolicited neighbour advertisement with the override flag
+/// (RFC 4861, 7.2.6). `router` sets the router flag. If a neighbour clears that flag, hosts drop
+/// their default route through the neighbour (7.2.5).
 #[must_use]
 pub fn announcement(address: IpAddr, mac: Mac, router: bool) -> Vec<u8> {
     match address {

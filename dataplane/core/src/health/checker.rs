@@ -13,16 +13,17 @@ const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// One check of one real server. It counts results as keepalived does (`tcp_epilog` in
 /// `check_tcp.c`).
 ///
-/// - The first probe is sent at once, and later ones `delay_loop` apart with a random phase. With
-///   `warmup`, the first is sent at a random time within it. keepalived defaults `warmup` to
-///   `delay_loop`, which would leave a new real server unchecked for up to a minute.
-/// - A server without a verdict is down after one failure; until then it counts as up, or with
-///   `alpha` as down. Until its first pass, it is probed again after 1, 2, 4, ... seconds instead
-///   of `delay_loop`: the server, or this machine's network, may still be starting.
-/// - A server that is up goes down after a failure and `retry` more, `delay_before_retry` apart.
-/// - A server that is down comes up after `rise` successes in a row, `delay_loop` apart (always 1
-///   in keepalived). While it is down, HTTP probes are also at least `delay_before_retry` apart
-///   (`epilog` of `check_http.c`).
+/// - The first probe is sent at once. Later probes are `delay_loop` apart, with a random phase.
+///   With `warmup`, the first probe is sent at a random time within the warmup period. keepalived
+///   defaults `warmup` to `delay_loop`. Leasehold does not, because a new real server would stay
+///   unchecked for up to a minute.
+/// - A server without a verdict counts as up, or as down with `alpha`. One failure marks it down.
+/// - Until its first pass, a server is probed again after 1, 2, 4, ... seconds instead of
+///   `delay_loop`, because the server or this machine's network may still be starting.
+/// - A server that is up goes down after `retry + 1` failures, `delay_before_retry` apart.
+/// - A server that is down comes up after `rise` successes in a row, `delay_loop` apart. In
+///   keepalived, one success is always enough. While the server is down, HTTP probes are also at
+///   least `delay_before_retry` apart (`epilog` of `check_http.c`).
 /// - A probe that could not be made is ignored, and repeated after `delay_loop`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checker {
@@ -50,8 +51,8 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// A checker without a verdict that starts `now`. `spread` is a random number that staggers
-    /// checks started together. `alpha`: see [`super::is_alpha`].
+    /// Creates a checker that starts at `now` and has no verdict yet. `spread` is a random number,
+    /// used to stagger checks that start together. For `alpha`, see [`super::is_alpha`].
     #[must_use]
     pub fn new(check: &Check, alpha: bool, spread: u64, now: BootNanos) -> Self {
         let millis = |ms: u32| Duration::from_millis(u64::from(ms));
@@ -95,7 +96,7 @@ impl Checker {
         }
     }
 
-    /// A checker that replaces another check of the same real server, and inherits its verdict.
+    /// Creates a checker that inherits the verdict of the check that it replaces.
     #[must_use]
     pub fn continuing(
         check: &Check,

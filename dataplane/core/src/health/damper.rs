@@ -13,8 +13,8 @@ const MAX_FLAPS: u32 = 1000;
 
 /// Counts the falls of one real server. A fall is a change from up to down.
 ///
-/// After more than `flaps` falls within `window_ms`, the server is held down until `hold_ms` after
-/// the last one. A fall during the hold restarts the hold.
+/// After more than `flaps` falls within `window_ms`, the server is held down. The hold ends
+/// `hold_ms` after the last fall, so a fall during the hold restarts the hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damper {
     damping: Damping,

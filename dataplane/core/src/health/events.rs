@@ -1,10 +1,11 @@
 //! Reports state changes of real servers and quorums as keepalived does: in a fixed order, each
 //! change once.
 //!
-//! A [`Reporter`] is given [`Facts`] whenever they may have changed, compares them with its last
-//! report, and yields [`Event`]s: real servers in configuration order (removed ones by address),
-//! then their virtual server. A change that is undone between two calls is not reported, so a
-//! caller that needs every change must call after each one.
+//! The caller passes [`Facts`] to a [`Reporter`] whenever the facts may have changed. The reporter
+//! compares them with its last report, and yields [`Event`]s. Events of real servers come before
+//! the event of their virtual server. They are in configuration order, except that removed real
+//! servers are ordered by address. A change that is undone between two calls is not reported, so a
+//! caller that needs every change must call after each change.
 //!
 //! Startup follows keepalived (`init_services` and `update_svr_checker_state` of `ipwrapper.c`,
 //! without `rs_init_notifies`):
@@ -13,11 +14,12 @@
 //! - a real server that must pass first (`alpha`) is reported at its first verdict, up or down;
 //! - a quorum that is met is reported; a missing quorum only if there is a sorry server.
 //!
-//! Servers removed from the configuration are reported down. With `omega`, only the director that
-//! serves a virtual server reports it, and reports it down when it stops serving it
-//! (`clear_services`). keepalived does that only on exit, but leases end more often. So here the
-//! virtual server is reported up again when it is served again, and a quorum that is already lost
-//! is not reported twice.
+//! Servers removed from the configuration are reported down.
+//!
+//! A virtual server with `omega` is reported only by the director that serves it. When that
+//! director stops serving, it reports the virtual server down (`clear_services`). keepalived does
+//! so only on exit, but leases end more often. So Leasehold reports the virtual server up again
+//! when serving resumes, and does not report a lost quorum twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -72,7 +74,7 @@ pub struct Event {
     pub smtp_alert: Option<bool>,
 }
 
-/// The last reported state of a real server or quorum, and how to report it down once removed.
+/// The last reported state of a real server or quorum, with the settings for reporting its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastReport {
     up: bool,
@@ -103,8 +105,8 @@ impl Reporter {
         }
     }
 
-    /// Queues events for changes in all virtual servers of `facts.config`, which may be only a part
-    /// of the configuration.
+    /// Queues events for changes in the virtual servers of `facts.config`. `facts.config` may be
+    /// only a part of the configuration.
     pub fn handle_facts(&mut self, facts: &Facts<'_>) {
         for server in &facts.config.virtual_servers {
             self.handle_server(facts, server);
@@ -129,8 +131,9 @@ impl Reporter {
         });
     }
 
-    /// Queues events for changes in one real server and in its virtual server's quorum. Use it when
-    /// no other real server has changed: it stays cheap with thousands of real servers.
+    /// Queues events for changes in one real server and in its virtual server's quorum. Use this
+    /// method when no other real server has changed. It is cheap even with thousands of real
+    /// servers.
     pub fn handle_real_server(
         &mut self,
         facts: &Facts<'_>,

@@ -12,8 +12,8 @@ pub enum RealServerState {
     Up,
     /// The server is up, but an operator stopped new connections to it.
     Drained,
-    /// The server must pass its checks first: it has `alpha`, or was added while other servers were
-    /// serving.
+    /// The server must pass its checks before it is up. Either it has `alpha`, or it was added
+    /// while other servers were serving.
     Unproven,
     /// One of the server's checks fails.
     Failed,

@@ -1,5 +1,5 @@
-//! Which virtual servers this director serves, and which have their checks suspended
-//! (`ha_suspend`).
+//! Determines which virtual servers this director serves, and which virtual servers have suspended
+//! checks (`ha_suspend`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,9 @@ use leasehold_model::{Config, GroupId, ServiceMatch, VirtualServer};
 
 use super::Name;
 
-/// The virtual servers with at least one address or firewall mark whose lease this director holds.
-/// `groups` maps instance names to groups.
+/// The virtual servers that this director serves. It serves a virtual server if it holds the lease
+/// of at least one of the server's addresses or firewall marks. `groups` maps instance names to
+/// groups.
 #[must_use]
 pub fn served(
     config: &Config,
@@ -29,10 +30,12 @@ pub fn served(
 /// The virtual servers whose checks are suspended: they have `ha_suspend`, and this director holds
 /// none of their addresses.
 ///
-/// keepalived tests whether the address is bound instead. As in keepalived, the checks of a
-/// firewall mark are never suspended. keepalived always suspends the checks of a virtual server
-/// group, because `addr_matches` in `check_api.c` ignores groups. Here they run while any address
-/// of the group is held, or if the group has only marks.
+/// keepalived tests whether the address is bound, not whether a lease is held. Both programs never
+/// suspend the checks of a firewall mark.
+///
+/// keepalived always suspends the checks of a virtual server group, because `addr_matches` in
+/// `check_api.c` ignores groups. Leasehold runs these checks while it holds any address of the
+/// group. It always runs them if the group has only marks.
 #[must_use]
 pub fn suspended(
     config: &Config,

@@ -44,13 +44,13 @@ pub(super) struct VirtualServerHealth {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RealServerHealth {
     finding: Finding,
-    /// The checks' verdict, or the configured initial state until there is one.
+    /// The checks' verdict. Until the first verdict, this is the configured initial state.
     up: bool,
     /// The server is new, and gets no traffic until it has passed its checks.
     pending: bool,
     /// `None`: no flap damping is configured.
     pub(super) damper: Option<Damper>,
-    /// The weight that this server contributes to `View::live`.
+    /// The weight that this server contributes to `VirtualServerHealth::live`.
     counted: u64,
 }
 
@@ -69,8 +69,8 @@ impl RealServerHealth {
         Self { finding: Finding::default(), up, pending, damper: None, counted: 0 }
     }
 
-    /// Records `finding`. If replaced checks have no verdict yet, a server that was up stays up
-    /// (`migrate_checkers` of `ipwrapper.c`).
+    /// Records `finding`. If the checks were replaced, a server that was up stays up until the new
+    /// checks have a verdict (`migrate_checkers` of `ipwrapper.c`).
     fn record(&mut self, server: &VirtualServer, real: &RealServer, finding: Finding) {
         self.finding = finding;
         self.pending &= !finding.complete && finding.verdict != Some(Verdict::Down);
@@ -95,8 +95,9 @@ impl RealServerHealth {
 }
 
 impl VirtualServerHealth {
-    /// Within the hysteresis band, a new virtual server starts with its quorum met. keepalived
-    /// differs: after a restart it may use the sorry server while other directors use real servers.
+    /// A new virtual server whose weight is within the hysteresis band starts with its quorum met.
+    /// keepalived differs: a restarted keepalived may use the sorry server while other directors
+    /// use real servers.
     fn new(
         server: &VirtualServer,
         before: Option<bool>,
@@ -157,9 +158,9 @@ impl VirtualServerHealth {
         self.count_all(server, overrides);
     }
 
-    /// As in keepalived, the quorum is gained at quorum + hysteresis, and lost below quorum -
-    /// hysteresis. The quorum is capped at the sum of all configured weights, and the hysteresis is
-    /// less than the quorum (`validate_check_config` in `check_data.c`).
+    /// As in keepalived, the quorum is gained at `quorum + hysteresis`, and lost below `quorum -
+    /// hysteresis`. `quorum` is capped at the sum of all configured weights, and `hysteresis` is
+    /// kept below `quorum` (`validate_check_config` in `check_data.c`).
     ///
     /// Unlike in keepalived, the threshold for gaining the quorum is also capped at that sum, so it
     /// can always be reached. Pending servers are not in the sum, so adding servers never loses a
@@ -175,8 +176,8 @@ impl VirtualServerHealth {
         }
     }
 
-    /// Whether an existing real server or the sorry server is serving, so new real servers can wait
-    /// for their checks.
+    /// Whether an existing real server or the sorry server is serving. If so, new real servers can
+    /// wait for their checks.
     fn is_served(&self, server: &VirtualServer) -> bool {
         let sorry = server.sorry_server.is_some() && !self.quorum;
         let counts =
@@ -197,7 +198,7 @@ impl Health {
         self.holds.retain(|(_, name, _)| !names.contains(name));
     }
 
-    /// Adds or updates the virtual servers of `config`, which may be only a part of the
+    /// Adds or updates the virtual servers of `config`. `config` may be only a part of the
     /// configuration. `findings` are the results of the checks that keep running.
     pub fn handle_config(
         &mut self,
@@ -239,8 +240,8 @@ impl Health {
         }
     }
 
-    /// Records the results of a real server's checks. Returns true if its state, its weight or the
-    /// quorum changed. Also returns true if its health changed but an override hides the change.
+    /// Records the results of a real server's checks. Returns true if the server's state, its
+    /// weight or the quorum changed. A change of health counts even if an override hides it.
     pub fn handle_finding(
         &mut self,
         server: &VirtualServer,
@@ -356,7 +357,7 @@ fn effective(
     Effective::of(real, known.finding, known.up, known.is_held(), overridden)
 }
 
-/// The server's existing damper, or a new one, updated with its current state.
+/// Returns the server's damper, updated with the server's state. Creates the damper if needed.
 fn damper(server: &VirtualServer, known: &RealServerHealth, now: BootNanos) -> Option<Damper> {
     let damping = server.damping?;
     let mut damper = known.damper.clone().unwrap_or_else(|| Damper::new(damping, known.up));

@@ -33,7 +33,7 @@ pub struct Bound {
     pub scope: u8,
     /// IPv4 only: an earlier address of the same subnet is the primary.
     pub secondary: bool,
-    /// True for the machine's own address, recognised by not having the short lifetime of a VIP.
+    /// True for the machine's own address. Such an address lacks the short lifetime of a VIP.
     pub own: bool,
 }
 
@@ -132,8 +132,8 @@ pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
     desired.iter().filter(|binding| !there.contains(&binding.vip())).cloned().collect()
 }
 
-/// The VIPs that are present only as the machine's own addresses. Renewing such an address would
-/// give it our lifetime, and it would expire with the lease.
+/// The VIPs that are present only as the machine's own addresses. Such an address must not be
+/// renewed: it would get a VIP's short lifetime, and expire with the lease.
 #[must_use]
 pub fn served_by_own(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     let wanted = by_vip(desired);
@@ -149,13 +149,14 @@ pub fn served_by_own(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     &served - &ours
 }
 
-/// The VIPs that the kernel lists before one of the machine's own addresses. They must be rebound
-/// so that they are listed after it. `actual` is in the kernel's order.
+/// The VIPs that the kernel lists before one of the machine's own addresses. These VIPs must be
+/// rebound, so that the machine's address comes first. `actual` is in the kernel's order.
 ///
-/// As the source address, the kernel picks the first address of a subnet, or the first of an
-/// interface if no subnet fits. A host address that a network manager flushes and adds again is
-/// listed after the VIPs. Health checks and connections to peers would then use a VIP as their
-/// source, and break when the lease ends. IPv6 has no such order, and never prefers a VIP.
+/// The kernel uses the first address of a subnet as the source address. If no subnet fits, it uses
+/// the first address of the interface. When a network manager flushes a host address and adds it
+/// again, that address is listed after the VIPs. Health checks and connections to peers would then
+/// use a VIP as their source, and break when the lease ends. IPv6 has no such order, and never
+/// prefers a VIP.
 #[must_use]
 pub fn ahead_of_own(
     desired: &[Binding],
@@ -163,8 +164,8 @@ pub fn ahead_of_own(
     owned: &BTreeSet<Zoned>,
 ) -> Vec<(Bound, Binding)> {
     let wanted = by_vip(desired);
-    // Walk the addresses backwards. `behind` and `beside` hold the interfaces and the subnets that
-    // have one of the machine's own addresses after the current address.
+    // Walk the addresses backwards. On meeting one of the machine's own addresses, add its
+    // interface to `behind` and its subnet to `beside`.
     let (mut behind, mut beside) = (BTreeSet::new(), BTreeSet::new());
     let (mut ours, mut ahead) = (Vec::new(), BTreeSet::new());
     for bound in actual.iter().rev().filter(|bound| bound.address.is_ipv4() && bound.scope == 0) {

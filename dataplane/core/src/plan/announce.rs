@@ -1,5 +1,6 @@
-//! Schedules the announcements of VIPs: at a takeover, again in case those were lost, and
-//! periodically if the operator configured a refresh.
+//! Schedules the announcements of VIPs. A VIP is announced at a takeover, and again in case those
+//! announcements were lost. If the operator configured a refresh, the VIP is also announced
+//! periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -120,7 +121,7 @@ impl Announcements {
     }
 }
 
-/// The bursts after a takeover, without the first announcement, which the takeover itself sends.
+/// The bursts after a takeover. The first announcement is omitted: the takeover itself sends it.
 fn takeover(garp: &Garp, usual: &[Duration]) -> Bursts {
     let mut plan = bursts(garp.master_repeat, garp.master_delay_s, usual);
     plan[0].1 = plan[0].1.saturating_sub(1);

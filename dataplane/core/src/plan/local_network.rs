@@ -59,7 +59,7 @@ impl LocalNetwork {
     }
 }
 
-/// The networks of the non-VIP addresses in `actual` that contain a VIP on the same interface.
+/// The networks in which one interface has both a VIP and a non-VIP address from `actual`.
 #[must_use]
 pub fn local_networks(vips: &[Binding], actual: &[Bound]) -> Vec<LocalNetwork> {
     let ours: BTreeSet<IpAddr> = vips.iter().map(|vip| vip.address).collect();

@@ -1,4 +1,4 @@
-//! Decides whether a director has routes for replying to a VIP's clients, before it takes the VIP.
+//! Before a director takes a VIP, checks that it has routes for replying to the VIP's clients.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,15 +16,15 @@ pub struct RouteLookup {
     pub ours: bool,
 }
 
-/// A routing problem that keeps a director from replying to clients, ordered from least to most
-/// severe.
+/// A routing problem that keeps a director from replying to clients. The variants are ordered from
+/// least to most severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RoutingProblem {
     /// There is no default route, so clients behind routers get no replies.
     NoDefault,
     /// The default route leaves by another interface, so strict `rp_filter` drops client packets.
     Filtered,
-    /// The only route to the VIP's network is the one that binding the VIP creates.
+    /// There is no route to the VIP's network until binding the VIP creates one.
     OnlyVipRoute,
     /// Replies to the VIP's network leave by another interface.
     WrongInterface,
@@ -41,8 +41,8 @@ pub struct ClientRoutes {
     pub has_own_address: bool,
     /// Binding the VIP creates no subnet route.
     pub is_host_address: bool,
-    /// This director holds the VIP and had no routing problem before taking it. Routes installed
-    /// for the lease then count too.
+    /// This director holds the VIP, and had no routing problem before taking it. If true, routes
+    /// that were installed for the lease count as usable routes.
     pub is_held: bool,
     /// The route to another address in the VIP's network.
     pub near: Option<RouteLookup>,
@@ -55,7 +55,8 @@ pub struct ClientRoutes {
 impl ClientRoutes {
     #[must_use]
     pub fn problem(&self) -> Option<RoutingProblem> {
-        // Ignore routes installed for a lease, which vanish with it, unless the VIP is held here.
+        // Routes installed for a lease vanish with the lease. Ignore them unless the VIP is held
+        // here.
         let [near, far] =
             [self.near, self.far].map(|route| route.filter(|route| self.is_held || !route.ours));
         let leaves_here =
@@ -102,7 +103,7 @@ impl RoutingProblem {
     }
 }
 
-/// An address of `network` near `vip` that is not in `taken`. `None` if none is found.
+/// An address in `network` that is near `vip` and not in `taken`. `None` if none is found.
 #[must_use]
 pub fn neighbour_address(
     vip: IpAddr,

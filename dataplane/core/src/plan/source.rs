@@ -26,8 +26,8 @@ pub enum SourceChoice {
     Kernel,
     /// Bind to this address.
     Own(IpAddr),
-    /// The machine has only a VIP on the destination's network. `elsewhere` is its best other
-    /// address.
+    /// The machine's only address on the destination's network is a VIP. `elsewhere` is the
+    /// machine's best non-VIP address.
     OnlyVip { elsewhere: Option<IpAddr> },
 }
 
@@ -47,11 +47,11 @@ impl SourceTable {
         !self.vips.is_empty()
     }
 
-    /// Chooses the source for a connection to `to`, for which the kernel would use `picked`.
+    /// Chooses the source address for a connection to `to`. `picked` is the kernel's choice.
     ///
-    /// To replace a VIP, it prefers an address in the network of `to`, then an address in the VIP's
-    /// network, then a /32 on the VIP's interface (common in clouds). `to` may have no route back
-    /// to any other address.
+    /// If `picked` is a VIP, the first choice is an address in the network of `to`. The second is
+    /// an address in the VIP's network, and the third is a /32 on the VIP's interface (common in
+    /// clouds). `to` may have no route back to any other address.
     #[must_use]
     pub fn choose(&self, picked: IpAddr, to: IpAddr) -> SourceChoice {
         let Some(interface) = self.vips.get(&picked).filter(|_| picked != to) else {

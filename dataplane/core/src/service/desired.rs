@@ -12,7 +12,7 @@ use super::{Key, Server, Service, Settings, Stickiness};
 
 pub type Table = BTreeMap<Key, Service>;
 
-/// The desired services of the groups in `open`, whose leases this director holds.
+/// The desired services of the groups in `open`. This director holds the leases of these groups.
 ///
 /// `groups` maps instance names to groups.
 #[must_use]
@@ -72,9 +72,10 @@ fn settings(server: &VirtualServer, family: Family) -> Settings {
 
 /// The real servers that are up, or the sorry server if the quorum is lost.
 ///
-/// As in keepalived (`ipvs_cmd` in `ipvswrapper.c`), a server that is not serving is removed, or
-/// gets weight 0 with `inhibit_on_failure`. That also applies to real servers that the sorry server
-/// replaces, and with `sorry_server_inhibit` to the sorry server itself.
+/// As in keepalived (`ipvs_cmd` in `ipvswrapper.c`), a server that is not serving is removed. With
+/// `inhibit_on_failure`, it gets weight 0 instead. The same applies to real servers while the sorry
+/// server replaces them. With `sorry_server_inhibit`, the unused sorry server also stays at weight
+/// 0.
 ///
 /// A drained server also stays beside the sorry server, so that its connections can finish.
 fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Vec<Server> {

@@ -77,8 +77,8 @@ pub fn diff(
     ops
 }
 
-/// The requests that update only real servers, assuming that the kernel has `programmed` instead of
-/// reading it. `None` if a service is new, or differs in more than its real servers.
+/// The requests that update only real servers. The kernel is not read: it is assumed to contain
+/// `programmed`. Returns `None` if a service is new, or differs in more than its real servers.
 ///
 /// A real server that left the configuration only gets weight 0. The next [`diff`] drains it.
 #[must_use]

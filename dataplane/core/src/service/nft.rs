@@ -54,8 +54,8 @@ pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
     }
 }
 
-/// For a `table` that was refused as a whole, bisects to find the refused services and the reasons.
-/// The remaining services are accepted.
+/// Finds out by bisection which services caused `table` to be refused, and why. The remaining
+/// services are accepted.
 ///
 /// `refusal` is called at most `tries` times. Services that remain untested count as refused.
 ///
@@ -99,8 +99,8 @@ pub fn refused<E>(
 
 const UNTRIED: &str = "this service was not tried, because too many other services were refused";
 
-/// One transaction that replaces the nftables table `name` with these services, omitting those that
-/// nftables cannot serve. If no service remains, the transaction removes the table.
+/// One transaction that replaces the nftables table `name` with these services. Services that
+/// nftables cannot serve are omitted. If no service remains, the transaction removes the table.
 #[must_use]
 pub fn ruleset(name: &str, table: &Table) -> String {
     let served = || table.iter().filter(|(key, service)| unservable(key, service).is_none());
@@ -199,7 +199,7 @@ fn gcd(a: u32, b: u32) -> u32 {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// Assigns each server a range of consecutive numbers, as long as its weight.
+/// Assigns each server a range of consecutive numbers. The range's length is the server's weight.
 fn ranges(weights: &[u32]) -> Vec<(String, usize)> {
     let mut from = 0;
     let mut all = Vec::new();
@@ -230,7 +230,7 @@ fn interleaved(weights: &[u32]) -> Vec<(String, usize)> {
     all
 }
 
-/// The elements of the verdict maps from protocol, address and port to a service's chain.
+/// The elements of the verdict maps. They map a protocol, address and port to a service's chain.
 #[derive(Default)]
 struct VerdictMaps {
     v4: Vec<String>,

@@ -1,9 +1,10 @@
 //! Decides when to change `expire_quiescent_template`, which moves persistent clients off real
 //! servers of weight 0.
 //!
-//! With persistence, the kernel sends a client to its previous real server even at weight 0
-//! (drained, or failed and inhibited). A sysctl turns that off, but for every service of the
-//! network namespace, so Leasehold changes it only if no other program's service is affected.
+//! With persistence, the kernel sends a client to its previous real server, even if that server has
+//! weight 0. A server has weight 0 when it is drained, or failed and inhibited. The sysctl turns
+//! this behaviour off for every service of the network namespace. So Leasehold changes the sysctl
+//! only if no other program's service is affected.
 
 use super::Table;
 
@@ -16,7 +17,8 @@ pub enum Returning {
     SwitchOn,
     /// Restore the sysctl, which Leasehold changed for its own services.
     Restore,
-    /// The sysctl should be on, but that would affect another program's persistent services.
+    /// The sysctl should be on, but switching it on would affect another program's persistent
+    /// services.
     Shared,
 }
 

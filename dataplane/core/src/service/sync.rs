@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Config, GroupId, SyncDaemon};
 
-/// The desired IPVS connection sync on this director. Every director runs a backup daemon. The
-/// holder does too if it can, because the previous holder's last batch arrives up to 3 s late.
+/// The desired IPVS connection sync on this director. Every director runs a backup daemon. Even the
+/// holder runs a backup daemon if possible, because the previous holder's last batch arrives up to
+/// 3 s late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sync {
     pub daemon: SyncDaemon,
     /// Whether to run the master daemon, which sends connections.
     pub master: bool,
-    /// This director holds a lease, so it must not run a backup daemon if that would stop IPVS from
-    /// balancing.
+    /// This director holds a lease. With the sysctl `backup_only` on, it must then not run a backup
+    /// daemon, because IPVS would stop balancing.
     pub serves: bool,
 }
 

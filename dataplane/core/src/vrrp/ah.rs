@@ -53,8 +53,9 @@ pub(super) fn same(left: &[u8], right: &[u8]) -> bool {
 
 /// The AH sequence numbers of an instance. A receiver accepts no number twice, from any sender.
 ///
-/// A number is at least the Unix time in seconds, which keeps pace with one advert a second. So a
-/// director that takes over or restarts continues above the last number without knowing it.
+/// A sequence number is never below the Unix time in seconds, which rises as fast as one advert a
+/// second does. So after a takeover or a restart, a director continues above the last number sent,
+/// without having to know that number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sequence {
     highest: u32,

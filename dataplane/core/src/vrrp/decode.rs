@@ -7,8 +7,8 @@ use super::{Advert, Auth, PROTOCOL, PROTOCOL_AH, TTL, VrrpVersion, ah};
 
 /// The length of the fixed VRRP header.
 const FIXED: usize = 8;
-/// The length of the authentication data that ends every version 2 advert, even without
-/// authentication.
+/// The length of the authentication data. Every version 2 advert ends with this field, even if it
+/// uses no authentication.
 const AUTH_DATA: usize = 8;
 /// The length and the first byte of the trailer that keepalived 2.4 appends with `auth_hmac`.
 const HMAC_TRAILER: usize = 28;
@@ -98,7 +98,7 @@ impl Received {
         &self.bytes
     }
 
-    /// The packet's VRID, before any validation: used to find the instance that it is for.
+    /// The packet's VRID, not validated yet. It selects the instance that handles the packet.
     #[must_use]
     pub fn vrid(&self) -> Option<u8> {
         let header = if self.authenticated { ah::HEADER } else { 0 };
@@ -144,7 +144,10 @@ pub enum Malformed {
 pub enum AhFault {
     #[error("does not have keepalived's format")]
     Form,
-    #[error("is missing with authentication type AH, or present with another type")]
+    #[error(
+        "does not match the authentication type: only type AH has this header, and type AH \
+         requires it"
+    )]
     Presence,
     #[error("is not allowed in VRRP version 3")]
     Version,
@@ -161,8 +164,8 @@ pub enum AhFault {
 pub struct DecodeOptions {
     /// The key for verifying an authentication header.
     pub key: Option<[u8; 8]>,
-    /// Also accept a version 3 checksum over IPv4 that omits the pseudo-header. A checksum that
-    /// includes it stays valid, so the routers need not be switched at the same time.
+    /// Also accept a version 3 checksum over IPv4 that omits the pseudo-header. Checksums with the
+    /// pseudo-header stay valid, so routers can switch to this setting one at a time.
     pub checksum_as_v2: bool,
 }
 
@@ -325,8 +328,8 @@ impl Parsed<'_> {
         Ok(())
     }
 
-    /// The advert in this packet. With AH it carries `key`, which [`Self::verify`] must have
-    /// checked.
+    /// The advert in this packet. With AH, `key` is copied into the advert, so [`Self::verify`]
+    /// must have checked the key first.
     pub(super) fn advert(&self, key: [u8; 8]) -> Advert {
         let [_, vrid, priority, _, high, low, _, _] =
             self.payload.first_chunk::<FIXED>().copied().unwrap_or_default();

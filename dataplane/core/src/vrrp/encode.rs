@@ -22,8 +22,8 @@ pub struct Envelope {
     pub ttl: u8,
     /// The IPv4 identification. With 0 the kernel chooses a value, unless the advert uses AH.
     pub id: u16,
-    /// Omit the pseudo-header from a version 3 checksum over IPv4, as RFC 9568 specifies. Otherwise
-    /// it is included, as keepalived does.
+    /// Omit the pseudo-header from a version 3 checksum over IPv4, as RFC 9568 specifies. If false,
+    /// the checksum includes the pseudo-header, like keepalived's checksum.
     pub checksum_as_v2: bool,
 }
 

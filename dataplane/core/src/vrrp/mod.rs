@@ -42,7 +42,7 @@ pub const LONGEST: usize = 8 + 255 * 16;
 pub struct Advert {
     pub version: VrrpVersion,
     pub vrid: u8,
-    /// 0 means that the sender stops being master, and 255 that it owns the addresses.
+    /// 0 means that the sender stops being master. 255 means that the sender owns the addresses.
     pub priority: u8,
     /// Version 2: whole seconds up to 255 s; version 3: hundredths up to 40.95 s.
     pub interval_ms: u32,

@@ -1,9 +1,9 @@
 //! One virtual router at one director: it sends adverts while its lease is held, and evaluates the
 //! adverts of other routers.
 //!
-//! The lease alone decides which director is the holder; adverts never do. Received adverts serve
-//! to report a master outside the cluster and, with `foreign_master = "yield"`, to yield to it as a
-//! VRRP backup does.
+//! The lease alone decides which director is the holder; adverts never do. Received adverts are
+//! used to detect and report a master outside the cluster. With `foreign_master = "yield"`, the
+//! router also yields to that master, as a VRRP backup does.
 //!
 //! The router does no I/O: it takes instants and events, and returns [`Command`]s and the next
 //! timeout.
@@ -16,7 +16,7 @@ use leasehold_model::{BootNanos, ForeignMaster};
 
 use super::{Expected, Reason, Received, Validation, master_down, skew, validate};
 
-/// Rate limit on replies to adverts, which any host on the link can forge to keep us busy.
+/// Limits the rate of replies, since any host on the link can forge adverts to keep us busy.
 const MIN_REPLY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most routers that are remembered, since any host on the link can forge sources.
@@ -41,7 +41,8 @@ pub enum LeaseState {
 pub enum Command {
     /// Send an advert of this priority.
     Advertise(u8),
-    /// A lower-priority master advertised: announce the VIPs, as neighbours may have its MAC.
+    /// A lower-priority master advertised. Announce the VIPs: neighbours may cache that master's
+    /// MAC.
     Announce,
     /// A higher-priority master advertised: release the lease.
     Yield,
@@ -86,7 +87,7 @@ pub struct Router {
     /// advert may arrive after the handover, so the next advert from each of these sources is
     /// ignored.
     holder_sources: BTreeSet<IpAddr>,
-    /// The end of the initial listening period, by which any existing master has advertised.
+    /// When the initial listening period ends. Any existing master has advertised by then.
     listens_until: Option<BootNanos>,
     advertised: bool,
     /// Another program on this machine serves the addresses.
@@ -152,7 +153,7 @@ impl Router {
         }
         match lease {
             LeaseState::Another => {
-                // The holder watches for foreign masters from now on.
+                // From now on, the director that holds the lease watches for foreign masters.
                 self.foreign.clear();
                 self.holder_sources.clear();
                 self.listens_until = None;
@@ -177,15 +178,16 @@ impl Router {
         }
     }
 
-    /// Sets whether another program on this machine serves the addresses. Its adverts are not
-    /// received here, so other directors evaluate them, and this director must not take over.
+    /// Sets whether another program on this machine serves the addresses. If so, this director must
+    /// not take over. This director does not receive that program's adverts; the other directors
+    /// evaluate them.
     pub fn handle_claimed(&mut self, claimed: bool, now: BootNanos) {
         self.claimed = claimed;
         self.yield_to_claim(now);
     }
 
-    /// Yields to another local program that serves the addresses. That program receives our adverts
-    /// and still took over, so it is treated as having a higher priority.
+    /// Yields to another local program that serves the addresses. That program took over although
+    /// it receives our adverts, so it is treated as having a higher priority.
     fn yield_to_claim(&mut self, now: BootNanos) {
         if let Some(source) = self.settings.source
             && self.claimed
@@ -291,8 +293,8 @@ impl Router {
         }
     }
 
-    /// Whether the router must hold back: it is still listening for a master to yield to, or
-    /// another local program serves the addresses.
+    /// Whether the router must not take over yet. Either it is still listening for a foreign
+    /// master, or another local program serves the addresses.
     #[must_use]
     pub fn listens(&self, now: BootNanos) -> bool {
         self.claimed || self.listens_until.is_some_and(|until| until > now)

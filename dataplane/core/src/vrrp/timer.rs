@@ -8,7 +8,7 @@ use super::VrrpVersion;
 /// `vrrp_down_timer_adverts` changes this number.
 pub const DOWN_ADVERTS: u32 = 3;
 
-/// The skew time: the lower the priority, the longer a backup waits, so the highest goes first.
+/// The skew time. A backup with a lower priority waits longer, so the highest priority goes first.
 #[must_use]
 pub fn skew(version: VrrpVersion, priority: u8, interval: Duration) -> Duration {
     let unit = match version {

@@ -11,7 +11,7 @@ use super::{Advert, AhFault, Auth, Malformed, Received, VrrpVersion, ah, parse};
 pub struct Expected {
     pub version: VrrpVersion,
     pub vrid: u8,
-    /// With AH, the sequence number is the highest received so far. An advert must exceed it.
+    /// With AH, this holds the highest sequence number received. An advert needs a higher number.
     pub auth: Auth,
     pub interval_ms: u32,
     pub addresses: BTreeSet<IpAddr>,

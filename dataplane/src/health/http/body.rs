@@ -7,11 +7,12 @@ use sha2::{Digest as _, Sha256};
 
 use super::HttpFault;
 
-/// The most body buffered for pattern matching: 256 KiB. A digest needs no buffer. Thousands of
-/// bodies may be buffered at once, and matching a long body delays the other checks.
+/// The most bytes of a body that are buffered for pattern matching: 256 KiB. A digest needs no
+/// buffer. The limit is needed because thousands of bodies may be buffered at once, and matching a
+/// long body delays the other checks.
 pub(super) const BODY_LIMIT: usize = 256 << 10;
 
-/// The requirements on a body. Even with none, the body must arrive completely, as in keepalived.
+/// The requirements on a body. As in keepalived, the body must always arrive completely.
 #[derive(Debug, Default)]
 pub(super) struct Requirements {
     digest: Option<Digest>,

@@ -65,7 +65,7 @@ struct Head {
     /// The header's length in bytes.
     length: usize,
     status: u16,
-    /// An error if the header does not determine where the body ends.
+    /// How to find the end of the body. An error if the header does not determine the end.
     framing: Result<Framing, HttpFault>,
 }
 

@@ -1,4 +1,4 @@
-//! HTTP/2: one stream on one connection. The check's own task polls both.
+//! HTTP/2: one stream on one connection. The check's own task polls the stream and the connection.
 
 use std::future::poll_fn;
 use std::pin::pin;

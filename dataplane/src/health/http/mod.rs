@@ -90,7 +90,7 @@ enum Request {
 }
 
 impl Pages {
-    /// An invalid page is not an error here: each probe reports it.
+    /// An invalid page does not fail here. Instead, each probe reports the page's error.
     pub(super) fn new(check: &HttpCheck, address: SocketAddr, virtualhost: Option<&str>) -> Self {
         let tls = check.tls.as_ref().map(|tls| Tls::new(tls, check.version));
         let page = |url: &Url| Page::new(url, check, address, virtualhost);

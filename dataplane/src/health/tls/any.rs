@@ -1,8 +1,8 @@
 //! A verifier that accepts any certificate, like keepalived and OpenSSL with `SSL_VERIFY_NONE`.
 //!
-//! The certificate is not validated, but its key must have signed the handshake, or no client could
-//! talk to the server. If ring can't verify the signature (an unknown curve or certificate
-//! version), the server is accepted.
+//! The certificate is not validated. The handshake must still be signed with the certificate's key,
+//! since otherwise no client could talk to the server. If the `ring` crate does not support the
+//! curve or the certificate version, the server is accepted without this check.
 
 use std::sync::Arc;
 

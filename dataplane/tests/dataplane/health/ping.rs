@@ -134,7 +134,7 @@ fn unsolicited_echo_replies_are_ignored() {
     assert!(liar.stop() > 10_000, "it got through the identifiers");
 }
 
-/// ICMP errors that quote another program's requests to the same address, as a traceroute causes.
+/// ICMP errors may quote another program's requests to the same address, such as a traceroute.
 #[test]
 fn errors_about_other_requests_are_ignored() {
     let bed = Bed::new();

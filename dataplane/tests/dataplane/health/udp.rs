@@ -107,8 +107,7 @@ fn unreachable_hosts_and_networks_fail() {
     run("ip", &format!("netns exec {client} sysctl -qw net.ipv6.conf.all.forwarding=1"));
     ip(&format!("-n {client} route add unreachable 10.88.1.0/24"));
     ip(&format!("-n {client} -6 route add unreachable fd88::/64"));
-    // The client also reports addresses as unreachable if it has no route, as for the rest of
-    // 10.88.
+    // The client has no route to 10.88.2.1, so it reports that address as unreachable too.
     for real in ["10.88.1.1:53", "10.88.2.1:53", "[fd88::1]:53"] {
         let asked = block_in_ns(director, move || async move {
             ask(&udp(b"x", None, 20_000), real.parse().expect("an address")).await

@@ -152,7 +152,7 @@ fn a_digest_is_of_the_body_alone() {
     assert!(matches!(fault(check("")), HttpFault::Digest(_)));
 }
 
-/// Configuration rejects these checks; if one runs anyway, it gives no verdict on the server.
+/// Configuration validation rejects these checks. If such a check runs anyway, it gives no verdict.
 #[test]
 fn an_invalid_request_is_no_verdict() {
     let (address, requests) = listens();

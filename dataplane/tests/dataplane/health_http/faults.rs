@@ -192,7 +192,7 @@ fn a_flood_of_headers_fails_the_probe() {
     }
 }
 
-/// The handshake meets a server of another protocol, a server that closes, and one that hangs.
+/// Tries the handshake with three servers: one speaks another protocol, one closes, and one hangs.
 #[test]
 fn a_handshake_with_garbage_fails_at_once() {
     let check = || over_tls(TlsCheck::default(), plain());

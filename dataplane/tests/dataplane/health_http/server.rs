@@ -72,7 +72,7 @@ impl Drop for Nginx {
     }
 }
 
-/// Writes a CA, and server certificates both signed by it and self-signed.
+/// Writes a CA, server certificates that the CA signed, and self-signed server certificates.
 pub(crate) fn certificates(dir: &Path) {
     let authority_key = KeyPair::generate().expect("a key");
     let mut authority = CertificateParams::new(Vec::new()).expect("no names");

@@ -79,7 +79,7 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
 #[test]
 fn all_of_this_holds_on_linux_6_1() {
     let program = std::env::current_exe().unwrap().display().to_string();
-    // That kernel has no pinned links, and no NAT in nftables.
+    // The Linux 6.1 test kernel has no tcx links to pin, and no NAT in nftables.
     let skipped = "--skip linux_6_1 --skip a_link_whose_pin --skip what_the_director_translates";
     let script = format!("modprobe tun && exec \"$0\" hooks:: {skipped}");
     let job = leasehold_lab::vm::Job::new(["sh", "-c", &script, &program]);

@@ -64,7 +64,7 @@ fn vips_that_an_earlier_release_put_behind_the_fence_are_fenced_from_the_start()
     bed.bind(VIP.into());
     let (hook, client) = (Hook::of_kernel(), bed.client());
     drop(fence(&bed, hook));
-    // An earlier release writes `vips`, and leaves the maps that it does not know out of date.
+    // An earlier release writes `vips`, but does not update the maps that were added later.
     let pinned = |name| MapData::from_pin(bed.pin_dir.join("layout1").join(name)).unwrap();
     let mut prefilter: Array<_, [u8; 8192]> = Map::Array(pinned("prefilter")).try_into().unwrap();
     prefilter.set(0, [0; 8192], 0).unwrap();

@@ -199,7 +199,7 @@ fn the_holders_announcement_frees_nothing_when_a_bridge_passes_it_on_unmarked() 
     assert_frees_nothing(&fence, &holder, &announcement(VIP.into(), holder.mac, false));
 }
 
-/// Sends `frame` until the director's egress has dropped ARP because of it.
+/// Sends `frame` until the director drops ARP on egress. Asserts that the VIP is still fenced.
 fn assert_frees_nothing(fence: &Fence, sender: &Client, frame: &[u8]) {
     let is_dropped = || {
         sender.send(frame);

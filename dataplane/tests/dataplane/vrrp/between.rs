@@ -210,8 +210,8 @@ fn interfaces_come_and_go() {
     });
 }
 
-/// If the kernel refuses one peer, here the broadcast address, the other peer still gets the
-/// advert.
+/// If the kernel refuses to send to one peer, the other peer still gets the advert. The refused
+/// peer in this test is the broadcast address.
 #[test]
 fn every_peer_is_tried() {
     let wire = Wire::new();

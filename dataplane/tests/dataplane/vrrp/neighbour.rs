@@ -140,8 +140,8 @@ fn converse(kind: &Kind) {
 
         let mark = theirs.process().mark();
         director.advertise(0);
-        // Take less than the three intervals that keepalived would wait without the advert of
-        // priority 0.
+        // After the advert of priority 0, keepalived must take over sooner than its usual three
+        // intervals.
         let period = Duration::from_millis(kind.advert.interval_ms.into());
         line(mark, "Entering MASTER STATE", 3 * period);
         let heard = director.receive().await;

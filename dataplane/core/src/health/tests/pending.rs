@@ -12,8 +12,8 @@ fn single_server() -> Config {
 }
 
 impl World {
-    /// Reconfigures the virtual server with the first `count` of four real servers, each with a
-    /// check.
+    /// Reconfigures the virtual server to have the first `count` of four real servers. Each real
+    /// server has a check.
     fn add(&mut self, count: usize) {
         let mut four = single_server();
         let all = super::four().virtual_servers[0].clone().real_servers.into_iter();

@@ -99,8 +99,8 @@ impl World {
     }
 }
 
-/// The weights below which quorum is lost and at which it is gained, from keepalived's description
-/// rather than the code under test.
+/// The weight below which the quorum is lost, and the weight at which it is gained. Both follow
+/// keepalived's description, not the code under test.
 fn band(server: &VirtualServer) -> (u64, u64) {
     let total: u64 = server.real_servers.iter().map(|real| u64::from(real.weight)).sum();
     let quorum = u64::from(server.quorum).min(total).max(1);
@@ -227,7 +227,8 @@ proptest! {
         }
     }
 
-    /// However rarely the reporter runs, its last event matches the state, and none is repeated.
+    /// However rarely the reporter runs, its last event matches the state, and no event is
+    /// repeated.
     #[test]
     fn an_infrequent_reporter_still_reports_the_current_state(
         config in configs(),

@@ -59,7 +59,7 @@ fn zero_weights_never_meet_a_quorum() {
     assert!(!World::new(config).quorum());
 }
 
-/// Within the hysteresis band the quorum keeps its state, and is initially met.
+/// Within the hysteresis band, the quorum keeps its state. Its initial state there is "met".
 #[test]
 fn a_quorum_keeps_its_state_within_the_hysteresis_band() {
     let mut config = four();
@@ -195,8 +195,8 @@ fn a_failed_server_is_removed_or_gets_weight_0() {
     assert_eq!(world.table(), [(1, 1), (2, 0)]);
 }
 
-/// As in keepalived, the sorry server replaces all real servers. Those with `inhibit_on_failure`
-/// stay at weight 0.
+/// As in keepalived, the sorry server replaces all real servers. Real servers with
+/// `inhibit_on_failure` stay in the table at weight 0.
 #[test]
 fn the_sorry_server_replaces_the_servers_that_are_up() {
     let mut config = four();

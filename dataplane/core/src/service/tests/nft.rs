@@ -73,7 +73,7 @@ fn many(count: u16) -> Table {
     (1..=count).map(|port| (key(&format!("-t 10.0.0.1:{port}")), service.clone())).collect()
 }
 
-/// Searches a thousand services for `bad`. Returns those found refused, and the number of tries.
+/// Searches 1000 services for `bad`. Returns the refused services and the number of tries.
 fn found(bad: &[u16], tries: usize) -> (Vec<Key>, usize) {
     let bad: Vec<Key> = bad.iter().map(|port| key(&format!("-t 10.0.0.1:{port}"))).collect();
     let mut asked = 0;

@@ -1,5 +1,5 @@
-//! Every encodable advert decodes unchanged. With any single corruption, it is rejected or keeps
-//! its meaning.
+//! Every encodable advert decodes unchanged. An advert with a single corruption is either rejected
+//! or keeps its meaning.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -116,7 +116,7 @@ proptest! {
             let read = read(whole[..length].to_vec(), &advert, &envelope);
             prop_assert!(matches!(read, Err(Malformed::TooShort { .. })), "{length}: {read:?}");
         }
-        // The packet is still too short if the IP header's length matches the truncation.
+        // The packet is still too short, even if the IP header's length is adjusted to match.
         for length in 20..whole.len() {
             let mut cut = whole[..length].to_vec();
             if envelope.source.is_ipv4() {
@@ -140,8 +140,8 @@ proptest! {
         for bit in 0..whole.len() * 8 {
             let mut wrong = whole.clone();
             wrong[bit / 8] ^= 0x80 >> (bit % 8);
-            // If both checksum variants are accepted, one flipped bit can turn one into the other:
-            // the pseudo-header then sums to exactly that bit.
+            // If both checksum variants are accepted, one flipped bit can turn one variant into the
+            // other. This happens when the pseudo-header sums to exactly that bit.
             let strict = Envelope { checksum_as_v2: false, ..envelope };
             let of_the_other =
                 envelope.checksum_as_v2 && read(wrong.clone(), &advert, &strict).is_ok();

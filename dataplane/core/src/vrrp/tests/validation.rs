@@ -20,7 +20,7 @@ fn reason(result: &Validation) -> Option<Reason> {
     }
 }
 
-/// Validates `theirs` for an instance with the settings of `ours`, and returns the reason, if any.
+/// Validates `theirs` against the settings of `ours`. Returns the drop reason, if any.
 fn validated(ours: &Advert, theirs: &Advert) -> Option<Reason> {
     reason(&validate(&expected(ours, &group()), &sent(theirs, &group())))
 }
