@@ -1,6 +1,6 @@
 //! The interfaces for operators and their tools: HTTP, metrics and gRPC.
 //!
-//! The modules are ranked as in `main.rs`: each uses only those that are listed below it.
+//! The modules are layered as in `main.rs`: a module uses only the modules listed below it.
 
 pub(crate) mod http;
 

@@ -14,7 +14,8 @@ use crate::support::out;
 pub(super) struct Bfd {
     /// The neighbour's address.
     neighbour: IpAddr,
-    /// The state to assume if no routing daemon answers, or none has a session to the neighbour.
+    /// The state to assume if no routing daemon answers, or if there is no session to the
+    /// neighbour.
     #[arg(long, value_name = "STATE", default_value = "down")]
     missing: State,
     /// BIRD's control socket, if it is not at the default path.
@@ -50,7 +51,8 @@ pub(super) fn bfd(args: &Bfd) -> anyhow::Result<()> {
     }
 }
 
-/// Runs BIRD's or FRR's client and returns its output, which is empty if it is not installed.
+/// Runs BIRD's or FRR's client, and returns its output. The output is empty if the client is not
+/// installed.
 fn run_client(program: &str, (option, path): (&str, &Option<PathBuf>), words: &[&str]) -> String {
     let mut command = Command::new(program);
     if let Some(path) = path {

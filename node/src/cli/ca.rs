@@ -21,19 +21,20 @@ pub(super) fn ca(data_dir: &Path, command: &Ca) -> anyhow::Result<()> {
         }
         Ca::Trust { file } => {
             open()?.trust_successor(file)?;
-            "this member trusts both CAs from its next start; when all members do, run `leasehold \
-             ca adopt FILE` on each in turn, with its daemon stopped"
+            "this member will trust both CAs from its next start; once all members trust both, \
+             run `leasehold ca adopt FILE` on one member at a time, with its daemon stopped"
                 .to_owned()
         }
         Ca::Adopt { file } => {
             open()?.adopt_successor(file)?;
-            "this member uses a certificate from the new CA from its next start; when all members \
-             do, run `leasehold ca forget` on each in turn, with its daemon stopped"
+            "this member will use a certificate of the new CA from its next start; once all \
+             members use the new CA, run `leasehold ca forget` on one member at a time, with \
+             its daemon stopped"
                 .to_owned()
         }
         Ca::Forget => match open()?.forget_predecessor()? {
             0 => "this member already trusts only one CA".to_owned(),
-            _ => "this member trusts only the new CA from its next start".to_owned(),
+            _ => "this member will trust only the new CA from its next start".to_owned(),
         },
     };
     out::data(&text)

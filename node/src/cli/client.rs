@@ -133,10 +133,12 @@ impl Target {
 }
 
 /// The message for a failed call: the daemon's reason, whether anything changed, and the remedy.
-/// A part that the daemon's message already has, as with older daemons, is not repeated.
+/// Older daemons include some of these parts in their own message, and such parts are not added
+/// again.
 fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
     let verify = |command: &str| format!("check with `leasehold {command}` before you try again");
-    // A status with a source is a transport error, whose own message is uninformative.
+    // A status with a source is a transport error. Report the source, because the status's own
+    // message is uninformative.
     if let Some(source) = std::error::Error::source(status) {
         let reason = format!(
             "the daemon did not reply ({}): it exited, is cut off or has too many clients",

@@ -22,7 +22,7 @@ pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
         runtime.block_on(free_all())?;
         return out::data("no fence is left on this machine");
     }
-    // With the daemon's and the guard's locks taken, no process can reopen the fence.
+    // This takes the daemon's and the guard's locks, so no process can reopen the fence.
     let directory = Directory::open(data_dir)?;
     runtime.block_on(finish(&directory))?;
     out::data(&format!("{} serves no VIPs", directory.settings().name))
@@ -33,7 +33,7 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     guard::wait_for_predecessor(directory.path()).await?;
     let pins = pin_dir(&directory.identity());
     leftovers::outlast_leases(&pins).await;
-    // The fence and the Raft log may each list VIPs that the other lacks. Unbind both sets, even if
+    // The fence and the Raft log may list different VIPs. Unbind the VIPs of both lists, even if
     // the first step fails.
     let stripped = leftovers::strip_program(&pins, out::note).await;
     let journal = services_journal(&directory.identity());

@@ -46,8 +46,8 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         ..ApplyRequest::default()
     };
     let answer = submit(target, &config, request).or_else(|error| {
-        // The daemon's errors have no line numbers, because it never sees the file. Repeat its
-        // nftables check here to get them.
+        // The daemon never sees the file, so its errors have no line numbers. Repeat the daemon's
+        // nftables check here to get the line numbers.
         let refusal = error.to_string();
         let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
         let all = match extension == Some("conf") {
@@ -117,7 +117,9 @@ pub(super) fn import(args: &Import) -> anyhow::Result<()> {
         );
     }
     for (file, _) in texts.iter().filter(|(_, text)| text.trim().is_empty()) {
-        out::note(&format!("{file}: warning: the file is empty, so its director is only a spare"));
+        out::note(&format!(
+            "{file}: warning: the file is empty, so its director will be only a spare"
+        ));
     }
     out::data(&document::to_toml(&config))
 }
@@ -139,7 +141,8 @@ fn fetch(target: &Target, args: &Export) -> anyhow::Result<ExportResponse> {
     Ok(target.call(async |mut client| client.export(request).await)?.into_inner())
 }
 
-/// Prints one director's keepalived.conf, and notes on what that format can't express.
+/// Prints one director's keepalived.conf, and a note for each setting that keepalived's format
+/// can't express.
 fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
     let (name, toml) = match &args.from {
         Some(file) => (file.display().to_string(), read(file)?),
@@ -153,8 +156,8 @@ fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Resu
     if !named.is_empty() && !named.contains(node) {
         let named: Vec<&str> = named.into_iter().collect();
         out::note(&format!(
-            "{name} does not mention director {node} (only {}); printing the settings for an \
-             unlisted director",
+            "{name} does not mention director {node} (it mentions only {}); printing the \
+             settings that apply to any other director",
             named.join(", ")
         ));
     }
@@ -205,8 +208,8 @@ fn with_source_lines(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec
 /// the read of an endless input, such as a device.
 pub(super) const MAX_FILE: u64 = 16 << 20;
 
-/// Reads a text file. The parser later reports bytes that are not UTF-8, unless they are in a
-/// comment.
+/// Reads a text file. Invalid UTF-8 is not an error here: the parser reports it later, except in
+/// comments.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let reading = || format!("reading {}", path.display());
     let file = std::fs::File::open(path).with_context(reading)?;

@@ -16,7 +16,8 @@ use super::edit_args::{EditArgs, Kind, exit_with_usage_error};
 use crate::api::grpc::edit::{apply_edit, parse_edit, with_summary};
 use crate::support::out;
 
-/// The number of attempts if revisions conflict. In each round, one concurrent writer succeeds.
+/// The maximum number of attempts when concurrent edits conflict. In each round, one of the writers
+/// succeeds.
 const TRIES: usize = 32;
 
 /// How often a read of the configuration is retried while the leader is unavailable.

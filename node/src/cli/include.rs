@@ -58,7 +58,7 @@ fn text_of(path: &Path) -> Result<Entry, String> {
                 return Ok(Entry::Skipped(what));
             }
         }
-        // The path existed a moment ago, so it is a dangling link.
+        // The path was listed a moment ago, so "not found" means a dangling symbolic link.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(Entry::Skipped("a broken symbolic link"));
         }
@@ -73,7 +73,8 @@ fn text_of(path: &Path) -> Result<Entry, String> {
     text.map(Entry::Text).map_err(|error| format!("reading {}: {error:#}", path.display()))
 }
 
-/// The reason to skip this directory entry, as keepalived does; `None` for a readable text file.
+/// Why this directory entry is skipped; keepalived skips the same entries. `None` for a regular
+/// file that is not executable.
 fn skip_reason(metadata: &fs::Metadata) -> Option<&'static str> {
     let kind = metadata.file_type();
     if kind.is_dir() {

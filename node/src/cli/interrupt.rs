@@ -1,4 +1,4 @@
-//! Prints a warning if Ctrl-C interrupts a change, whose outcome is then unknown.
+//! Prints a warning if Ctrl-C interrupts a change, because the change's outcome is then unknown.
 
 use std::io::IsTerminal;
 
@@ -8,10 +8,11 @@ use tokio::io::unix::AsyncFd;
 
 use crate::support::out;
 
-/// Awaits `change`. On SIGINT, prints that the subcommand `verify_with` shows the outcome.
+/// Awaits `change`. On SIGINT, advises the operator to check the outcome with the subcommand
+/// `verify_with`.
 pub(super) async fn warn_during<T>(verify_with: &str, change: impl Future<Output = T>) -> T {
     let warn = || {
-        // A terminal's cursor is behind the progress line and `^C`.
+        // On a terminal, start a new line: the cursor is after the progress line and `^C`.
         let newline = if std::io::stderr().is_terminal() { "\n" } else { "" };
         out::note(&format!(
             "{newline}leasehold: interrupted; the change may or may not have been applied; check \

@@ -1,8 +1,9 @@
-//! `leave`: removes this machine from the cluster, and cleans up the cluster's state on it.
+//! `leave`: removes this machine from the cluster, and deletes the cluster's state from the
+//! machine.
 //!
 //! The command can be repeated if a step fails. The steps: hand over the leases, remove the member,
-//! stop the daemon, clean up the kernel, and wipe the node's data. The last member's data directory
-//! is set aside instead.
+//! stop the daemon, clean up the kernel, and wipe the node's data. On the last member, the data
+//! directory is renamed instead of wiped.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Stops the daemon, and locks the data directory before a service manager starts a new one.
+/// Stops the daemon, and locks the data directory before a service manager can restart the daemon.
 fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     let until = Instant::now() + STOP_TIMEOUT;
     let mut signalled = None;
@@ -149,7 +150,8 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     Ok(directory)
 }
 
-/// Whether `pid` is the daemon. `close` also locks the data directory, but needs no signal to exit.
+/// Whether `pid` is the daemon. The data directory may also be locked by a `close` command, which
+/// exits without a signal.
 fn is_daemon(pid: i32) -> bool {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split(|byte| *byte == 0).any(|word| word == b"run")

@@ -52,8 +52,9 @@ fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Resul
     ))
 }
 
-/// Handles `join` on a machine that already belongs to the token's cluster but has a new address:
-/// changes the address, and leaves the token unused. Returns false for any other machine.
+/// Handles `join` on a machine that is already a member of the token's cluster, but has a new
+/// address. Changes the address, and leaves the token unused. Returns false if the machine is not
+/// such a member.
 pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
     let same = settings.name == args.name && token.ca() == identity.ca_fingerprint();

@@ -131,8 +131,9 @@ fn instances(sheet: &mut Sheet, status: &Value) {
     sheet.table(&rows);
 }
 
-/// An instance's STATE and LEASE columns. The JSON state is `held` on the holder and `assigned` on
-/// other members, because only the holder knows the time left. Both are shown as `served`.
+/// An instance's STATE and LEASE columns. The JSON states `held` and `assigned` are both shown as
+/// `served`. The holder reports `held`; other members report `assigned`, because they do not know
+/// the time left.
 fn state_and_lease(instance: &Value) -> (&str, String) {
     let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
     let state = match str_or_dash(&instance["state"]) {

@@ -1,8 +1,9 @@
 //! `recover`: creates a new cluster from one member's data, after a majority is permanently lost.
 //!
-//! The new cluster has its own CA and id, so a lost member that returns can't disturb it. But if a
-//! majority of the lost members returns, they form the old cluster again, and this node can't
-//! prevent that. Therefore nothing is changed until the operator has typed their names.
+//! The new cluster has its own CA and id, so a lost member that returns can't disturb the new
+//! cluster. But if enough lost members return to make a majority, they form the old cluster again.
+//! This node can't prevent that. Therefore nothing is changed until the operator has typed the
+//! names of the lost members.
 
 use std::fs::File;
 use std::io::BufRead;
@@ -64,8 +65,8 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         check_address(&listen)?;
         own_address::check_here(&listen)?;
     }
-    // Canonicalize, because sibling directories are named after the last component, which could be
-    // `..`.
+    // Canonicalize the path. Sibling directories are named after its last component, which could
+    // otherwise be `..`.
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
     if is_mount_point(data_dir)? {
         bail!(
@@ -139,8 +140,8 @@ async fn refuse_if_any_reachable(
         let endpoint = identity.endpoint(*id, &member.address)?;
         if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
             bail!(
-                "{} is still running at {}; if a majority of the members can run, start it \
-                 instead of recovering; otherwise stop the daemon on {} first",
+                "{} is still running at {}; if the old cluster can still reach a majority, \
+                 start it again instead of recovering; otherwise stop the daemon on {} first",
                 member.name,
                 member.address,
                 member.name
@@ -168,7 +169,8 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
     ));
 }
 
-/// If this machine lacks its listen address, notes that the site may only have been renumbered.
+/// If this machine lacks its listen address, prints a hint: the other members may still exist at
+/// new addresses.
 fn warn_if_address_missing(listen: &str, state: &State) {
     if let Some(missing) = own_address::missing_ip(listen) {
         let all: Vec<_> =

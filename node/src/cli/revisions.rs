@@ -18,7 +18,7 @@ use super::show::align;
 use crate::support::out;
 use crate::support::utc::utc;
 
-/// After this timeout, very different documents get a coarser diff.
+/// The time limit for computing a diff. When it is reached, the diff is less precise.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
@@ -54,8 +54,8 @@ pub(super) struct Diff {
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
-    /// The revision to return to, as `history` lists it. The default is the revision before the
-    /// current revision, so a second rollback undoes the first.
+    /// The revision to return to, as `history` lists it. The default is the previous revision, so a
+    /// second rollback undoes the first rollback.
     revision: Option<u64>,
     /// The reason for the rollback, at most 1024 bytes. The default is "rollback to revision N".
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
@@ -126,8 +126,8 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
     })?;
     printed?;
     bail!(
-        "the node closed the connection; to continue, run this on another member with --from and \
-         the last revision printed"
+        "the node closed the connection; to continue, run this command on another member with \
+         --from N, where N is the last revision printed"
     )
 }
 
@@ -162,7 +162,8 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             if !dry_run && !args.json {
                 out::note(&format!("rolling back from revision {current} to revision {previous}"));
             }
-            // The condition keeps this rollback from also undoing a concurrent change.
+            // Require the current revision, so that this rollback cannot also undo a concurrent
+            // change.
             (previous, args.if_revision.or(Some(current)))
         }
     };

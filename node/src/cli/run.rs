@@ -51,8 +51,8 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     };
     let result = runtime.block_on(daemon::run(settings));
     operators.shutdown_timeout(Duration::from_secs(1));
-    // The last task to end closes the Raft log. The timeout keeps a task that waits for a peer from
-    // blocking the exit.
+    // The Raft log is closed when the last task ends. Use a timeout, because a task that waits for
+    // a peer could otherwise block the exit.
     runtime.shutdown_timeout(Duration::from_secs(3));
     flush_log(result)
 }

@@ -81,8 +81,8 @@ impl<T> Latest<T> {
         self.0.clone()
     }
 
-    /// Returns a receiver that also wakes for values sent before this call, unlike one from
-    /// `subscribe`. The threads can therefore start in any order.
+    /// Returns a receiver that also wakes for values sent before this call, so the threads can
+    /// start in any order. A receiver from `subscribe` would not wake for those values.
     pub(super) fn reader(&self) -> watch::Receiver<T> {
         self.1.clone()
     }

@@ -149,7 +149,8 @@ async fn clear_leftovers(
     leftovers::unbind(directory).await?;
     match fence {
         FenceKind::Bpf => Ok(()),
-        // Nothing would open a leftover BPF fence, so it would drop its VIPs' traffic for ever.
+        // In this mode nothing opens a BPF fence. A leftover fence would drop its VIPs' traffic for
+        // ever.
         FenceKind::AddressLifetime => leftovers::remove_fence(&pins).await,
     }
 }
@@ -159,7 +160,7 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
     let needs_watchdog = matches!(settings.watchdog, Some((_, watchdog::Need::Required)));
     let why = |candidate: &Timing| {
         if settings.fence == FenceKind::AddressLifetime && !lifetime::suits(candidate) {
-            return Some("runs with --fence address-lifetime, which needs the profile lifetime");
+            return Some("runs with --fence address-lifetime, which needs the `lifetime` profile");
         }
         (needs_watchdog && !watchdog::suits(timing, candidate)).then_some(
             "runs with --watchdog required, and its watchdog timeout is too long for this \
@@ -170,8 +171,8 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
     Profile::ALL.into_iter().filter_map(named).collect()
 }
 
-/// Loads the fence, or adopts the pinned fence of an earlier run, and closes it. The VIPs of the
-/// earlier run must stop passing traffic before the log ends their leases.
+/// Loads the fence, or adopts the pinned fence of an earlier run. Then closes the fence: the
+/// earlier run's VIPs must stop passing traffic before the log ends their leases.
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
         if matches!(error, FenceError::Load(_)) {

@@ -47,7 +47,8 @@ pub(crate) struct Serving {
     pub(super) peers: JoinHandle<anyhow::Result<()>>,
     pub(super) local: JoinHandle<anyhow::Result<()>>,
     pub(super) stop: watch::Sender<bool>,
-    /// Set to true first at shutdown, so that watching clients switch to another member.
+    /// Set to true as the first step of a shutdown, so that watching clients switch to another
+    /// member.
     pub(super) stopping: watch::Sender<bool>,
 }
 
@@ -75,8 +76,8 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
     stop(running).await
 }
 
-/// Terminates the daemon if its guard has exited. Without a guard the fence still closes, only
-/// later, but a clean restart is safer than running degraded.
+/// Terminates the daemon if its guard has exited. The fence would still close without a guard,
+/// although later. A clean restart is safer than running in that degraded state.
 fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
     match guard.try_wait().context("checking the guard process")? {
         Some(status) => die(&format!("the guard process exited ({status})")),
@@ -114,8 +115,8 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
         tracing::warn!("could not hand over the leases in time; they will expire after their ttl");
     } else if keeps_connections {
-        // Wait while the new holders announce the VIPs, even if this node held none just now: a
-        // `drain` may have released them a moment ago.
+        // Wait for the new holders to announce the VIPs. Wait even if this node held no lease,
+        // because a `drain` may have released its leases a moment ago.
         tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
     if raft.leadership().borrow().is_leader

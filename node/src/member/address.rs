@@ -126,7 +126,8 @@ pub(crate) fn spawn(
     Ok((handle, listeners))
 }
 
-/// Updates the addresses at which this node dials its peers whenever the log changes them.
+/// Updates the addresses at which this node dials its peers, whenever a peer's address changes in
+/// the log.
 async fn track_peer_addresses(
     identity: Arc<Identity>,
     directory: Arc<Mutex<Directory>>,
@@ -268,8 +269,9 @@ impl Reconciler {
         peers
     }
 
-    /// This node's address as the cluster records it. The local log is current only while a leader
-    /// reaches this node. Otherwise, for example after a change of address, this asks the peers.
+    /// This node's address as the cluster records it. Reads the local log if a leader reaches this
+    /// node. Otherwise the local log may be outdated, so the peers are asked. That happens after a
+    /// change of address, for example.
     async fn recorded_address(&self, state: &State, peers: &[(NodeId, String)]) -> Option<String> {
         let committed = self.raft.status().committed;
         if self.raft.has_leader() && committed.is_some_and(|index| state.applied >= index) {
@@ -305,8 +307,8 @@ impl Reconciler {
         if self.raft.leadership().borrow().is_leader {
             return accepted(self.raft.propose_local(command).await?.outcome);
         }
-        // Propose `Started` first, to update this node's log format version. The version on record
-        // may be too old for `command`, which would then be refused.
+        // Propose `Started` first, to update this node's log format version. If the recorded
+        // version were too old, `command` would be refused.
         let started =
             Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
         let requests = [
@@ -342,8 +344,8 @@ impl Reconciler {
             return Ok(());
         }
         own_address::check_here(&address)?;
-        // Do not bind twice: this may be an earlier address, or another name for the current
-        // address.
+        // Do not bind twice: `address` may be an address that this node used earlier, or another
+        // name for its current address.
         let mut named = address.to_socket_addrs()?;
         let more = match named.any(|socket| self.bound.contains(&socket)) {
             true => None,

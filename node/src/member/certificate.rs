@@ -16,7 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Renews the certificate when it is due, then returns. The daemon uses it after its next restart.
+/// Renews the certificate when it is due, then returns. The daemon uses the new certificate after
+/// its next restart.
 pub(super) async fn renew_when_due(
     dialer: Arc<Dialer>,
     address: address::Handle,

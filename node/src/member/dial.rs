@@ -1,4 +1,4 @@
-//! Opens connections to peers. They use this node's certificate, and never a VIP as source address.
+//! Opens connections to peers, with this node's certificate. The source address is never a VIP.
 
 mod gathered;
 
@@ -52,7 +52,8 @@ impl Channels for Dialer {
 
     fn connect(&self, _: NodeId, endpoint: Endpoint) -> Transport {
         // The endpoint's connect timeout is meant for TCP only. With a custom connector, tonic
-        // would apply it to the TLS handshake too, so the connector enforces it instead.
+        // would apply the timeout to the TLS handshake too. The connector therefore enforces the
+        // timeout itself.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
         let sources = self.sources.clone();
         let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));

@@ -1,5 +1,5 @@
 //! Collects this member's events, adds them to the cluster's event journal, and monitors the
-//! quorum. This never delays a lease: events are queued or dropped instead.
+//! quorum. Reporting an event never delays a lease: the event is either queued or dropped.
 
 use std::time::Duration;
 

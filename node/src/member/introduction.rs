@@ -1,4 +1,5 @@
-//! Records in the log that this daemon has started, and which log format version it can read.
+//! Records in the log that this daemon has started, and which log format version the daemon can
+//! read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::support::thread;
 /// The pause between attempts to get a proposal accepted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Records this start in the log, then repeats the entry when needed until the daemon exits.
+/// Records this start in the log. Until the daemon exits, proposes the same entry again whenever
+/// that is needed.
 pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
     record_start(&raft, settings, incarnation).await;

@@ -1,7 +1,7 @@
 //! Binds the TCP listener for peers.
 //!
 //! The address need not exist yet: after a power cut, the daemon may start before the network is
-//! up. If the daemon exited for that reason, it would be missing when its peers come back.
+//! up. If a missing address made the daemon exit, this node would be down when its peers come back.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 

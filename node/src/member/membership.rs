@@ -1,7 +1,7 @@
-//! Keeps Raft's membership in step with the replicated state: an admitted member becomes a learner,
-//! and a voter once it has caught up; a removed member is dropped.
+//! Keeps Raft's membership in step with the replicated state. An admitted member becomes a learner,
+//! and then a voter once it has caught up. A removed member is dropped from Raft.
 //!
-//! The current leader reconciles the two, so the next leader resumes an interrupted change.
+//! Whichever node is the leader does this work, so the next leader resumes an interrupted change.
 //! [`membership`](leasehold_node_core::membership) decides which step is safe to take.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A blocked step is logged only after this long, because the member may be about to start.
 const LOG_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a new leader waits before it changes the membership. It must first ask the voters when
-/// they last acknowledged an earlier leader, and it cannot ask a voter that it has removed.
+/// How long a new leader waits before changing the membership. The leader must first ask each voter
+/// when that voter last acknowledged an earlier leader. A removed voter could not be asked.
 pub(crate) fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
@@ -42,7 +42,7 @@ pub(crate) async fn reconcile(raft: RaftNode) {
             }
         };
         log_blocked(&raft, &steps, &mut waiting);
-        // Try steps that failed before last, so that they do not block other steps.
+        // Prefer steps that have not failed yet, so that a failing step does not block the rest.
         let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
         let taken = match next {
             Some(step) if take_step(&raft, step).await => {
@@ -88,8 +88,8 @@ pub(crate) fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView
     }
 }
 
-/// Logs each step once after it has been blocked for a while. `waiting` has the time since when
-/// each step is blocked, or `None` once it is logged.
+/// Logs a step once, after it has been blocked for `LOG_AFTER`. `waiting` maps each step to the
+/// time when it became blocked, or to `None` if the step is already logged.
 fn log_blocked(raft: &RaftNode, steps: &Steps, waiting: &mut BTreeMap<Step, Option<BootNanos>>) {
     let now = boot_now();
     waiting.retain(|step, _| steps.waiting.iter().any(|(blocked, _)| blocked == step));
@@ -116,8 +116,8 @@ fn remedy(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
     format!("start or remove {} first", names.join(", "))
 }
 
-/// Returns an error message if the remaining voters would have no majority without `node`. Only
-/// voters that replied during the last `within` count.
+/// Returns an error message if the remaining voters would have no majority without `node`. A voter
+/// counts only if its last reply is more recent than the duration `within`.
 pub(crate) fn quorum_error(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
     let missing = current_view(raft, within).missing_for_removal(node)?;
     let state = raft.state().borrow().clone();

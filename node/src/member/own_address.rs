@@ -40,8 +40,8 @@ pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns a warning if this machine lacks the address of `listen`. As the new address, the warning
-/// suggests the source address of the route to `peers` (host:port), unless that is a VIP.
+/// Returns a warning if this machine lacks the address of `listen`. The warning suggests a new
+/// address: the source address of the route to `peers` (host:port). A VIP is never suggested.
 pub(crate) fn notice<'a>(
     name: &str,
     listen: &str,

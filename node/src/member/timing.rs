@@ -1,5 +1,5 @@
-//! Keeps a copy of the cluster's timing in `node.json`. The daemon needs it before it reads the
-//! log.
+//! Keeps a copy of the cluster's timing in `node.json`, because the daemon needs the timing before
+//! reading the log.
 
 use std::sync::Arc;
 
@@ -39,8 +39,9 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
         && ![profile, profile.in_first_release()].map(Timing::profile).contains(&timing)
     {
         bail!(
-            "--profile {profile} differs from the cluster's timing, {timing}, and all nodes must \
-             use the same; start without --profile, then run `leasehold timing {profile}`"
+            "--profile {profile} differs from the cluster's timing, {timing}, and all nodes \
+             must use the same timing; start without --profile, then run `leasehold timing \
+             {profile}`"
         );
     }
     if let Err(unsafe_settings) = timing.check() {

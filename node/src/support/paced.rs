@@ -1,14 +1,14 @@
 //! A rate-limited watch channel, for threads that need not wake for every Raft log entry.
 //!
-//! The first change wakes readers at once. Further changes within [`REST`] cause one more wake-up,
-//! so a burst of writes does not wake a dozen threads per write. Only wake-ups are delayed: a read
-//! always returns the newest state, the same that the lease thread sees.
+//! The first change wakes readers at once. Further changes within [`UPDATE_INTERVAL`] cause one
+//! more wake-up, so a burst of writes does not wake a dozen threads per write. Only wake-ups are
+//! delayed: a read always returns the newest state, which is the state that the lease thread sees.
 
 use leasehold_node_core::member::UPDATE_INTERVAL;
 use tokio::sync::watch::error::RecvError;
 use tokio::sync::watch::{self, Ref};
 
-/// A [`watch::Receiver`] that wakes at most once per [`REST`].
+/// A [`watch::Receiver`] that wakes at most once per [`UPDATE_INTERVAL`].
 #[derive(Debug)]
 pub(crate) struct Paced<T> {
     wake: watch::Receiver<()>,

@@ -1,4 +1,4 @@
-//! A panic on any thread ends the process. The guard and the fence then stop its VIPs.
+//! A panic on any thread ends the process. The guard and the fence then stop the VIPs' traffic.
 //!
 //! The hook never returns, so nothing unwinds. Test builds thus behave like release builds, which
 //! abort.

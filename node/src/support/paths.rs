@@ -12,8 +12,8 @@ pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
     Path::new(PINS).join(format!("{}-{}", identity.cluster(), identity.node()))
 }
 
-/// The directory with each node's list of the services that it added to the kernel. It is on a
-/// tmpfs, so a slow disk can't delay a takeover.
+/// The directory in which each node lists the services that it added to the kernel. The directory
+/// is on a tmpfs, so a slow disk can't delay a takeover.
 pub(crate) const JOURNALS: &str = "/run/leasehold";
 
 pub(crate) fn services_journal(identity: &Identity) -> anyhow::Result<PathBuf> {

@@ -19,15 +19,16 @@ use crate::support::sys;
 
 /// The nice value of the daemon's threads: thirty times the scheduler weight of nice 0.
 const DAEMON_NICE: i32 = -15;
-/// The nice value of scripts whose results decide who gets a lease: three times the weight of nice
-/// 0, and a tenth of the daemon's weight.
+/// The nice value of the scripts that affect who gets a lease. Their scheduler weight is three
+/// times that of nice 0, and a tenth of the daemon's.
 const CHECK_SCRIPT_NICE: i32 = -5;
 const DEFAULT_NICE: i32 = 0;
 
 /// The daemon is busy if it uses more than `1 / BUSY_SHARE` of a processor for `BUSY_FOR`.
 const BUSY_SHARE: u32 = 3;
 const BUSY_FOR: Duration = Duration::from_millis(50);
-/// Raft's threads return to real time after the daemon has not been busy for this long.
+/// Raft's threads regain their real-time priority once the daemon has stayed below the busy
+/// threshold for this long.
 const CALM_FOR: Duration = Duration::from_secs(2);
 
 static RAISED: AtomicBool = AtomicBool::new(false);
@@ -52,7 +53,7 @@ pub(crate) fn raise(real_time: bool) {
         return;
     }
     if let Err(error) = setpriority_process(None, DAEMON_NICE) {
-        tracing::warn!(%error, "can't raise the priority; high CPU load may cost leases");
+        tracing::warn!(%error, "can't raise the priority; this node may lose leases under high CPU load");
         return;
     }
     RAISED.store(true, Ordering::Relaxed);
@@ -140,7 +141,8 @@ impl Load {
         let promoted = if is_calm { workers.len() } else { 0 };
         if std::mem::replace(&mut self.promoted, promoted) != promoted {
             for worker in workers.iter() {
-                // If the kernel refuses real time, the lease thread has logged it already.
+                // Ignore errors: if the kernel refuses real time, the lease thread has already
+                // logged a warning.
                 let _ = sys::set_real_time(*worker, is_calm.then_some(Rank::Raft as i32));
             }
         }

@@ -28,8 +28,8 @@ pub(crate) fn trim() {
     }
 }
 
-/// Gives `thread` this `SCHED_RR` priority, which its children do not inherit. `None` restores the
-/// ordinary policy and the thread's nice value.
+/// Sets the `SCHED_RR` priority of `thread`. The thread's children do not inherit the priority.
+/// `None` restores the ordinary policy and the thread's nice value.
 pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<()> {
     let policy = priority.map_or(libc::SCHED_OTHER, |_| libc::SCHED_RR | libc::SCHED_RESET_ON_FORK);
     let (thread, priority) = (thread.as_raw(), priority.unwrap_or(0));

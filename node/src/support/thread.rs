@@ -6,7 +6,8 @@ use crate::support::log;
 
 pub(crate) type Thread = std::thread::JoinHandle<()>;
 
-/// Starts a thread with its own Tokio runtime, so that blocking on other threads can't delay it.
+/// Starts a thread with its own Tokio runtime, so that a blocked task on another thread can't delay
+/// the new thread.
 pub(crate) fn spawn<F, Fut>(name: &str, work: F) -> anyhow::Result<Thread>
 where
     F: FnOnce() -> Fut + Send + 'static,
@@ -21,7 +22,7 @@ where
 /// Logs `why` and exits at once. The guard and the fence stop the VIPs, and the service manager
 /// restarts the daemon.
 pub(crate) fn die(why: &str) -> ! {
-    tracing::error!("{why}; exiting, the guard takes over");
+    tracing::error!("{why}; the daemon is exiting, and the guard will stop the VIPs' traffic");
     log::flush();
     std::process::exit(1)
 }

@@ -42,7 +42,7 @@ pub(crate) struct ControlService {
     /// The profiles that this node can't run with, and why.
     pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watchers,
-    /// The lock that writers of the configuration take; see [`super::config::commit`].
+    /// The lock that each configuration change takes; see [`super::config::commit`].
     pub(crate) writers: Arc<RwLock<()>>,
 }
 
@@ -194,7 +194,7 @@ impl Control for ControlService {
         &self,
         request: Request<ChangeMemberRequest>,
     ) -> Result<Response<Done>, Status> {
-        // Do not forward this: a member whose address has changed may not know the leader.
+        // Do not forward an address change: a member with a new address may not know the leader.
         if request.get_ref().change() == Change::Address {
             return self.change_address(request.into_inner()).await;
         }

@@ -24,8 +24,9 @@ impl ControlService {
         }
     }
 
-    /// Retries `check` for up to two ttls. Just after a start or an election, a check can fail only
-    /// because the members have not replied yet. `check` gets the time since the first attempt.
+    /// Retries `check` for up to two ttls. Just after a start or an election, a check may fail
+    /// merely because the members have not replied yet. The argument of `check` is the time since
+    /// the first attempt.
     pub(super) async fn retry_check(
         &self,
         check: impl Fn(Duration) -> Result<(), Status>,

@@ -6,8 +6,8 @@ use hyper::body::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// A response is cached for this many times the time that it took to build. Each document then uses
-/// at most a tenth of a core under any load, and a small document is always fresh.
+/// A response stays cached for its build time multiplied by this factor. Building a document
+/// therefore uses at most a tenth of a core under any load, and a small document is always fresh.
 const CACHE_FACTOR: u32 = 9;
 
 #[derive(Clone, Default)]

@@ -21,8 +21,8 @@ use tokio::task::JoinHandle;
 
 pub(crate) use routes::Site;
 
-/// The most concurrent connections. At the limit the oldest is closed, so that hung clients cannot
-/// block health probes.
+/// The maximum number of concurrent connections. At the limit, the oldest connection is closed, so
+/// that hung clients cannot block health probes.
 const CLIENTS: usize = 128;
 
 /// The timeout for a request and its response together: Prometheus's default scrape timeout.
@@ -37,7 +37,8 @@ const BIND_AGAIN: Duration = Duration::from_secs(5);
 /// The pause after `accept` fails, usually for lack of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
-/// Serves as long as the daemon runs. An HTTP error never stops the daemon, which holds the VIPs.
+/// Serves HTTP as long as the daemon runs. An HTTP error never stops the daemon, because the daemon
+/// holds the VIPs.
 pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
     let listener = bind(address).await;
     let mut clients: VecDeque<JoinHandle<()>> = VecDeque::new();
@@ -53,7 +54,8 @@ pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
             oldest.abort();
         }
         clients.push_back(tokio::spawn(serve(stream, site.clone(), address.ip().is_loopback())));
-        // Let the new connection run, or a burst could evict connections before they are served.
+        // Yield to the new connection. Otherwise a burst of connections could evict it before it is
+        // served.
         tokio::task::yield_now().await;
     }
 }

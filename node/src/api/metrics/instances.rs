@@ -55,7 +55,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     );
     out.gauges(
         "leasehold_lease_epoch",
-        "The log index of the lease's last change of holder.",
+        "The log index at which the lease last changed its holder.",
         leases().map(|(labels, _, lease)| (labels, lease.epoch.0)),
     );
     out.gauges(
@@ -82,14 +82,14 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
 fn moves(out: &mut Exposition, totals: &Totals) {
     out.counters(
         "leasehold_moves_total",
-        "Changes of an instance's holder in the whole cluster.",
+        "How often instances moved to another holder, counted for the whole cluster.",
         CAUSES.map(|(cause, word)| {
             ([("cause", word)], totals.moves.get(&cause).copied().unwrap_or(0))
         }),
     );
     out.histogram(
         "leasehold_move_silence_seconds",
-        "The outage when an instance changed its holder, for the whole cluster.",
+        "How long an instance was down when it moved to another holder. Covers the whole cluster.",
         &OUTAGE_BUCKETS_MS.map(Duration::from_millis),
         &totals.silences,
         Duration::from_millis(totals.silent_ms),

@@ -11,7 +11,7 @@ use super::exposition::{Exposition, Labels};
 use crate::director::notify::Tally;
 use crate::director::vrrp::{InstanceView, VrrpView};
 
-/// keepalived's counters of bad adverts, each with the drop reasons that it adds up.
+/// keepalived's counters of bad adverts. Each counter is the sum of the listed drop reasons.
 const ERRORS: [(&str, &[Reason]); 7] = [
     ("packet_length_errors", &[Reason::Truncated, Reason::TrailingBytes]),
     ("advertisements_interval_errors", &[Reason::Interval]),

@@ -88,7 +88,8 @@ impl Sources {
         self.fence(out);
     }
 
-    /// Writes the fence's drop counters. Opens its own handle, so it cannot block the lease thread.
+    /// Writes the fence's drop counters. Uses a separate handle to the fence, so that a scrape
+    /// cannot block the lease thread.
     fn fence(&self, out: &mut Exposition) {
         let drops = self.pin_dir.as_ref().map(|pins| Gate::adopt(pins)?.drops());
         let Some(Ok(drops)) = drops else { return };

@@ -39,10 +39,11 @@ pub(crate) struct Export {
     /// Print this revision instead of the current revision.
     #[arg(long, value_name = "N")]
     pub(crate) revision: Option<u64>,
-    /// Print JSON with the revision, for `apply --if-revision`: {"revision": N, "toml": "..."}.
+    /// Print JSON that includes the revision: {"revision": N, "toml": "..."}. Pass N to `apply
+    /// --if-revision`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print this director's keepalived.conf, and warn of settings that keepalived lacks.
+    /// Print a keepalived.conf for the director NODE, and warn of settings that keepalived lacks.
     #[arg(long, value_name = "NODE", conflicts_with = "json")]
     pub(crate) keepalived: Option<String>,
     /// Convert this TOML file instead of the cluster's configuration. Needs no daemon.
@@ -153,7 +154,8 @@ pub(crate) enum Rs {
     },
 }
 
-/// A virtual server and a real server. The first may take several arguments, as in `fwmark 7`.
+/// A virtual server and a real server. The virtual server may span several arguments, as in `fwmark
+/// 7`.
 #[derive(Debug, Args)]
 pub(crate) struct Named {
     /// The virtual server (ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME), followed by the real

@@ -49,8 +49,8 @@ pub(crate) enum Member {
     },
     /// Change a member's address.
     ///
-    /// Run this on the member itself, even if its daemon is down. If that member is unreachable,
-    /// run it on another member.
+    /// Run this on the member whose address changes, even if its daemon is down. If that member is
+    /// unreachable, run this on another member.
     Address {
         /// The member's name.
         node: String,
@@ -62,7 +62,7 @@ pub(crate) enum Member {
     },
     /// Remove a member permanently.
     ///
-    /// Wipe its data directory afterwards, because that contains the cluster's keys.
+    /// Afterwards, wipe the member's data directory, which contains the cluster's keys.
     #[command(visible_alias = "rm")]
     Remove {
         /// The member's name.

@@ -85,8 +85,8 @@ pub(super) enum Command {
     },
     /// Replace the cluster's certificate authority, without an outage.
     ///
-    /// Create the new CA with `new`. Run `trust` on one member after another, each with its daemon
-    /// stopped. Then do the same with `adopt`, and then with `forget`.
+    /// Create the new CA with `new`. Then run `trust` on one member at a time, while that member's
+    /// daemon is stopped. Repeat this round with `adopt`, and then with `forget`.
     Ca {
         #[command(subcommand)]
         command: Ca,

@@ -14,8 +14,8 @@ pub(crate) struct Init {
     /// The address that this node listens on, and that other members connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: String,
-    /// The timing profile: a faster one fails over sooner, but tolerates less network and disk
-    /// delay. `leasehold timing` changes it later.
+    /// The timing profile. A faster profile fails over sooner, but tolerates less network and disk
+    /// delay. You can change the profile later with `leasehold timing`.
     #[arg(
         long,
         default_value = "default",
@@ -58,8 +58,8 @@ pub(crate) struct Join {
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
-    /// Refuse to start if the cluster was created with another profile. Ignored once the cluster's
-    /// timing has been changed.
+    /// Refuse to start if the cluster was created with another profile. This option is ignored once
+    /// the cluster's timing has been changed.
     #[arg(long, value_name = "fastest|fast|default|relaxed|wan|lifetime")]
     pub(crate) profile: Option<Profile>,
     /// How to stop a VIP's traffic when its lease ends. address-lifetime is for kernels without
@@ -73,8 +73,8 @@ pub(crate) struct Run {
     /// The watchdog device.
     #[arg(long, default_value = "/dev/watchdog", value_name = "PATH")]
     pub(crate) watchdog_device: PathBuf,
-    /// Run the guard, renewals and heartbeats at a real-time priority. Test this under your own
-    /// load first: on a kernel without preemption, it can cause lost leases.
+    /// Run the guard, renewals and heartbeats at a real-time priority. Test this option under your
+    /// own load first: on a kernel without preemption, the option can cause lost leases.
     #[arg(long)]
     pub(crate) real_time: bool,
     /// The log level. The default is the value of RUST_LOG, or else info.

@@ -14,11 +14,12 @@ pub(crate) enum RealServer {
         /// The virtual server's forwarding method.
         #[arg(long, value_enum)]
         mode: RealServerMode,
-        /// With nat: set the default route to this address, the director's on this network.
+        /// With --mode nat: set the default route to this address. Give the director's address on
+        /// this network.
         #[arg(long, value_name = "IP")]
         gateway: Option<IpAddr>,
     },
-    /// Undo only the changes that `up` made.
+    /// Undo the changes that `up` made, and nothing else.
     Down {
         #[command(flatten)]
         options: RealServerOptions,

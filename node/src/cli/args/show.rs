@@ -25,8 +25,8 @@ pub(crate) struct Explain {
 
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Show events since this long ago (90m, 1h, 2d), or since this time in UTC ("2026-11-21
-    /// 03:00:00").
+    /// Show only events after this point: a duration before now (90m, 1h, 2d), or a time in UTC
+    /// ("2026-11-21 03:00:00").
     #[arg(long, value_name = "WHEN", value_parser = unix_ms)]
     pub(crate) since: Option<u64>,
     /// Show only the events of this instance or sync group.

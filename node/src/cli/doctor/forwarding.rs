@@ -36,7 +36,8 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value
     found
 }
 
-/// The VIP and real server pairs of all TCP virtual servers that use NAT, except fwmark services.
+/// The pairs of VIP and real server, for all TCP virtual servers that use NAT. Skips fwmark
+/// services.
 fn pairs(config: &Config) -> BTreeSet<Pair> {
     let mut pairs = BTreeSet::new();
     for server in
@@ -68,8 +69,8 @@ fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
     vips.filter_map(|vip| vip.as_str()?.split('/').next()?.parse().ok()).collect()
 }
 
-/// Finds forward chains whose policy is drop. Rules are not evaluated, so a chain that has rules
-/// only gets a warning.
+/// Finds forward chains whose policy is drop. If such a chain has rules, the finding is only a
+/// warning, because this check does not evaluate rules.
 fn firewalls() -> Vec<Finding> {
     let chains = match firewall::forward_drops() {
         Ok(chains) => chains,
@@ -125,8 +126,8 @@ async fn probe_return_paths(pairs: Vec<Pair>) -> Vec<Finding> {
         let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
         let text = format!(
             "connections to {} work from this machine's own address but not from {vip}, so NAT \
-             clients get no reply; on the real server, route traffic to clients through a VIP \
-             that is on its network and in the same instance as {vip}",
+             clients get no reply; on the real server, set the gateway for replies to a VIP on \
+             the real server's network; that VIP must be in the same instance as {vip}",
             servers.join(" and ")
         );
         // Only a warning: the real server's firewall may admit only this machine's own address.

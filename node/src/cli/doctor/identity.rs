@@ -35,11 +35,11 @@ pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
 /// A certificate that expires within this time is overdue for renewal.
 const RENEWAL_OVERDUE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Reports when this node's and the CA's certificates expire. Members still trust an expired CA,
-/// but other programs may not.
+/// Reports the expiry dates of this node's certificate and of the CA certificate. Members still
+/// trust an expired CA, but other programs may not.
 pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     let Expiry { node, ca } = identity.expiry();
-    let mut dates = format!("expires on {}, the CA's on {}", day(node), day(ca));
+    let mut dates = format!("expires on {}; the CA certificate expires on {}", day(node), day(ca));
     if identity.trusted().len() > 1 {
         dates.push_str("; a second CA is trusted until you run `leasehold ca forget`");
     }
@@ -49,8 +49,8 @@ pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     let what = if identity.authority().is_ok() {
         "restart the daemon to renew the certificate"
     } else {
-        "a director renews the certificate when this node connects to it; restart the daemon \
-         after that"
+        "the certificate will be renewed when this node connects to a director; restart the \
+         daemon after that"
     };
     let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };
     Finding::new(verdict, "certificate", format!("{dates}; {what}"))

@@ -51,8 +51,8 @@ fn fence() -> Finding {
     }
 }
 
-/// Finds fences of other nodes on this machine that cover one of `vips`. A packet must pass every
-/// fence, so these would drop the VIP's traffic.
+/// Finds other nodes' fences on this machine that cover any of `vips`. A packet must pass every
+/// fence, so such a fence would drop the VIP's traffic.
 pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Finding> {
     match Fence::obstructing(pin_dir, |vip| vips.contains(&vip.address)) {
         Err(error) => vec![Finding::warning("fence", error.to_string())],

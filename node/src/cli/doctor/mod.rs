@@ -1,5 +1,5 @@
-//! `doctor`: finds problems on this machine, and between it and its peers, and suggests a remedy
-//! for each. The checks change nothing.
+//! `doctor`: finds problems on this machine and on the network path to its peers, and suggests a
+//! remedy for each problem. The checks change nothing.
 
 pub(super) mod command;
 mod disk;
@@ -159,8 +159,8 @@ fn daemon(status: &Value) -> Finding {
         Some(leader) if status["node"]["unreached"] == true => Finding::failure(
             "daemon",
             format!(
-                "the leader {leader} can't reach this node, so this node gets no VIP; open the \
-                 port that it listens on to the other members"
+                "the leader {leader} can't reach this node, so this node gets no VIP; allow \
+                 the other members to connect to the port that this node listens on"
             ),
         ),
         Some(leader) => Finding::ok("daemon", format!("running; the leader is {leader}")),
@@ -172,8 +172,8 @@ fn daemon(status: &Value) -> Finding {
     }
 }
 
-/// Warns of each link, address or route to clients that the daemon reports as missing. A director
-/// that lacks none of them gets the VIPs instead.
+/// Warns of each link, address or route to clients that the daemon reports as missing. The VIPs
+/// then go to another director that has full connectivity.
 fn connectivity(status: &Value) -> Vec<Finding> {
     let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
     if lacks.is_empty() {

@@ -10,9 +10,9 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// A buffered stream that yields before flushing, until no more data is written or the buffer is
-/// full. It never waits for a timer or for the peer. Unflushed data, such as a fatal TLS alert, is
-/// lost when the stream is dropped.
+/// A buffered stream that delays each flush by yielding to other tasks. The data is sent when no
+/// more is written, or when the buffer is full. The stream never waits for a timer or for the peer.
+/// Unflushed data, such as a fatal TLS alert, is lost when the stream is dropped.
 pub(super) struct Gathered<S> {
     stream: BufWriter<S>,
     /// Something was written since the last attempt to flush.

@@ -59,7 +59,7 @@ impl<S: Subscriber> Layer<S> for Entries {
         let mut entry = Entry::default();
         event.record(&mut entry);
         let entry = entry.finish(*event.metadata().level(), event.metadata().target());
-        // The queue counts what it drops.
+        // Ignore errors: the queue counts the entries that it drops.
         let _ = { self.0 }.write(&entry);
     }
 }

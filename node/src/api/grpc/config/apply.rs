@@ -1,6 +1,6 @@
 //! The path of an `Apply` call, in five steps:
 //!
-//! 1. Parse the configuration ([`parse`]), and check what needs no leader.
+//! 1. Parse the configuration ([`parse`]), and run the checks that any node can make.
 //! 2. Forward the call, unless this node is the leader. The leader begins again at step 1.
 //! 3. Validate the configuration against the cluster ([`validate`]).
 //! 4. In a dry run, return the plan and stop ([`plan`](super::plan)).
@@ -40,8 +40,9 @@ impl ControlService {
     }
 
     async fn try_apply(&self, request: &ApplyRequest, config: &Config) -> Attempt {
-        // Only the leader has the directors' reports, which validation needs. A dry run commits
-        // nothing, so it needs a confirmed leader: a leader that is cut off has stale state.
+        // Validation needs the directors' reports, which only the leader has. A dry run commits
+        // nothing, so a quorum must confirm the leader instead. A leader that is cut off has stale
+        // state.
         let leader = if request.dry_run {
             self.confirmed_leader(LOCAL_HISTORY_HINT).await?
         } else {

@@ -1,8 +1,8 @@
 //! Commits a validated configuration to the Raft log.
 //!
-//! A large configuration is logged as its changes from the current revision, so its writer needs an
-//! exclusive lock. A small configuration is logged whole. Such writers share the lock, so that
-//! their entries can be batched into one disk write.
+//! For a large configuration, only the differences from the current revision are logged, so the
+//! writer needs an exclusive lock. A small configuration is logged whole. Writers of small
+//! configurations share the lock, so that their entries can be batched into one disk write.
 
 use std::sync::Arc;
 
@@ -26,14 +26,16 @@ pub(super) struct Proposal {
     pub(super) message: String,
 }
 
-/// The exclusive lock on configuration changes through this node, and the state when it was taken.
+/// The exclusive lock on the configuration changes that this node commits. `base` is the state at
+/// the time the lock was taken.
 pub(super) struct ConfigLock {
     pub(super) base: Arc<State>,
     exclusive: OwnedRwLockWriteGuard<()>,
 }
 
 impl ControlService {
-    /// Commits a small configuration whole, and a large one as its changes.
+    /// Commits a small configuration whole. For a large configuration, commits only the
+    /// differences.
     pub(super) async fn commit(&self, proposal: Proposal) -> Attempt {
         if is_small(&proposal.config) {
             return self.commit_whole(proposal).await;

@@ -44,8 +44,9 @@ impl ControlService {
         }))
     }
 
-    /// Whether this follower can serve `revision` (`None`: the current revision) from its own
-    /// state. Fetching a large document from the leader would delay heartbeats on a slow link.
+    /// Whether this follower can serve `revision` from its own state. `None` means the current
+    /// revision. A local read is preferred: on a slow link, fetching a large document from the
+    /// leader would delay heartbeats.
     async fn has_document(
         &self,
         leader: &mut ControlClient<Transport>,

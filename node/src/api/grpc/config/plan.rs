@@ -24,7 +24,7 @@ impl ControlService {
         self.wait_for_reports().await;
         let warnings = self.warnings(&config);
         let (state, reports) = (self.state(), self.view.governor.reports());
-        // Retry if the leadership changed meanwhile, because that discards the reports.
+        // Retry if the leader changed meanwhile, because a change of leader discards the reports.
         if term.is_none() || term != self.raft.leadership().borrow().own_term() {
             return Ok(None);
         }

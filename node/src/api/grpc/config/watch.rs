@@ -18,10 +18,10 @@ use tonic::{Response, Status};
 
 use super::history::to_proto;
 
-/// The most watchers per node.
+/// The maximum number of watchers per node.
 pub(crate) const MAX_WATCHERS: usize = 64;
 
-/// The most messages queued for one watcher.
+/// The maximum number of messages queued for one watcher.
 const QUEUE_CAPACITY: usize = 4;
 
 /// At shutdown, how long to wait for a slow watcher to accept the final error.
@@ -113,7 +113,8 @@ impl Watcher {
     }
 }
 
-/// The next message for a watcher at revision `known`, and the watcher's revision after it.
+/// Returns the next message for a watcher that has revision `known`, together with the revision
+/// that the message brings the watcher to.
 fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
     let dropped = state.dropped();
     if known < dropped {
@@ -124,7 +125,7 @@ fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
     for revised in state.revisions() {
         if revised.revision > known {
             let nothing = Config::default();
-            // If no revision was dropped, the oldest is compared with the empty configuration.
+            // If the history is complete, compare its first revision with the empty configuration.
             let before = match before {
                 Some(before) => Some(before),
                 None => (dropped == Revision(0)).then_some(&nothing),

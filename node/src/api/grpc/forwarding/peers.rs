@@ -14,7 +14,8 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::api::grpc::transport::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 
-/// A connection is closed after this long without a response. The outcome of its calls is unknown.
+/// A connection is closed after this long without a response. Calls in progress then have an
+/// unknown outcome.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout of the health check, in addition to the connect timeout.
@@ -36,7 +37,7 @@ impl Peers {
     }
 
     /// Returns a client for `node`, after a successful health check. Without the check, a change
-    /// could be sent to a dead leader, and its outcome would be unknown.
+    /// could be sent to a dead leader, and the caller would not know whether the change was made.
     pub(crate) async fn connect(
         &self,
         node: NodeId,

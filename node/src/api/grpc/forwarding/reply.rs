@@ -30,7 +30,7 @@ pub(crate) fn read_only<T>(answer: Result<T, Status>) -> Result<T, Status> {
     })
 }
 
-/// Converts the result of a forwarded change, which counts as read-only in a dry run.
+/// Converts the result of a forwarded change. A dry run is treated as a read-only call.
 pub(crate) fn change_or_dry_run<T>(
     dry_run: bool,
     answer: Result<T, Status>,

@@ -1,5 +1,5 @@
-//! Forwards an `Apply` to the leader. A large configuration is sent as its changes, in a chunked
-//! upload that does not delay heartbeats.
+//! Forwards an `Apply` to the leader. For a large configuration, only the differences from an
+//! earlier revision are sent. They are uploaded in chunks, so that heartbeats are not delayed.
 
 use leasehold_model::{Change, Config, Revision};
 use leasehold_proto::control::control_client::ControlClient;
@@ -56,8 +56,9 @@ impl ControlService {
                 Status::unavailable(format!("the upload to the leader failed ({why})"))
             })?;
         }
-        // After an upload, `config` is the JSON `null`. An older leader without uploads rejects
-        // `null`, but would read an empty field as an empty configuration.
+        // After an upload, `config` is the JSON `null` rather than empty. An older leader that does
+        // not support uploads rejects `null`, but would read an empty field as an empty
+        // configuration.
         let config = json(&parcel.is_none().then_some(config))?;
         Ok(ApplyRequest { config, parcel, ..request.clone() })
     }

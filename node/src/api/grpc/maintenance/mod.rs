@@ -1,4 +1,4 @@
-//! The calls for maintenance, which leave the configuration unchanged.
+//! The maintenance calls. None of them changes the configuration.
 
 pub(super) mod overrides;
 mod placement;

@@ -71,13 +71,15 @@ fn to_command(
     Ok((Command::Override { real_server, word }, message))
 }
 
-/// One warning for each override that ends because `config` removes its real server.
+/// Returns a warning for each overridden real server that `config` removes, since the override ends
+/// too.
 pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
     let ended = overrides.iter().filter(|(name, _)| config.real_server(name).is_none());
     ended.map(|(name, word)| format!("{name} is removed, so its override ({word}) ends")).collect()
 }
 
-/// Whether any real server in the same virtual server as `name` still accepts new connections.
+/// Whether the virtual server of the real server `name` still has a real server that accepts new
+/// connections.
 fn any_accepts_connections(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
     server.real_servers.iter().any(|real| {

@@ -68,8 +68,8 @@ impl ControlService {
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
         }
-        // Wait for the drain's entry too: a lagging follower may not know yet which leases the node
-        // has.
+        // Also wait until the drain's log entry is applied here. Before that, a lagging follower
+        // may not know which leases the drained node holds.
         let empty =
             |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
         let why = || {

@@ -24,9 +24,9 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const UNSPECIFIED: &str = "promote, demote or remove?";
 
 impl ControlService {
-    /// Changes a member's address. If the member is reachable, it handles the request, because only
-    /// it can check that its machine has the new address. Otherwise the leader records the address
-    /// in the log, and the member adopts it later.
+    /// Changes a member's address. A reachable member handles the request itself, because no other
+    /// node can check that the member's machine has the new address. For an unreachable member, the
+    /// leader records the address in the log, and the member adopts the address later.
     pub(crate) async fn change_address(
         &self,
         request: ChangeMemberRequest,
@@ -63,7 +63,8 @@ impl ControlService {
         Ok(done(format!("the other members now connect to {name} at {address}")))
     }
 
-    /// Forwards the request to the member itself. `None` if it is unreachable at its old address.
+    /// Forwards the request to the member whose address changes. Returns `None` if that member is
+    /// unreachable at its old address.
     async fn forward_to_member(
         &self,
         state: &State,
@@ -95,7 +96,8 @@ impl ControlService {
     }
 }
 
-/// An older leader reads an address change as an unspecified change. Replaces its misleading error.
+/// Replaces the misleading error of an older leader, which reads an address change as an
+/// unspecified change.
 fn older_leader(status: Status) -> Status {
     if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
         return Status::failed_precondition(

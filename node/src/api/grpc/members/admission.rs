@@ -25,11 +25,12 @@ pub(crate) struct AdmissionService {
     pub(crate) join_permits: Semaphore,
 }
 
-/// The most concurrent joins. A join with an unknown token holds its slot for `TOKEN_TIMEOUT`, but
-/// costs this node almost nothing.
+/// The maximum number of concurrent joins. A join with an unknown token holds its slot for
+/// `TOKEN_TIMEOUT`, but costs this node almost nothing.
 pub(crate) const MAX_CONCURRENT_JOINS: usize = 16;
 
-/// How long to wait for a token just created on another node to be replicated here.
+/// How long to wait for a token to be replicated to this node. Another node may have just created
+/// the token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
@@ -105,7 +106,7 @@ impl AdmissionService {
 }
 
 impl AdmissionService {
-    /// Issues a new certificate to a member that authenticated with its current one.
+    /// Issues a new certificate to a member that authenticated with its current certificate.
     fn renew(&self, member: NodeId, request: &JoinRequest) -> Result<JoinResponse, Status> {
         if !self.raft.state().borrow().members.contains_key(&member) {
             return Err(Status::permission_denied(format!("node {member} is not a member")));

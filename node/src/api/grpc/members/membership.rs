@@ -96,8 +96,8 @@ impl ControlService {
         }
     }
 
-    /// Fails if the cluster would have no quorum without `node`. Only members that replied during
-    /// the last `since` count as up.
+    /// Fails if the cluster would have no quorum without `node`. A member counts as up only if its
+    /// last reply is more recent than the duration `since`.
     fn check_quorum_without(&self, node: NodeId, since: Duration) -> Result<(), Status> {
         if !self.raft.members().voters.contains_key(&node) {
             return Ok(());
@@ -108,8 +108,9 @@ impl ControlService {
         }
     }
 
-    /// Drains `node`, so that other directors take its leases at once. After its removal they would
-    /// have to wait for the leases to expire. Returns true if this call drained the node.
+    /// Drains `node`, so that other directors take over its leases at once. If `node` were removed
+    /// undrained, they would have to wait for the leases to expire. Returns true if this call
+    /// drained the node.
     async fn drain_before_removal(&self, node: NodeId, author: &str) -> Result<bool, Status> {
         let empty = |state: &Arc<State>| state.held_by(node).is_empty();
         if empty(&self.state()) {
@@ -117,12 +118,12 @@ impl ControlService {
         }
         self.propose_for(author, Command::Drain { node, drained: true }).await?;
         let mut state = self.raft.state();
-        // Leases that remain after the timeout are those that no other director can take.
+        // Ignore a timeout: no other director can take the leases that remain.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, state.wait_for(empty)).await;
         Ok(true)
     }
 
-    /// Waits until `node` is a Raft voter if `votes` is true, or is no voter if it is false.
+    /// Waits until `node` has joined Raft's voters (if `votes` is true) or has left them.
     async fn wait_for_voter_set(&self, node: NodeId, votes: bool) -> Result<(), Status> {
         let settled = async {
             while self.raft.members().voters.contains_key(&node) != votes {

@@ -16,13 +16,14 @@ use crate::api::grpc::config::watch::until_stop;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::no_instance;
 
-/// The most messages queued for one client.
+/// The maximum number of messages queued for one client.
 const QUEUE_CAPACITY: usize = 16;
 
 /// The minimum time between two checks for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// With `follow`, how long a move event is held back until the leader adds its reason and outage.
+/// With `follow`, the maximum time to delay a move event while waiting for the leader to add the
+/// move's reason and outage.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Answer = Result<EventsResponse, Status>;

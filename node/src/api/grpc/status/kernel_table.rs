@@ -30,8 +30,9 @@ pub(super) fn read(config: &Config) -> Result<Value, Error> {
 
 pub(super) fn refusal(error: &Error) -> String {
     if matches!(error, Error::NoIpvs) {
-        return "this kernel has no IPVS, so by default nftables balances the load; see `leasehold \
-             status` or `nft list ruleset`, or load the module ip_vs to use IPVS"
+        return "this kernel has no IPVS, so Leasehold uses nftables for load balancing by \
+             default; see `leasehold status` or `nft list ruleset`, or load the module ip_vs to \
+             use IPVS"
             .to_owned();
     }
     error.to_string()

@@ -67,7 +67,8 @@ impl Presence {
         }
     }
 
-    /// The event journal's record of since when the member has been down, if there is a record.
+    /// When the member went down, according to the event journal. `None` if the journal has no such
+    /// record, or the member is up.
     pub(super) fn absence(&self, node: NodeId, member: &Member) -> Option<&Absence> {
         let absence = self.state.journal.absent.get(&member.name);
         absence.filter(|_| self.is_up(node, member) != Some(true))
@@ -87,8 +88,8 @@ impl Presence {
         }
     }
 
-    /// Every instance with one lease, sorted by name. A shared instance has several leases: this
-    /// node's own lease is preferred, then any lease that is being served.
+    /// Lists each instance with a single lease, sorted by name. Of a shared instance's several
+    /// leases, picks this node's own lease, or else a lease that is being served.
     pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
         let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
         all.sort_by_key(|(name, .., lease)| {
@@ -107,8 +108,8 @@ impl Presence {
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
-    /// Whether there is a quorum, and the lease has a holder that is not known to be down. The log
-    /// still names an unreachable holder until the lease is reassigned.
+    /// Whether the lease is served. That needs a quorum, and a holder that is not known to be down.
+    /// The log alone is not enough: it names an unreachable holder until the lease is reassigned.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         self.no_quorum.is_none()

@@ -70,13 +70,13 @@ impl View {
         })
     }
 
-    /// The status document as JSON. Without a failover preview, the fields from the leader are
-    /// empty.
+    /// The status document as JSON. The fields that only the leader can compute are empty if there
+    /// is no failover preview.
     pub(crate) fn status(&self, outlook: Option<&FailoverPreview>) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
         let witnesses = self.health_reports(state);
-        // Copies, so that no writer is blocked while the document is serialized.
+        // Copy the values, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
         let health = self.health.borrow().clone();
         let reasons = self.reasons.borrow().clone();
@@ -200,8 +200,8 @@ impl View {
         instances.collect()
     }
 
-    /// The faults and remarks from tracking, by instance and director. Only the leader has those of
-    /// other directors.
+    /// The faults and remarks from tracking, by instance and director. A follower has only its own
+    /// entries; the leader has every director's.
     fn tracking<'a>(&self, state: &'a State) -> BTreeMap<String, BTreeMap<&'a str, Vec<String>>> {
         let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
         let mut all: BTreeMap<String, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
@@ -268,7 +268,7 @@ impl View {
         Ok((json, explanation.to_string() + &real_servers::text(&disagreements)))
     }
 
-    /// The real servers of this group on whose health the directors disagree.
+    /// The real servers of this group that some directors report as up and others as down.
     fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
         let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
         let holder = lease.and_then(|lease| lease.holder);
@@ -279,7 +279,8 @@ impl View {
         real_servers::disagreements(&state.config, &self.health_reports(state), holder, served)
     }
 
-    /// Whether this node can reach the leader, while the leader's own requests do not arrive here.
+    /// Whether connectivity is one-way: this node reaches the leader, but the leader's requests do
+    /// not arrive here.
     fn is_unreached(&self, leadership: &Leadership) -> bool {
         let reached =
             self.raft.leader_sent_within(leadership.term, self.raft.connection_timeout() * 2);
@@ -314,7 +315,8 @@ impl View {
     }
 }
 
-/// How many real servers fail the checks of the director `name`; `None` if this node has no report.
+/// How many real servers fail the checks of the director `name`. `None` if the local node has no
+/// report from that director.
 fn down_count(witnesses: &[DirectorReport<'_>], name: &str) -> Option<usize> {
     let down = witnesses.iter().find(|director| director.name == name)?.down.as_ref()?;
     Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))

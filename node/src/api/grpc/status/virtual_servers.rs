@@ -125,7 +125,8 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
     names
 }
 
-/// A real server's load, summed over the services `keys`; `None` if this node serves none of them.
+/// A real server's load, summed over the services `keys`. `None` if this node serves none of these
+/// services.
 pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
     let of = |key| loads.get(key)?.servers.iter().find(|loaded| loaded.address == real.address);
     let found = keys.iter().filter_map(of).map(|loaded| loaded.load);

@@ -28,7 +28,9 @@ impl ControlService {
             (survey.recommended(), named.unwrap_or_else(|| survey.recommended()));
         let timing = Timing::profile(profile);
         if let Some(why) = survey.refusal(&current, profile) {
-            return Err(Status::failed_precondition(format!("the timing stays {current}: {why}")));
+            return Err(Status::failed_precondition(format!(
+                "the timing was not changed from {current}: {why}"
+            )));
         }
         let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
         let mut message = format!("the timing is {timing}");

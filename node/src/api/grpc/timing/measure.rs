@@ -14,10 +14,10 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::ControlService;
 
 const SAMPLES: usize = 5;
-/// The timeout for all disk samples together. After a timeout, this value is the reported sync
-/// time.
+/// The timeout for all disk samples together. If the samples time out, this duration is reported as
+/// the sync time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(2);
-/// A member that takes longer to measure is reported as not responding.
+/// A member is reported as not responding if its measurement takes longer than this.
 const MEASURED_WITHIN: Duration = Duration::from_secs(8);
 
 impl ControlService {

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Mutex;
 use tokio::task::{JoinSet, yield_now};
 
-/// The queue that all handshakes share. Each source address has at most one entry in it, so many
-/// connections from one machine cannot delay a member or its guard.
+/// The queue that all handshakes share. The queue has at most one entry per source address, so many
+/// connections from one machine cannot delay a member or a member's guard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HandshakeQueue {
     all: Arc<Mutex<()>>,

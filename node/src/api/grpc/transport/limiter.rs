@@ -26,10 +26,10 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::handshakes::{HandshakeQueue, HandshakeStep};
 
-/// The most connections per certificate, and the most unauthenticated connections per source
-/// address. Automation may start hundreds of commands at once.
+/// The connection limit for each certificate. The same limit applies to the unauthenticated
+/// connections from each source address. Automation may start hundreds of commands at once.
 const MAX_PER_OWNER: usize = 256;
-/// The most unauthenticated connections in total.
+/// The limit on all unauthenticated connections together.
 const MAX_UNAUTHENTICATED: usize = 512;
 /// How long a connection may stay unauthenticated. This is long enough for a join.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -147,7 +147,8 @@ impl Default for ConnectionLimiter {
 }
 
 impl ConnectionLimiter {
-    /// Registers a new, unauthenticated connection. At a limit, closes the oldest such connection.
+    /// Registers a new, unauthenticated connection. If a limit is reached, closes the oldest
+    /// unauthenticated connection.
     fn register(&self, ends: Endpoints) -> Registration {
         let from = source_network(ends.1.ip());
         let mut table = self.table();
@@ -243,8 +244,8 @@ impl Registration {
 }
 
 impl Permit {
-    /// Fails if the connection was evicted or has timed out. Called on every I/O poll, or a client
-    /// that neither sends nor reads would never be disconnected.
+    /// Fails if the connection was evicted or has timed out. This runs on every I/O poll. Otherwise
+    /// a client that neither sends nor reads would never be disconnected.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.closed {
             // The receiver resolves when the limiter drops the sender to evict this connection.
@@ -373,7 +374,8 @@ mod tests {
     #[test]
     fn unauthenticated_clients_cannot_block_or_evict_a_member() {
         let limiter = ConnectionLimiter::default();
-        // These come from the member's own address: any user of its machine could open them.
+        // These connections come from the member's own address. Any user of the member's machine
+        // could open them.
         let crowd: Vec<_> = (0..MAX_PER_OWNER).map(|nth| limiter.register(ends(1, nth))).collect();
         let mut member = limiter.register(ends(1, 1000));
         assert!(is_open(&mut member));
@@ -398,7 +400,8 @@ mod tests {
         limiter.mark_authenticated(other.ends, &node(8));
         for registration in &connections[1..] {
             limiter.mark_authenticated(registration.ends, &node(7));
-            // Every call authenticates the connection again, which must not count twice.
+            // Every call authenticates the connection again, but the connection must count only
+            // once.
             limiter.mark_authenticated(registration.ends, &node(7));
         }
         assert!(connections[1..].iter_mut().all(is_open));

@@ -23,7 +23,8 @@ fn needed(call: &str) -> Rights {
         "Move" | "Drain" | "OverrideRealServer" | "Silence" | "MeasureTiming" | "Survey" => {
             Rights::Operate
         }
-        // This includes `Export`, because the configuration contains passwords and webhook URLs.
+        // `Export` is among these calls, because the configuration contains passwords and webhook
+        // URLs.
         _ => Rights::Administer,
     }
 }

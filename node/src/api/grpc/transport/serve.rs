@@ -38,7 +38,7 @@ pub(crate) const LONGEST_CALL: Duration = Duration::from_secs(600);
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
 const JOIN_LIMIT: usize = 16 * 1024;
 
-/// The most concurrent calls on one connection.
+/// The maximum number of concurrent calls on one connection.
 const STREAMS: u32 = 256;
 
 pub(crate) struct Services {
@@ -51,8 +51,8 @@ pub(crate) struct Services {
     pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
-/// Wraps `gate`, to mark a connection as authenticated in `limiter` once a call on it is
-/// authorized.
+/// Wraps the authenticator `gate`. When `gate` accepts a call, the wrapper marks the call's
+/// connection as authenticated in `limiter`.
 fn marking_authenticated<M>(
     limiter: &ConnectionLimiter,
     mut gate: Authenticator<M>,

@@ -14,7 +14,8 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_reflection::server::Builder;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
-/// How often the health status is updated. It is polled, as no event signals an unreachable leader.
+/// How often the health status is updated. Polling is needed, because no event signals that the
+/// leader is unreachable.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The health service. It reports the control API as serving while this node has a leader.

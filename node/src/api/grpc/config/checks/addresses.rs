@@ -55,7 +55,7 @@ pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     Some(format!("{ip} is a VIP of instance {instance}; use a permanent address of the machine"))
 }
 
-/// Warns of VIPs that a director reports as its machine's own address.
+/// Warns if a director reports that a VIP is one of that director's own addresses.
 pub(crate) fn warn<'a>(
     config: &Config,
     state: &State,
@@ -67,8 +67,8 @@ pub(crate) fn warn<'a>(
         report.own_addresses.iter().filter_map(|address| {
             let (name, instance) = (&member.name, homes.of(*address)?);
             Some(format!(
-                "VIP {address} of instance {instance} is {name}'s own address already; {name} is \
-                 unreachable at that address while another director holds the VIP"
+                "VIP {address} of instance {instance} is {name}'s own address already; {name} \
+                 will be unreachable at that address whenever another director holds the VIP"
             ))
         })
     });

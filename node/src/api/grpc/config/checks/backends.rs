@@ -8,7 +8,8 @@ use leasehold_raft::state::State;
 /// The part of the error message between the director's name and the list of settings. The command
 /// line searches for this text, to add line numbers.
 pub(crate) const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
-/// The most settings listed in an error. gRPC clients limit its size to a few kilobytes.
+/// The maximum number of settings listed in an error. gRPC clients limit an error to a few
+/// kilobytes.
 const MAX_LISTED: usize = 12;
 
 /// Whether the configuration needs IPVS on every director.
@@ -20,7 +21,7 @@ pub(crate) fn needs_ipvs(config: &Config) -> bool {
     }
 }
 
-/// Refuses a configuration that needs IPVS if a director reports that it has none.
+/// Refuses a configuration if it needs IPVS and a director reports a kernel without IPVS.
 pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Option<String> {
     let without = state.members.iter().find(|(node, member)| {
         let report = reports.get(**node);

@@ -5,7 +5,8 @@ use leasehold_node_core::placement::{Bar, wire_of};
 use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
-/// One warning for each missing interface. This is no error, as the interface may be created later.
+/// Returns one warning for each missing interface. A missing interface is not an error, because it
+/// may be created later.
 pub(crate) fn warn<'a>(
     config: &'a Config,
     state: &'a State,
@@ -27,7 +28,8 @@ pub(crate) fn refuse_shared<'a>(
 ) -> Option<String> {
     let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
     let why = |(name, instance): (&String, &Instance)| {
-        // Every director has `lo`, so an empty list means an older version that omits this field.
+        // An empty list comes from an older version that omits this field. A newer director always
+        // lists `lo`.
         let has_field = |eligibility: &&Eligibility| !eligibility.without_neighbours.is_empty();
         let interfaces = directors().map(|(node, member)| {
             wire_of(instance, &member.name, report(*node).filter(has_field)?)

@@ -14,8 +14,9 @@ use crate::api::grpc::wait::POLL_INTERVAL;
 const PROBED_WITHIN: Duration = Duration::from_secs(3);
 
 impl ControlService {
-    /// Adds a warning for each VIP that another cluster serves. If `changes_instances` is set,
-    /// there may be new VIPs, so this first waits for directors that are still probing for them.
+    /// Adds a warning for each VIP that another cluster serves. If `changes_instances` is set, the
+    /// change may have added VIPs. In that case, first waits for the directors to probe the new
+    /// VIPs.
     pub(crate) async fn warn_of_other_clusters(
         &self,
         attempt: Attempt,
