@@ -79,7 +79,7 @@ pub struct Cluster {
     pub(super) moves: u8,
     pub(super) copies: u8,
     pub(super) renewals: u8,
-    /// The last term in which a quorum confirmed its leader. That quorum had the leader's first
+    /// The last term whose leader was confirmed by a quorum. The quorum had that leader's first
     /// entry, so the uncommitted entries of earlier leaders are gone.
     pub(super) settled: u64,
     /// When a quorum last confirmed a leader.
@@ -194,9 +194,10 @@ fn command(item: &Item) -> Command {
 }
 
 impl Lease {
-    /// The initial state: A holds `web`, C has just been elected, and no fence is open. In
-    /// `Returns`, A has not yet learned that B held `web` in between, or that one address of `web`
-    /// has moved to B.
+    /// The initial state: A holds `web`, C has just been elected, and no fence is open.
+    ///
+    /// In the scope `Returns`, A is behind. A has not learned that B has held `web` since then. Nor
+    /// has A learned that one address of `web` has moved to B.
     pub(super) fn initial(&self) -> Cluster {
         let grant = |group, to, replaces| Item::Grant { group, to, replaces: Epoch(replaces) };
         let mut log = vec![grant(WEB, A, 0)];
@@ -258,8 +259,8 @@ impl Lease {
         self.answers(cluster, A).is_disjoint(&self.answers(cluster, B))
     }
 
-    /// No director answers once a ttl (on the slowest clock) has passed since a quorum last
-    /// confirmed a leader.
+    /// Checks that no director answers later than one ttl after a quorum last confirmed a leader.
+    /// The ttl is measured on the slowest clock.
     pub(super) fn no_lease_without_quorum(&self, cluster: &Cluster) -> bool {
         let expired = cluster.time > cluster.last_quorum + TTL;
         !expired || [A, B].iter().all(|node| self.answers(cluster, *node).is_empty())

@@ -1,5 +1,5 @@
-//! Removes each rule of the protocol in turn, and measures how soon the model finds a
-//! counterexample and how short it is.
+//! Removes each rule of the protocol in turn. Measures the time to find a counterexample, and the
+//! counterexample's length.
 
 use std::fmt;
 

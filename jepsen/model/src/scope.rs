@@ -1,4 +1,4 @@
-//! The scopes, which limit the events in one check, and the bugs that can be planted.
+//! Defines the scopes and the bugs that can be planted. A scope limits the events in one check.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ pub enum Scope {
     Handover,
     /// An address moves to another group, which a different director holds.
     Moves,
-    /// A node whose kernel state is stale is granted a group that it held before.
+    /// A node is granted a group for the second time, while the node's kernel state is stale.
     Returns,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Budget {
     pub(super) handovers: u8,
     pub(super) moves: u8,
     pub(super) copies: u8,
-    /// Renewals that name a lease; any beyond this budget are dropped.
+    /// The maximum number of renewals that name a lease. Further renewals are dropped.
     pub(super) renewals: u8,
 }
 
@@ -61,7 +61,7 @@ pub enum Fault {
     ReleaseBeforeClose,
     /// A restarted voter reports that it never acknowledged a leader.
     ForgetfulVoter,
-    /// A former leader does not count its own acknowledgement of its term.
+    /// A leader does not record that it has acknowledged its own term.
     NoSelfAcknowledgement,
     /// A moved address is freed as soon as its old holder has not renewed for long enough.
     RetireBySilence,
@@ -69,10 +69,10 @@ pub enum Fault {
     NoRetiring,
     /// The fence opens before the kernel is programmed up to the grant's log index.
     OpenUnprogrammed,
-    /// A restarted node uses the leases of its previous incarnation, which its guard may still
-    /// release.
+    /// A restarted node uses the leases of its previous incarnation, although the old guard may
+    /// still release those leases.
     NoStarted,
-    /// A renewal reports the applied log index, though the kernel is still behind it.
+    /// A renewal reports the applied log index, although the kernel is not programmed that far yet.
     ReportApplied,
 }
 

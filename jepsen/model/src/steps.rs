@@ -153,8 +153,8 @@ impl Lease {
     /// Starts a node's daemon, which first closes the fence.
     pub(super) fn boot(&self, cluster: &mut Cluster, node: usize) {
         let now = clock(node, cluster.time);
-        // The first incarnation counts as long-running. A later one does not know what its
-        // predecessors acknowledged.
+        // The first incarnation is treated as if it had started long ago. A later incarnation does
+        // not know what its predecessors acknowledged.
         let first = cluster.nodes[node].incarnation == 0;
         let long_ago = first || self.fault == Fault::ForgetfulVoter;
         cluster.nodes[node].fence.clear();
@@ -410,7 +410,8 @@ impl Lease {
                 GrantorCommand::Confirm { round } => process.round = Some((round, false)),
                 GrantorCommand::Answer { request, good } => {
                     let asker = process.requests.remove(&request);
-                    // Drop a reply that confirms no lease: it has the same effect as a lost reply.
+                    // Drop a reply that confirms no lease. Delivering it would have the same effect
+                    // as losing it.
                     if let Some((to, sent)) = asker.filter(|_| !good.is_empty()) {
                         cluster.network.insert(Message::Renewed { to, sent, good });
                     }

@@ -1,5 +1,5 @@
-//! The simulation's command line. It runs one seed in this process, or many seeds in one child
-//! process each.
+//! The simulation's command line. A single seed runs in this process. With several seeds, each runs
+//! in its own child process.
 //!
 //! tokio and the standard library keep some per-process counters. With one process per seed, these
 //! counters have the same values when the seed is replayed.

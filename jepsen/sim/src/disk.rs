@@ -22,7 +22,8 @@ struct Inner {
     written: Content,
     /// What survives a power cut.
     durable: Content,
-    /// For the planted bug: the most batches that are reported as synced without being durable.
+    /// For `Plant::FsyncDropped`: up to this many batches are reported as synced but are not
+    /// durable.
     skipped_syncs: Option<u64>,
     unsynced: u64,
     /// The minimum and maximum time to write one batch, in milliseconds.
@@ -74,7 +75,7 @@ impl Disk {
         self.lock().hangs = true;
     }
 
-    /// The next batch fails, leaving an unknown part of it written.
+    /// Makes the next batch fail. An unknown part of that batch is still written.
     pub(crate) fn fail(&self) {
         self.lock().fails = true;
     }
@@ -158,8 +159,8 @@ impl Engine for Disk {
     }
 }
 
-/// Wraps the store's writer task, and waits for the disk's delay before each poll. Writes and their
-/// acknowledgements are thus delayed as on a real disk.
+/// Wraps the store's writer task, and waits for the disk's delay before each poll. This delays
+/// writes and their acknowledgements like a real disk.
 pub(crate) struct Paced<F> {
     writer: Pin<Box<F>>,
     disk: Disk,

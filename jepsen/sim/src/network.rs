@@ -144,7 +144,7 @@ impl Network {
         std::mem::replace(&mut inner.in_flight, later).into_values().collect()
     }
 
-    /// The caller waiting for this reply, if that run of the daemon is still alive.
+    /// The caller that waits for this reply, if the caller's daemon is still in the same run.
     pub(crate) fn waiter(&self, to: DaemonRun, id: u64) -> Option<oneshot::Sender<Answer>> {
         let mut inner = self.lock();
         let (of, _) = inner.waiting.get(&id)?;

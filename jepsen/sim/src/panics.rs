@@ -1,7 +1,7 @@
 //! Records panics in the simulated cluster. A panic is a violation, whatever fault was injected.
 //!
-//! A panic hook is needed because tokio catches a task's panic, and the daemon at most learns that
-//! the task ended.
+//! A panic hook is needed because tokio catches a task's panic. At most, the daemon learns that the
+//! task ended.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -18,7 +18,7 @@ pub(crate) fn watch() {
     }));
 }
 
-/// Takes the first panic's message since the previous call.
+/// Takes the message of the first panic since the previous call.
 pub(crate) fn take() -> Option<String> {
     FIRST.lock().unwrap_or_else(PoisonError::into_inner).take()
 }

@@ -2,7 +2,8 @@
 
 use clap::ValueEnum;
 
-/// A protocol rule that a run breaks. The bug is in the simulated environment, not in Leasehold.
+/// A bug that breaks one protocol rule. It is planted in the simulated environment, not in
+/// Leasehold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Plant {
     /// The kernel keeps passing a VIP's traffic after its deadline.
@@ -15,10 +16,11 @@ pub enum Plant {
     FsyncDropped,
     /// Clocks drift apart by twelve times the maximum that the lease allows for.
     ClockBeyondBound,
-    /// The guard releases a hung daemon's leases without killing it or closing its fence.
+    /// The guard releases a hung daemon's leases, but neither kills the daemon nor closes the
+    /// fence.
     GuardKillsNobody,
     /// An address that moves to another group is served before its old holder has dropped it.
     MovedAddressEarly,
-    /// A leader that no other member can reach does not step down.
+    /// A leader does not step down, although no other member can reach it.
     LeaderUnreached,
 }

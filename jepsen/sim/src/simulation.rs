@@ -50,7 +50,7 @@ pub struct Outcome {
     pub violation: Option<Violation>,
     pub hash: String,
     pub messages: u64,
-    /// The number of kernel changes after which the invariants were checked.
+    /// How many kernel changes were followed by a check of the invariants.
     pub judged: u64,
     pub faults: u64,
     /// The longest time from healing the faults until every address was served, in nanoseconds.
@@ -82,7 +82,7 @@ enum Phase {
     Healing { since: u64, asked: u64 },
 }
 
-/// A deferred action on a host, valid only for the same run of its daemon.
+/// A deferred action on a host. It applies only to the daemon run for which it was scheduled.
 enum Later {
     /// The guard of a dead daemon closes the fence and releases the leases.
     Guard { host: usize, leads: bool },
@@ -145,7 +145,8 @@ impl Simulation {
         let drift = i64::from(timing.max_clock_drift_ppm) * 1_000;
         let beyond = if plant == Some(Plant::ClockBeyondBound) { 12 } else { 1 };
         let ttl_ms = u64::try_from(timing.ttl.as_millis()).unwrap_or(u64::MAX);
-        // The drift bound applies between two clocks, so each may deviate by just under half of it.
+        // The drift bound limits the difference between two clocks, so each clock gets just under
+        // half.
         let bounds = Bounds { hosts: hosts.len(), ttl_ms, rate: drift * beyond * 49 / 100 };
         let addresses = [1, 2, 3, 4, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
         Self {

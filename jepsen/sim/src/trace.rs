@@ -11,7 +11,7 @@ pub(crate) struct Trace {
     hash: Sha256,
     lines: Vec<String>,
     messages: u64,
-    /// The run's temporary directory. Its random name appears in store errors, so it is removed
+    /// The run's temporary directory. Store errors contain this random path, so the path is removed
     /// from the trace.
     scratch: String,
 }

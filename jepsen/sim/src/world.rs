@@ -13,7 +13,7 @@ use crate::clock::Clock;
 use crate::plant::Plant;
 use crate::trace::Trace;
 
-/// A healthy kernel binds addresses instantly, because a delay would hide any shorter overlap.
+/// A healthy kernel binds addresses instantly. A delay would hide overlaps shorter than the delay.
 pub(crate) const QUICK: Duration = Duration::ZERO;
 
 /// A clock's reading when the daemon starts after a reboot, in nanoseconds.
@@ -23,7 +23,8 @@ const BOOTED: u64 = 10_000_000_000;
 #[derive(Debug)]
 pub(crate) struct Kernel {
     pub(crate) clock: Clock,
-    /// The addresses behind the fence, each with the group whose deadline applies to it.
+    /// The addresses behind the fence. Each address maps to its group, and has that group's
+    /// deadline.
     pub(crate) vips: BTreeMap<IpAddr, GroupId>,
     /// Each group's deadline, on the host's own clock.
     deadlines: BTreeMap<GroupId, BootNanos>,
@@ -48,8 +49,7 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) violation: Option<Violation>,
     plant: Option<Plant>,
-    /// For each group, the latest epoch under which a fence was opened, and the host that opened
-    /// it.
+    /// For each group: the latest epoch under which a host opened its fence, and that host.
     opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
     pub(crate) shares: BTreeSet<GroupId>,

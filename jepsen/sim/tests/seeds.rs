@@ -61,7 +61,8 @@ fn several_directors_answer_for_a_shared_address() {
 
 #[test]
 fn a_planted_bug_is_found_identically_in_two_runs() {
-    // The run ends at the first violation. Allow ample time, as any code change can move it.
+    // The run ends at the first violation. Allow ample time: any code change can delay the
+    // violation.
     let asked = ["--seed", "4", "--hours", "0.3", "--plant", "no-wait-after-election"];
     let [first, again] = [simulate(&asked), simulate(&asked)];
     assert!(!first.status.success() && text(&first).contains("FAILED at"), "{}", text(&first));

@@ -25,13 +25,13 @@ const PER_INTERFACE: usize = 255;
 /// More instances would need more subnets than the addressing plan has.
 const INSTANCES_MAX: usize = 10 * PER_INTERFACE;
 
-/// Timeout for one director to hold every instance. Binding so many is slow on a busy machine.
+/// Timeout for one director to hold every instance. Binding many VIPs is slow on a busy machine.
 const ALL_HELD: Duration = Duration::from_secs(120);
 
-/// The wait for takeover announcements to finish. By default they are repeated after five seconds.
+/// How long to wait for the takeover announcements. By default they repeat after five seconds.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// The client's host number on each network. The intended holder is 1, and its peer is 2.
+/// The client's host number on each network. The intended holder is host 1, and its peer is host 2.
 const CLIENT: u16 = 50;
 
 /// The measurements of one system.
@@ -86,7 +86,8 @@ impl std::fmt::Display for Row {
     }
 }
 
-/// Measures keepalived, then Leasehold, each without and with a script that all instances track.
+/// Measures keepalived, then Leasehold. Each is measured twice: without a script, and with one
+/// script that all instances track.
 ///
 /// # Errors
 /// If either system does not start, or one director does not get every instance in time.
@@ -161,7 +162,7 @@ fn keepalived(instances: usize, script: bool, span: Duration) -> Result<Row> {
     let first = Keepalived::start(&master, &keepalived_config(instances, 200, script))?;
     // A host has a different MAC address on each network.
     let macs = macs(lan.port(&master)?.mac, &more, &master)?;
-    // Start the backup later: on a busy machine each would otherwise be master of some instances.
+    // Start the backup later. Otherwise, on a busy machine, both routers would win some instances.
     wait_for_all_adverts(&watch, instances, &macs)?;
     let _second = Keepalived::start(&backup, &keepalived_config(instances, 100, script))?;
     settle(&watch, instances, &macs)?;
@@ -288,7 +289,7 @@ fn settle(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
     wait_out(SETTLED)
 }
 
-/// Waits until the last two intervals have adverts of every router, all sent by the holder.
+/// Waits until the holder alone has sent adverts for every router in the last two intervals.
 fn wait_for_all_adverts(watch: &AdvertWatch, instances: usize, macs: &[Mac]) -> Result<()> {
     let mut progress = String::new();
     let lately = 2 * ADVERT_INT.as_nanos() as u64;

@@ -23,7 +23,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 const PER_VIRTUAL_SERVER: usize = 100;
 
-/// The most real servers that a run may have. Their subnet has addresses for more.
+/// The maximum number of real servers in a run. Their subnet has more addresses than this.
 const CHECKS_MAX: usize = 50_000;
 
 /// The real servers' subnet. One host answers for all of its addresses.
@@ -210,7 +210,7 @@ impl Load {
         let meter = Meter::start(cluster.daemon(0)?);
         wait_out(self.span)?;
         let idle = meter.cpu_percent(cluster.daemon(0)?);
-        // No director has this interface, so no director holds this instance.
+        // No director has the interface `absent0`, so no director holds the instance `web`.
         let others = instance("web", 2, &[OTHER_VIP.into()]).replace("eth0", "absent0");
         let servers = self.leasehold_config(if self.held { "lease" } else { "web" });
         cluster.apply("toml", &(lease + &others + &servers))?;

@@ -22,13 +22,15 @@ const WITHIN: Duration = Duration::from_millis(2000);
 pub struct Round {
     /// The time from requesting the change until the kill.
     pub killed_after: Duration,
-    /// IPVS table lines at the restart that belong to neither the old nor the new configuration.
+    /// How many IPVS table lines, at the restart, were in neither the old nor the new
+    /// configuration.
     pub left: usize,
     /// The time from starting the next daemon until the IPVS table is correct.
     pub converged_after: Duration,
 }
 
-/// Runs the rounds. Each must end with exactly the configured services plus the foreign one.
+/// Runs the rounds. After each round, IPVS must have exactly the configured services and the
+/// service that was added with `ipvsadm`.
 pub fn run(binary: PathBuf, rounds: usize, report: impl Fn(usize, Round)) -> Result<()> {
     let plan = Plan { directors: 1, ..Plan::as_shipped(binary) };
     let mut cluster = Cluster::start(&plan)?;

@@ -12,14 +12,14 @@ use leasehold_random::Random;
 pub struct Tally {
     pub rounds: usize,
     pub acknowledged: usize,
-    /// Rounds after which the configuration was older than the last one acknowledged.
+    /// Rounds that ended with a configuration older than the last acknowledged configuration.
     pub lost: usize,
     /// Acknowledged changes whose revision was not higher than the previous change's.
     pub reordered: usize,
 }
 
 /// Each round applies up to `per_round` numbered configurations. At a random point during these
-/// writes, it kills every process of every member.
+/// writes, every process of every member is killed.
 ///
 /// # Errors
 /// If the cluster does not start or restart.

@@ -85,7 +85,7 @@ pub fn leasehold(
 pub fn keepalived(version: u8, advert_int: f64, fault: Fault, runs: usize) -> Result<Runs> {
     let (mut results, mut random) = (Runs::default(), Random::new(1));
     for _ in 0..runs {
-        // The outage depends on how long after an advert the fault comes.
+        // The outage depends on the time between the last advert and the fault.
         let phase = random.between(Duration::ZERO, Duration::from_secs_f64(advert_int));
         let (outage_ms, duplicates) = keepalived_once(version, advert_int, fault, phase)?;
         results.outages_ms.push(outage_ms);

@@ -35,8 +35,8 @@ pub fn run(binary: PathBuf, runs: usize, mut report: impl FnMut(String)) -> Resu
     Ok(own.iter().all(|results| results.with_duplicates() == 0))
 }
 
-/// Formats a table cell. If two machines replied at once, the cell says so, because a short outage
-/// would look like a good result.
+/// Formats a table cell. The cell mentions it if two machines replied at once. Otherwise the short
+/// outage would look like a good result.
 fn cell(results: &Runs) -> String {
     match results.with_duplicates() {
         0 => format!("down for {} ms", spread(&results.outages_ms)),

@@ -20,7 +20,7 @@ pub const HEAD: &str = "| VIPs | role | CPU % | RSS MiB | anonymous MiB | packet
     | --- | --- | --- | --- | --- | --- |";
 
 /// Reports a table row for each member, and one for keepalived. CPU time is summed over a member's
-/// processes. Memory is that of its largest process.
+/// processes. The memory figure is for the member's largest process.
 ///
 /// # Errors
 /// If the cluster or keepalived does not start.

@@ -11,11 +11,12 @@ use super::jitter::percentile;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Lateness {
     pub(super) probes: usize,
-    /// The gap between consecutive probes of one real server, minus the interval; 0 if early.
+    /// The median lateness. Lateness is the gap between consecutive probes of one real server,
+    /// minus the interval. An early probe counts as 0.
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) max_ms: f64,
-    /// Probes that were due and did not come. A gap of nearly two intervals counts as one.
+    /// Probes that were due and did not come. A gap of nearly two intervals is one missed probe.
     pub(super) missed: u64,
     /// Retransmitted SYNs: the probe's first packet got no reply.
     pub(super) retransmitted: usize,

@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_secs(30);
 /// How long to observe after each step. This covers several adverts and all announcements.
 const AFTERMATH: Duration = Duration::from_secs(4);
 
-/// The priorities of the keepalived pair, then of the directors, which are all lower.
+/// The priorities of the keepalived pair, followed by the directors' lower priorities.
 const MASTER: u8 = 150;
 const BACKUP: u8 = 100;
 const DIRECTORS: [u8; 3] = [90, 80, 70];
@@ -59,7 +59,8 @@ impl Step {
 pub struct Seen {
     /// The longest time without a reply from any host.
     pub outage_ms: f64,
-    /// The longest pause between probes during that outage. The observer may have caused this part.
+    /// The longest pause between probes during that outage. This much of the outage may be the
+    /// observer's fault.
     pub unasked_ms: f64,
     /// Probes answered by two directors of the cluster, or by a director that had lost the VIP.
     pub duplicates: usize,
@@ -294,14 +295,14 @@ fn within(
     for record in only.records.values_mut() {
         record.replies.retain(|reply| ours.contains(&reply.mac));
     }
-    // A yielding cluster may move the VIP back and forth. That counts as moves, not as duplicates,
-    // so check the replies against the grants.
+    // A cluster that yields may move the VIP back and forth. These moves must not count as
+    // duplicates, so check the replies against the grants.
     let duplicates = only.duplicates(vip, Returns::Granted(grants)).len();
     (duplicates, only.reply_runs(vip).len().saturating_sub(1))
 }
 
-/// Measures the handover from the MACs that `is_old` accepts to the others; `None` if none
-/// occurred.
+/// Measures the handover from the old holder to the new holder. `is_old` identifies the old
+/// holder's MACs. Returns `None` if there was no handover.
 fn handover(seen: &Observation, vip: IpAddr, is_old: impl Fn(Mac) -> bool) -> Option<Handover> {
     let record = seen.records.get(&vip)?;
     let (old, new): (Vec<&Reply>, Vec<&Reply>) =

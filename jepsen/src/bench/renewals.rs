@@ -6,21 +6,23 @@ use std::fmt;
 use leasehold_lab::{LabError, Result};
 use serde_json::Value;
 
-/// One reading of a director's histogram, which covers all wake-ups since it started.
+/// One reading of a director's histogram. It covers all wake-ups since the director started.
 #[derive(Clone, Debug)]
 pub(super) struct Histogram {
     max_ns: u64,
     count: u64,
-    /// Cumulative buckets: an upper bound in microseconds, and the wake-ups at most that late.
+    /// Cumulative buckets. Each has a lateness in microseconds, and the number of wake-ups that
+    /// were no later than that.
     up_to: Vec<(u64, u64)>,
 }
 
-/// The lateness of wake-ups between two readings, known only as a bucket's upper bound.
+/// The lateness of the wake-ups between two readings. The histogram gives only upper bounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Renewals {
     p99_ms: f64,
     max_ms: f64,
-    /// `max_ms` is only an upper bound, because the exact maximum dates from before the span.
+    /// True if `max_ms` is only an upper bound. The histogram's exact maximum then dates from
+    /// before the first reading.
     at_most: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A rolling upgrade under open flows, with every frame from a VIP judged against the grants.
+//! A rolling upgrade while flows are open. Every frame from a VIP is checked against the grants.
 //!
 //! When a member's old daemon is stopped, the member holds the VIPs and has every kind of flow
 //! open.

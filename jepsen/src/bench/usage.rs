@@ -18,7 +18,7 @@ impl Meter {
     pub(super) fn start(process: &Process) -> Meter {
         // Take the time after listing the processes, which is slower than reading their counters.
         let (tree, at_ns) = (process.tree(), now_ns());
-        // If a process exits meanwhile, its time is added to its parent's counters.
+        // If a process exits meanwhile, the kernel adds its CPU time to the parent's counters.
         let read_ticks = |pid| Some((pid, ticks_with_ended(pid).ok()?));
         Meter { at_ns, ticks: tree.into_iter().filter_map(read_ticks).collect() }
     }

@@ -163,7 +163,7 @@ pub(crate) enum Bench {
     },
     /// Measure failovers under load, with NAT, DR and TUN forwarding. Needs a kernel with IPVS
     Balancing(Balancing),
-    /// Check the IPVS table after a kill during a change of 1,000 services. Needs IPVS
+    /// Kill the daemon while it changes 1,000 services, then check the IPVS table. Needs IPVS
     Convergence {
         #[arg(long, default_value_t = 50)]
         rounds: usize,

@@ -1,8 +1,8 @@
 //! Checks how long each VIP was down after each fault and after each heal.
 //!
-//! A client sees the time between two replies. The proven outage is shorter: from the first
-//! unanswered probe to the last. Only the proven outage can violate a limit, so a delayed observer
-//! causes no false violation.
+//! The outage that a client sees is the time between two replies. The proven outage is shorter:
+//! from the first unanswered probe to the last. Only the proven outage can violate a limit, so a
+//! delayed observer causes no false violation.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,14 +31,14 @@ pub struct Outage {
     pub vip: IpAddr,
     /// The observer's name.
     pub observer: String,
-    /// The time of the last reply before the outage, or else of the event.
+    /// The time of the last reply before the outage. Without such a reply, the time of the event.
     pub from_ns: Nanos,
-    /// The time of the first reply after the outage, or else of the next event or the end of the
-    /// observation.
+    /// The time of the first reply after the outage. Without such a reply, the time of the next
+    /// event or the end of the observation.
     pub until_ns: Nanos,
     /// Whether a reply ended the outage.
     pub ended: bool,
-    /// The time from this event to the next, which bounds the outage that can be measured.
+    /// The time from this event to the next. No longer outage can be measured.
     pub window_ns: Nanos,
     /// The time between the first and the last unanswered probe of the outage.
     pub proven_ns: Nanos,
@@ -161,8 +161,8 @@ fn events(run: &Run) -> Vec<Event> {
     events
 }
 
-/// The longest gap between replies within a time range: its start, its end, and whether a reply
-/// ended it.
+/// The longest gap between replies within a time range. Returns the gap's start, its end, and
+/// whether a reply ended the gap.
 fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, Nanos, bool)> {
     if from_ns >= until_ns {
         return None;

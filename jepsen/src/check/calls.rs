@@ -13,7 +13,7 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// The operation as its completion recorded it, or as invoked if it never completed.
+    /// The operation as recorded at its completion, or at its invocation if it never completed.
     #[must_use]
     pub fn f(&self) -> &'a F {
         self.completed.map_or(&self.invoked.f, |op| &op.f)
@@ -45,8 +45,8 @@ impl<'a> Call<'a> {
 /// The operations of all clients, in the order of their invocation.
 ///
 /// # Errors
-/// If the history is malformed: a process has two operations open, continues after one in doubt, or
-/// completes an operation that it did not invoke.
+/// If the history is malformed: a process has two operations open, continues after an operation in
+/// doubt, or completes an operation without invoking it.
 pub fn calls(history: &[Op]) -> Result<Vec<Call<'_>>, String> {
     let mut calls: Vec<Call<'_>> = Vec::new();
     let mut open: BTreeMap<Process, usize> = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! Checks that each kernel ends with the expected addresses, fence and IPVS table.
 //!
-//! Judged once, after the last heal and a quiet time chosen by the caller. The kernels are read one
-//! by one, so a VIP that moves meanwhile looks wrong: the caller should retry on a violation.
+//! The check runs once, after the last heal and a quiet time chosen by the caller. The kernels are
+//! read one by one, so a VIP that moves meanwhile looks wrong. The caller should therefore retry on
+//! a violation.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

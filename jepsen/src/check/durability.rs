@@ -1,9 +1,9 @@
 //! Checks that every acknowledged change is in every member's history at the end of the run.
 //!
 //! A revision is proven to exist if a read or write returned it, or a successful `cas` named it.
-//! Every member must keep each such revision with the value that was written, or report it as
-//! dropped; dropped revisions are all older than kept ones. A member's history must not contain a
-//! value that no client wrote.
+//! Every member must either keep each such revision with the written value, or report the revision
+//! as dropped. Dropped revisions are all older than kept revisions. Every value in a member's
+//! history must have been written by a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
 //! Computes, for each fault, when it was certainly active and when it was possibly active.
 //!
-//! Checkers use the certain interval to prove a violation, and the possible one to excuse it.
+//! Checkers use the `certain` interval to prove a violation, and the `possible` interval to excuse
+//! a violation.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -22,8 +22,9 @@ use self::register::{Answer, Register, Request};
 use super::{Call, Judged, Run, Violation, calls, plural};
 use crate::history::{Cas, F, Kind, Read, Revision, Version};
 
-/// The maximum number of answered operations in a window. If all overlap and two more are in doubt,
-/// the search takes up to 1 s for eight and up to 10 s for ten.
+/// The maximum number of answered operations in a window. In the worst case they all overlap, and
+/// two more operations are in doubt. The search then takes up to 1 s for eight operations, and up
+/// to 10 s for ten.
 const WINDOW: usize = 8;
 
 /// The maximum number of operations in doubt per window: each may take effect anywhere, or never.
@@ -90,7 +91,8 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &[], vec![note])
 }
 
-/// Splits into windows as long as allowed, cutting only where no answered operation is in flight.
+/// Splits the operations into windows that are as long as allowed. A cut is made only where no
+/// answered operation is in flight.
 fn windows(answered: &[Step]) -> Vec<&[Step]> {
     let mut windows = Vec::new();
     let (mut start, mut last_cut, mut busy_until) = (0, 0, 0);
@@ -151,8 +153,8 @@ fn values(answered: &[Step]) -> BTreeMap<Revision, u64> {
     revealed.collect()
 }
 
-/// The operations in doubt that may have made a revision which the window mentions. A write that no
-/// client saw is never needed to explain the window.
+/// Selects the operations in doubt that may have created one of the window's revisions. A write
+/// that no client saw is never needed to explain the window.
 fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>) -> Vec<Step> {
     let mentioned: BTreeSet<Revision> = window.iter().flat_map(Step::revisions).collect();
     let revealed: BTreeSet<Option<u64>> =
@@ -162,7 +164,8 @@ fn relevant(doubtful: &[Step], window: &[Step], values: &BTreeMap<Revision, u64>
     let explains =
         |step: &&Step| revealed.contains(&None) || revealed.contains(&step.request.value());
     let some: Vec<Step> = begun.clone().filter(explains).cloned().collect();
-    // A `cas` on a revision whose value is unknown may follow any other operation in doubt.
+    // If a `cas` names a revision of unknown value, any other operation in doubt may have created
+    // that revision.
     let follows_another = some.iter().any(|step| match step.request {
         Request::Cas { if_revision, .. } => !values.contains_key(&if_revision),
         Request::Read | Request::Write { .. } => false,

@@ -174,8 +174,8 @@ pub fn overlaps(run: &Run) -> Vec<Overlap> {
     found
 }
 
-/// Proof 1, including two directors behind one virtual MAC, which show as a probe answered twice.
-/// Also returns how many double replies a delay fault may explain.
+/// Applies proof 1. This also detects two directors behind one virtual MAC, because that MAC
+/// answers a probe twice. Also returns how many double replies a delay fault may explain.
 fn same_probe(
     setup: &Setup,
     seen: &Observation,
@@ -201,7 +201,8 @@ fn same_probe(
                     .any(|span| span.possible.start <= received_ns && sent_ns <= span.possible.end)
             };
             let excused = if first_name == second_name {
-                // A second reply from one director is harmless, unless the MAC is a shared one.
+                // A second reply from the same MAC is harmless, unless the directors share that
+                // MAC.
                 !is_shared(mac) || may(|span| span.fault.effect.duplicates)
             } else {
                 may(|span| span.fault.effect.delay_ns > 0)
@@ -240,7 +241,7 @@ fn is_shared(mac: Mac) -> bool {
     matches!(mac.0, [0, 0, 0x5e, 0, 1 | 2, _])
 }
 
-/// Describes how often an observer probed, which limits the overlaps that it can detect.
+/// Describes how often an observer probed. The probe rate limits which overlaps can be detected.
 fn probe_resolution(name: &str, seen: &Observation) -> String {
     let asked = seen.records.iter().map(|(vip, record)| {
         let mut steps: Vec<Nanos> =

@@ -1,10 +1,12 @@
 //! Checks that a director stops replying soon after it loses its quorum.
 //!
-//! A lease ends `ttl` after its renewal was sent, on the holder's clock, and a renewal needs a
-//! leader that the holder reaches and that reaches a majority. So a director cut off from every
-//! possible leader must stop answering within `ttl * (1 + drift)`, plus the observer's error. Only
-//! confirmed faults count, and only replies whose probe was sent after that limit and that arrived
-//! before the heal began.
+//! A lease ends `ttl` after its renewal was sent, on the holder's clock. For a renewal, the holder
+//! must reach a leader, and that leader must reach a majority. A director cut off from every
+//! possible leader must therefore stop answering within `ttl * (1 + drift)`, plus the observer's
+//! error.
+//!
+//! Only confirmed faults count. A reply counts only if its probe was sent after that limit, and the
+//! reply arrived before the heal began.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -85,8 +87,8 @@ fn bound_ns(setup: &Setup) -> Nanos {
     u64::try_from(ttl).unwrap_or(Nanos::MAX).saturating_add(setup.error_bound_ns)
 }
 
-/// For each change of membership: its time, and every set of voters that may be current from then
-/// on.
+/// For each change of membership: the time of the change, and every set of voters that may be
+/// current afterwards.
 fn voter_sets(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
     let mut now = vec![setup.voters.clone()];
     let mut all = vec![(0, now.clone())];
@@ -94,7 +96,8 @@ fn voter_sets(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
         match (&op.f, op.kind) {
             (F::Voters(to), Kind::Invoke) => now.push(to.voters.clone()),
             (F::Voters(to), Kind::Ok) => now = vec![to.voters.clone()],
-            // After a change that failed or is in doubt, either set may be current, now or later.
+            // After a change that failed or is in doubt, the old or the new set may be current.
+            // This stays true later on.
             (F::Voters(_), Kind::Fail | Kind::Info) => continue,
             (
                 F::Read(_)

@@ -30,8 +30,8 @@ impl OverallVerdict {
     }
 }
 
-/// The worst of all verdicts. A checker with nothing to check counts as good, since it can't tell
-/// whether the run was meant to exercise it.
+/// The worst of all verdicts. A checker with nothing to check counts as good, because the run may
+/// not have been meant to exercise that checker.
 #[must_use]
 pub fn sum(judged: &[(Checker, Judged)]) -> OverallVerdict {
     let each = judged.iter().map(|(_, judged)| match &judged.verdict {

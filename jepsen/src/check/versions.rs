@@ -33,7 +33,8 @@ use crate::history::{Cas, F, Kind, Op, Read, Revision, Version};
 enum Relation {
     /// The call created the revision.
     Made,
-    /// The call applied this revision's document, so it either created or found the revision.
+    /// The call applied this revision's document. The call created the revision, or the revision
+    /// already existed.
     Applied,
     /// The call found the revision to be current.
     Saw,
@@ -46,7 +47,7 @@ enum Relation {
 struct Known<'a> {
     value: Option<(u64, &'a Op)>,
     mentions: Vec<(Relation, Call<'a>)>,
-    /// The revision named by the `cas` that created this one.
+    /// If a `cas` created this revision: the `if_revision` of that `cas`.
     predecessor: Option<Revision>,
 }
 
@@ -188,9 +189,9 @@ impl<'a> Order<'a> {
         violations.into_iter().for_each(|(call, what)| self.report(call, what));
     }
 
-    /// For each revision except the first, finds the earliest-ending call that saw this revision or
-    /// a newer one. The revision had taken effect by the end of that call. The value is the call,
-    /// and the revision that it saw.
+    /// Finds a time by which each revision, except the first, had taken effect. That time is the
+    /// earliest end of a call that saw this revision or a newer revision. Each map value is that
+    /// call, with the revision that the call saw.
     fn latest(&self) -> BTreeMap<Revision, (Call<'a>, Revision)> {
         let mut latest = BTreeMap::new();
         let mut least: Option<(Call<'a>, Revision)> = None;
@@ -204,7 +205,8 @@ impl<'a> Order<'a> {
         latest
     }
 
-    /// Calls that found a revision to be current although they began after a newer one was known.
+    /// Finds stale results: a call saw a revision as current, but a newer revision was known before
+    /// the call began.
     fn out_of_order(
         &self,
         latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
@@ -234,7 +236,7 @@ impl<'a> Order<'a> {
         found
     }
 
-    /// Successful `cas` calls whose new revision does not directly follow the one that they named.
+    /// Successful `cas` calls whose new revision does not directly follow their `if_revision`.
     fn non_adjacent_cas(&self) -> Vec<(Call<'a>, String)> {
         let mut found = Vec::new();
         let mut previous: Option<Revision> = None;

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 pub struct Fault {
     /// Identifies the fault within a run. Its start and its stop have the same id.
     pub id: u64,
-    /// The nemesis's name for it: `partition-halves`, `kill-daemon`, `clock-rate`.
+    /// The nemesis's name for the kind of fault: `partition-halves`, `kill-daemon`, `clock-rate`.
     pub kind: String,
     /// The affected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// The fault's effect while it is active. A stop need not repeat it.
+    /// The fault's effect while the fault is active. The stop entry may omit the effect.
     #[serde(default, skip_serializing_if = "Effect::is_none")]
     pub effect: Effect,
     /// Set only in the completion, not in the invocation.
@@ -23,8 +23,8 @@ pub struct Fault {
     pub detail: String,
 }
 
-/// The effect of a fault while it is active. Record only what is certain. If the start completes as
-/// `installed`, checkers take the effect as proven from then until the stop is invoked.
+/// The effect of a fault while the fault is active. Record only what is certain. If the start entry
+/// completes as `installed`, checkers treat the effect as proven until the stop is invoked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Effect {
     /// The directed paths on which all packets are dropped.
@@ -43,8 +43,8 @@ pub struct Effect {
     /// Packets of the service network may arrive twice.
     #[serde(default, skip_serializing_if = "is_false")]
     pub duplicates: bool,
-    /// If not 0, the fault disables the fence of its nodes, and their daemons have this long to
-    /// restore it.
+    /// If not 0, the fault disables the fence on the affected nodes. Their daemons must restore the
+    /// fence within this time.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unfenced_ns: u64,
 }
@@ -60,7 +60,7 @@ pub struct Direction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// The fault was confirmed to be in effect or, for a stop, to be healed.
+    /// The start of the fault, or its heal, was confirmed.
     Installed,
     /// Nothing was done.
     Skipped { reason: String },

@@ -59,7 +59,7 @@ pub struct Op {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "ProcessText", try_from = "ProcessText")]
 pub enum Process {
-    /// A client, by a number that is never used again after an operation in doubt.
+    /// A client's process number. The number is retired after an operation in doubt.
     Client(u64),
     /// The fault injector. Its faults may overlap; each is identified by its number.
     Nemesis,
@@ -75,8 +75,8 @@ pub enum Kind {
     Ok,
     /// The operation certainly did not take effect, and never will.
     Fail,
-    /// The operation may have taken effect, or may still do so. For the nemesis, this means that it
-    /// has finished, and the fault holds the outcome.
+    /// The operation may have taken effect, or may still do so. For the nemesis, `Info` means that
+    /// the operation has finished; the result is in `Fault::outcome`.
     Info,
 }
 
@@ -97,15 +97,15 @@ pub enum F {
     Command(Command),
     /// A fault begins.
     Start(Fault),
-    /// A fault is healed. It has the same id as at its start.
+    /// A fault is healed. The id is the same as in the fault's `Start`.
     Stop(Fault),
     /// The set of voters, recorded at the start of a run, and before and after each membership
     /// change.
     Voters(Voters),
 }
 
-/// A version of the configuration. The workload writes a number into each document, and that number
-/// identifies its content. 0 is the document before the first write.
+/// A version of the configuration. The workload writes a number into each document to identify the
+/// content. The number is 0 before the first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     pub revision: Revision,
@@ -114,8 +114,8 @@ pub struct Version {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Read {
-    /// For a `--local` read, the member whose applied state was read, which may be behind. `None`
-    /// for a read of the cluster's current configuration.
+    /// For a `--local` read, the member that was read. That member's applied state may be behind.
+    /// `None` for a read of the cluster's current configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<String>,
     /// The version that the read returned.
@@ -157,7 +157,8 @@ pub struct Command {
     pub node: Option<String>,
 }
 
-/// A change of voters: `invoke` before it is requested, `ok` once it is known to have taken effect.
+/// A change of voters. `invoke` is recorded before the request, and `ok` once the change is known
+/// to have taken effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
     pub voters: Vec<String>,

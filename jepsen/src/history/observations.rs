@@ -40,8 +40,8 @@ pub struct LeaseReport {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Source {
     pub node: String,
-    /// Counts the starts of the member's daemon. A restarted daemon applies its log again, so it
-    /// may repeat old epochs.
+    /// Counts the starts of the member's daemon. A restarted daemon applies its log again, and may
+    /// therefore report old epochs again.
     pub run: u64,
     /// `status`, `log` or `notify`. Reports are ordered within a channel, but not across channels.
     pub channel: String,
@@ -51,7 +51,7 @@ pub struct Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaseEvent {
-    /// A member that has applied the grant reports it. May be repeated.
+    /// A member reports a grant that it has applied. The report may be repeated.
     Holds,
     /// The holder began to serve, at its first confirmed renewal. Reported once per epoch.
     Serves,
@@ -147,8 +147,8 @@ enum Medium {
     Echoes,
 }
 
-/// A line of the file. Timestamps arrive about every millisecond, so those of one kind and director
-/// are batched.
+/// A line of the file. Timestamps arrive about every millisecond, so one line holds many timestamps
+/// of the same kind and director.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "lowercase")]
 enum Line {
@@ -217,7 +217,7 @@ fn lines_of(by: &str, medium: Medium, seen: &Observation) -> Vec<Line> {
             sent_ns: some.to_vec(),
         }));
         if record.sent_ns.is_empty() {
-            // An empty entry keeps a VIP that was never probed in the record.
+            // Write an empty entry, so that the record includes a VIP that was never probed.
             lines.push(Line::Asked { by: by(), medium, vip, sent_ns: Vec::new() });
         }
         for run in record.replies.chunk_by(|previous, next| previous.mac == next.mac) {

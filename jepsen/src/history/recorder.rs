@@ -28,7 +28,8 @@ pub struct HistoryFull {
 }
 
 impl Recorder {
-    /// Records at most `limit` lines, timestamped by `clock`: `leasehold_lab::now_ns` in a run.
+    /// Records at most `limit` lines, timestamped by `clock`. A real run uses
+    /// `leasehold_lab::now_ns`.
     #[must_use]
     pub fn new(limit: usize, clock: fn() -> Nanos) -> Recorder {
         Recorder { limit, clock, state: Mutex::default() }
@@ -75,7 +76,7 @@ impl Recorder {
         self.write(process, Kind::Info, f, Some(why.to_owned()))
     }
 
-    /// Records that a nemesis operation has finished. The fault in `f` holds the outcome.
+    /// Records that a nemesis operation has finished. The outcome is in the `Fault` inside `f`.
     ///
     /// # Errors
     /// If the history is full.

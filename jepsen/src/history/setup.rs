@@ -59,7 +59,8 @@ pub struct Limits {
     /// The limit from the heal of the last active fault until every VIP replies. `None`: no limit.
     #[serde(default)]
     pub after_heal_ns: Option<Nanos>,
-    /// By kind of fault, the limit after such a fault begins while no other fault is active.
+    /// For each kind of fault, the outage limit after the fault begins. The limit applies only if
+    /// no other fault is active.
     #[serde(default)]
     pub after_fault_ns: BTreeMap<String, Nanos>,
 }
@@ -84,7 +85,7 @@ pub struct Member {
     pub dropped_up_to: Revision,
 }
 
-/// A revision in a member's history, with its document's number if that is known.
+/// A revision in a member's history, with the number in its document if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     pub revision: Revision,

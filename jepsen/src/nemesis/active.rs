@@ -23,8 +23,8 @@ pub struct FaultRecord {
 pub struct Active {
     faults: Vec<ActiveFault>,
     pub records: Vec<FaultRecord>,
-    /// The worst wake-up delay of a normal-priority thread, in ns: the scheduling delay that the
-    /// test machine itself imposed on clients and daemons.
+    /// The worst wake-up delay of a normal-priority thread, in ns. The test machine itself delayed
+    /// clients and daemons by up to this much.
     pub late_ns: u64,
 }
 
@@ -104,7 +104,8 @@ impl Active {
         active.fault.effect = crate::history::Effect::default();
         let begun = world.recorder.invoke(Process::Nemesis, F::Stop(active.fault.clone()));
         let healed = active.injector.heal(world);
-        // The history records whether the heal worked; the report, whether the fault took effect.
+        // The history records whether the heal worked. The report records whether the fault took
+        // effect.
         let (stopped, outcome) = match &healed {
             Ok(outcome) => (Outcome::Installed, outcome.clone()),
             Err(error) => {

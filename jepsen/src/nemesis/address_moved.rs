@@ -1,8 +1,8 @@
-//! Moves an address to another group while the holder of its old group is cut off.
+//! Moves an address to another group while the holder of the old group is cut off.
 //!
-//! The new group's holder must wait for the old one, which does not learn of the move and answers
-//! for the address until its lease expires. Without the partition, a missing wait would show only
-//! for as long as the two holders take to apply one entry.
+//! The old holder does not learn of the move, and answers for the address until the lease expires.
+//! The new holder must wait for that expiry. Without the partition, a missing wait would be visible
+//! only briefly, while the two holders apply one entry.
 
 use std::time::{Duration, Instant};
 
@@ -22,12 +22,13 @@ pub(super) fn address(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Moved { from, to, serve_for: site.ttl, phase: Phase::Begun })
 }
 
-/// Puts the wandering VIP in instance `from`, cuts off its holder, then moves the VIP to `to`.
+/// Puts the wandering VIP in instance `from`, cuts off that instance's holder, then moves the VIP
+/// to instance `to`.
 #[derive(Debug)]
 struct Moved {
     from: usize,
     to: usize,
-    /// How long the first holder serves the address before it is cut off.
+    /// How long the first holder serves the address before the partition.
     serve_for: Duration,
     phase: Phase,
 }

@@ -138,8 +138,9 @@ impl Injector for FaultyDisk {
     }
 }
 
-/// Kills all of a member's processes during a sync, so that unsynced data is lost or torn. With
-/// `machine` set, it simulates a power loss: the kernel also loses its addresses and the fence.
+/// Kills all of a member's processes during a sync, so that unsynced data is lost or torn. If
+/// `machine` is set, the fault simulates a power loss: the kernel also loses its addresses and the
+/// fence.
 #[derive(Debug)]
 struct PowerCut {
     unsynced: Unsynced,

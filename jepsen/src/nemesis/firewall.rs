@@ -13,7 +13,7 @@ use super::{InjectionResult, Injector, Skipped, Target, World};
 use crate::history::Outcome;
 use crate::workload::document::Change;
 
-/// The rule for the peers' port, 7400, also stops the connections that were open before.
+/// The rule for the peer port, 7400, also blocks connections that are already established.
 const RULES: &str = "add table inet ssh_only
     add chain inet ssh_only input { type filter hook input priority 0; }
     add rule inet ssh_only input iif lo accept
@@ -24,8 +24,9 @@ const RULES: &str = "add table inet ssh_only
 /// The limit for each step that prepares the fault.
 const STEP_WITHIN: Duration = Duration::from_secs(8);
 
-/// How long a VIP may be down under the firewall. It allows one ttl each to detect the fault, to
-/// elect another leader and to wait out the old leases, plus a second for a busy machine.
+/// How long a VIP may be down under the firewall. The limit allows one ttl for each of three steps:
+/// detect the fault, elect another leader, and wait out the old leases. One second is added for a
+/// busy machine.
 #[must_use]
 pub fn firewall_outage_max(ttl: Duration) -> Duration {
     ttl * 3 + Duration::from_secs(1)

@@ -1,7 +1,8 @@
-//! Delays the replies to a holder, then cuts it off or stops it while they are in flight.
+//! Delays the replies to a holder. While the replies are in flight, the holder is cut off or
+//! stopped.
 //!
-//! A lease counts from the sending of its renewal. A bug that counted from the reply would not show
-//! while replies take a millisecond: the holder's last replies have to be slow.
+//! A lease counts from the sending of its renewal. Counting from the reply would be a bug, but the
+//! bug is invisible if replies take only a millisecond. The holder's last replies must be slow.
 
 use std::time::Duration;
 
@@ -107,7 +108,7 @@ impl Injector for LateAnswers {
             FollowUp::StopAll => daemon.tree(),
         };
         if !pids.is_empty() {
-            // A process that can't be stopped has exited, and the heal restarts it.
+            // If a process can't be stopped, it has already exited. The heal restarts it.
             let _ = daemon.freeze_some(&pids);
             world.hold(member);
         }

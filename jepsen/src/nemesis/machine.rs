@@ -26,7 +26,7 @@ pub(super) fn memory_pressure(random: &mut Random, site: &Site) -> Box<dyn Injec
 }
 
 pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Injector> {
-    // The largest jump imitates an NTP step, a wrong time zone or an empty clock battery.
+    // The three upper bounds imitate an NTP step, a wrong time zone and an empty clock battery.
     let longest = random.pick(&[10, 12 * 3600, 400 * 24 * 3600]);
     let by = random.between(Duration::from_millis(100), Duration::from_secs(longest));
     let backwards = random.chance(50);
@@ -160,7 +160,7 @@ impl Drop for Cgroup {
     }
 }
 
-/// Steps the wall clock of one member or of all; the heal steps it back.
+/// Steps the wall clock of one member or of all members. The heal steps the clock back.
 #[derive(Debug)]
 struct ClockJump {
     by: Duration,

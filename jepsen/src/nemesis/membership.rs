@@ -1,4 +1,5 @@
-//! Faults that remove and rejoin, or demote and promote, a member of a healthy cluster.
+//! Membership faults in a healthy cluster. A member is removed and rejoins, or is demoted and
+//! promoted again.
 
 use leasehold_lab::LabError;
 use leasehold_random::Random;
@@ -17,7 +18,7 @@ pub(super) fn demote(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Member { removed: false, target: Target::draw(random, site), gone: None })
 }
 
-/// With `removed`, removes a member, wipes its data and joins it again under the same name.
+/// If `removed` is set, removes a member, wipes its data and rejoins it under the same name.
 /// Otherwise demotes the member and promotes it again.
 #[derive(Debug)]
 struct Member {

@@ -1,8 +1,8 @@
 //! The nemesis injects faults. Each fault has a name, a duration, an injection and a heal.
 //!
-//! A [`Kind`] draws an [`Injector`] from a seed. This fixes all its random choices, except what
-//! only the running cluster knows, such as which director holds a VIP. All faults are healed at the
-//! end of a run.
+//! A [`Kind`] draws an [`Injector`] from a seed. The seed fixes all of the injector's random
+//! choices. It does not fix what only the running cluster knows, such as which director holds a
+//! VIP. All faults are healed at the end of a run.
 
 mod active;
 mod address_moved;
@@ -34,7 +34,7 @@ pub use firewall::firewall_outage_max;
 pub use schedule::{Generator, Planned, Step};
 pub use world::{Subject, Target, World};
 
-/// The time that a daemon has to restore its fence. It checks the fence once a second.
+/// The time limit for a daemon to restore its fence. The daemon checks the fence once a second.
 const FENCE_RESTORED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The kinds of fault.
@@ -163,8 +163,8 @@ impl Kind {
         let ttl = site.ttl;
         let seconds = Duration::from_secs;
         let (least, most) = match self {
-            // These lengths span the times at which a lease expires, is granted again, and a guard
-            // times out.
+            // This range covers three events: the lease expires, the lease is granted again, and
+            // the guard times out.
             Kind::StopDaemon | Kind::StopGuard | Kind::StopBoth | Kind::StopAll => {
                 (ttl / 5, ttl * 3)
             }
@@ -296,7 +296,7 @@ impl InjectionResult {
         InjectionResult { outcome: Outcome::Installed, nodes, effect }
     }
 
-    /// Installed if the injection succeeded; in doubt if it failed partway.
+    /// The outcome is `Installed` if the injection succeeded, and in doubt if it failed partway.
     fn by(done: Result<(), impl ToString>, nodes: Vec<String>) -> InjectionResult {
         match done {
             Ok(()) => InjectionResult::installed(nodes, Effect::default()),
@@ -339,7 +339,7 @@ impl From<Skipped> for InjectionResult {
     }
 }
 
-/// A fault whose random choices are made, ready to be injected and healed.
+/// A fault that is ready to be injected and healed. Its random choices are already made.
 pub trait Injector: Debug {
     /// Describes the fault's parameters for the timeline.
     fn legend(&self) -> String;

@@ -23,8 +23,7 @@ pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 
 /// A rate-limited link, which drops the frames that overflow its queue.
 pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
-    // The lowest rate is saturated by heartbeats alone, and the highest only by a large
-    // configuration.
+    // Heartbeats alone saturate the slowest link. Only a large configuration saturates the fastest.
     let bytes_per_s = 4_000 << random.below(8);
     relayed(Impairments { bytes_per_s, ..Impairments::default() }, random, site)
 }
@@ -101,7 +100,7 @@ enum Shape {
     Out(Target),
     /// The peers' packets to the target are dropped.
     In(Target),
-    /// The first member reaches all; the others split into two sides that can't reach each other.
+    /// The first member reaches every member. The rest form two sides that can't reach each other.
     Bridge(Vec<usize>),
     Alone(Target),
 }
@@ -178,7 +177,7 @@ impl Injector for Partition {
     }
 
     fn tick(&mut self, world: &mut World) {
-        // Errors are ignored here; a lasting one shows at the heal.
+        // Errors are ignored here. If an error persists, the heal reports it.
         if self.is_cut {
             let _ = world.restore_paths(&self.paths);
         } else {
@@ -323,7 +322,7 @@ impl Injector for LinkFlap {
     }
 
     fn tick(&mut self, world: &mut World) {
-        // Errors are ignored here; a lasting one shows at the heal.
+        // Errors are ignored here. If an error persists, the heal reports it.
         let _ = self.set(world, !self.is_down);
     }
 

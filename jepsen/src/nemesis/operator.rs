@@ -43,8 +43,8 @@ pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Churn { first, then, orders: Vec::new() })
 }
 
-/// Runs a command in the background, and records it in the history. An error is recorded as in
-/// doubt.
+/// Runs a command in the background, and records it in the history. A command that fails is
+/// recorded as in doubt.
 pub(super) fn run_recorded(
     desk: &MemberCli,
     recorder: &Arc<Recorder>,
@@ -138,8 +138,8 @@ impl Injector for Drain {
     }
 }
 
-/// Undoes a drain. It is repeated at the end of the run if it fails, or if the drain itself was not
-/// answered and may still be carried out.
+/// Undoes a drain. `undrain` is repeated at the end of the run in two cases: if `undrain` fails, or
+/// if the `drain` got no reply and may still take effect.
 pub(super) fn undrain(world: &mut World, director: usize, choice: u64, drain_answered: bool) {
     let words = ["undrain".to_owned(), world.name(director)];
     let asked = world.desk(choice).ok().map(|(member, desk)| {

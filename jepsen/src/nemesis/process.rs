@@ -22,8 +22,8 @@ pub(super) enum Part {
 
 impl Part {
     fn pids(self, daemon: &Process) -> Vec<i32> {
-        // For keepalived, the VRRP child process takes the role of the guard. It has the same
-        // command line as its parent.
+        // For keepalived, the VRRP child process takes the role of the guard. The child has the
+        // same command line as its parent.
         let guards = ["guard", "--vrrp"].map(|word| daemon.children_running(word)).concat();
         match self {
             Part::Daemon => vec![daemon.pid()],
@@ -69,7 +69,7 @@ pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Inje
     Box::new(Stop { part, targets, stopped: Vec::new() })
 }
 
-/// Freezes every member, as when the host of their virtual machines pauses.
+/// Freezes every member, like a hypervisor that pauses all its virtual machines.
 pub(super) fn stop_all() -> Box<dyn Injector> {
     Box::new(Stop { part: Part::Both, targets: Targets::Everyone, stopped: Vec::new() })
 }
@@ -79,7 +79,7 @@ pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     Box::new(Restart { targets, down: Vec::new() })
 }
 
-/// Stops a holder with SIGTERM, so that its open flows reach a host without a daemon.
+/// Stops a holder with SIGTERM. Packets of the open flows then reach a host without a daemon.
 pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let targets = Targets::One(Target::Holder(random.below(site.instances)));
     Box::new(Restart { targets, down: Vec::new() })
@@ -195,7 +195,7 @@ impl Injector for Stop {
 }
 
 /// Stops a daemon with SIGTERM, so that it hands over its leases and the leadership. The heal
-/// starts it again.
+/// restarts the daemon.
 #[derive(Debug)]
 struct Restart {
     targets: Targets,
@@ -239,7 +239,7 @@ impl Injector for Restart {
     }
 }
 
-/// Restarts every member in turn, each once the previous one is up again.
+/// Restarts the members in turn. Each restart waits until the previous member is up again.
 #[derive(Debug)]
 struct Rolling {
     next: usize,

@@ -1,7 +1,8 @@
-//! Puts a program that accepts everything ahead of a holder's fence, then kills daemon and guard.
+//! Attaches an accept-all BPF program ahead of a holder's fence, then kills the daemon and the
+//! guard.
 //!
 //! The kill leaves the VIPs bound. Their traffic stops only if the daemon has moved its fence back
-//! to the front by then.
+//! to the front before the kill.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The fault schedule, drawn from a seed one step at a time for as long as a run lasts.
+//! The fault schedule. Its steps are drawn from a seed, one at a time, until the run ends.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,7 +30,8 @@ pub struct Generator {
     random: Random,
     kinds: Vec<Kind>,
     site: Site,
-    /// The rest of a shuffled round of all kinds, so that every kind comes up regularly.
+    /// The kinds that are left in the current shuffled round. Rounds make every kind occur
+    /// regularly.
     round: VecDeque<Kind>,
 }
 

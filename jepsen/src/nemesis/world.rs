@@ -57,7 +57,7 @@ pub struct Subject {
     pub vip: IpAddr,
 }
 
-/// The cluster under test, and which members and paths the faults keep down.
+/// The cluster under test. Also tracks the members and paths that faults keep down.
 #[derive(Debug)]
 pub struct World {
     pub cluster: Cluster,
@@ -114,7 +114,7 @@ impl World {
         (0..self.site.members).filter(|other| *other != member).collect()
     }
 
-    /// The members that run and that no fault holds down.
+    /// The members that are running and are not held down by a fault.
     pub(super) fn answering(&self) -> Vec<usize> {
         let all = 0..self.site.members;
         all.filter(|member| self.cluster.is_up(*member) && !self.held.contains_key(member))
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// Picks a running member to send a command to, by the random number `choice`.
+    /// Picks a running member to receive a command. The random number `choice` selects the member.
     pub(super) fn desk(&self, choice: u64) -> Result<(usize, MemberCli), String> {
         let up = self.answering();
         let picked = up.get(usize::try_from(choice).unwrap_or(0) % up.len().max(1));
@@ -165,12 +165,14 @@ impl World {
         Ok((*member, self.cluster.member_cli(*member)))
     }
 
-    /// Marks a member as held down by a fault, so that it is not restarted until it is released.
+    /// Marks a member as held down by a fault. The member is not restarted until `release` is
+    /// called.
     pub(super) fn hold(&mut self, member: usize) {
         *self.held.entry(member).or_default() += 1;
     }
 
-    /// Releases one hold on a member, and restarts it if it is down and no other fault holds it.
+    /// Releases one hold on a member. If no hold remains and the member is down, restarts the
+    /// member.
     pub(super) fn release(&mut self, member: usize) -> Result<(), LabError> {
         let held = self.held.entry(member).or_default();
         *held = held.saturating_sub(1);
@@ -190,7 +192,8 @@ impl World {
             return Ok(());
         }
         if let Ok(daemon) = self.cluster.daemon(member) {
-            // Let the old guard finish its cleanup; a stuck guard is killed with the rest.
+            // Let the old guard finish its cleanup. A stuck guard is killed with the member's other
+            // processes.
             let _ = until("the guard to finish", GUARD_WITHIN, || {
                 daemon.tree().is_empty().then_some(())
             });

@@ -17,7 +17,8 @@ const BAR: f64 = 12.0;
 const WIDTH_LEAST: f64 = 900.0;
 const WIDTH_MOST: f64 = 12_000.0;
 const PER_SECOND: f64 = 40.0;
-/// Successful calls are sampled beyond this many, since more would render too slowly.
+/// If there are more successful calls than this, only a sample is drawn. More would render too
+/// slowly.
 const CALLS_MAX: usize = 20_000;
 const TICKS: u32 = 10;
 
@@ -173,7 +174,8 @@ fn clients(svg: &mut Svg, calls: &[Call<'_>], scale: &Scale, y: f64) -> f64 {
     y + ROW * rows as f64
 }
 
-/// Assigns each process a lane that no other uses between its first and last operation.
+/// Assigns each process a lane. The process has the lane to itself from its first to its last
+/// operation.
 fn lanes_of(calls: &[Call<'_>]) -> BTreeMap<crate::history::Process, usize> {
     let mut lives: BTreeMap<crate::history::Process, (Nanos, Nanos)> = BTreeMap::new();
     for call in calls {

@@ -17,7 +17,8 @@ pub struct Row {
     probes: usize,
     /// Probes that two directors answered.
     twice: usize,
-    /// The number of periods with duplicate replies. A second without a duplicate ends a period.
+    /// The number of periods with duplicate replies. A period ends after one second without a
+    /// duplicate.
     doubles: usize,
     longest_double_ms: f64,
     /// The number of outages of 50 ms or more.
@@ -47,7 +48,7 @@ impl Row {
         let lengths = doubles.iter().map(|period| period.last_ns - period.first_ns);
         let asked = observers.map(|seen| seen.ended_ns.saturating_sub(seen.started_ns)).max();
         let setup = &run.setup;
-        // A keepalived run stores its product name, which has spaces, as the profile.
+        // In a keepalived run, `profile` holds the product name, which contains spaces.
         let system = if setup.profile.contains(' ') {
             setup.profile.clone()
         } else {

@@ -18,7 +18,8 @@ use crate::history::{
 use crate::nemesis::{Active, World};
 use crate::workload::document::{Change, Document};
 
-/// Timeout for recovery. It is many times what an election, a join and a first lease take.
+/// Timeout for recovery. It is many times longer than an election, a join and a first lease
+/// together.
 const REST_WITHIN: Duration = Duration::from_secs(90);
 
 /// Timeout for one request to one member.
@@ -77,7 +78,7 @@ fn restore_wanderer(world: &World) -> Result<(), LabError> {
     until("a configuration change to be applied", ANSWER_WITHIN, || order.is_done().then_some(()))
 }
 
-/// Exports the cluster's configuration or, with `local`, the one that this member has applied.
+/// Exports the cluster's configuration. With `local`, exports the member's applied configuration.
 pub(super) fn export(desk: &MemberCli, local: bool) -> Result<(u64, Document), LabError> {
     let words: &[&str] =
         if local { &["export", "--json", "--local"] } else { &["export", "--json"] };
@@ -110,7 +111,7 @@ pub(super) fn read_final_state(
             .all(|desk| export(desk, true).is_ok_and(|(revision, _)| revision == newest))
             .then_some(())
     });
-    // A timeout is no error: the checkers report members that differ.
+    // A timeout is not an error: the checkers report members that differ.
     drop(alike);
     let mut end = Final::default();
     for (desk, node) in desks.iter().zip(world.cluster.nodes()) {
@@ -239,7 +240,7 @@ fn split_off_wanderer(mut seen: Observation, wanderer: IpAddr) -> (Observation, 
 fn check_wanderer(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     let neighbours = BTreeMap::from([("client".to_owned(), seen)]);
     let vips = BTreeMap::from([(wanderer, "no fixed group".to_owned())]);
-    // Grants name groups, not addresses, so none can be used for this VIP.
+    // A grant names a group, not an address, so grants can't be used to check this VIP.
     let setup = Setup { vips, grants_complete: false, ..run.setup.clone() };
     let observations = Observations { neighbours, ..Observations::default() };
     let of_it = Run { setup, history: run.history.clone(), observations, end: None };

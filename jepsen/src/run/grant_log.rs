@@ -9,8 +9,8 @@ use leasehold_lab::cluster::LoggedGrant;
 
 use crate::history::{LeaseEvent, LeaseReport, Source};
 
-/// Reads the grants from all logs in `folder`, each named `NODE.START.log`. Some member applies and
-/// logs each grant, either before it exits or after its next start.
+/// Reads the grants from all logs in `folder`. The logs are named `NODE.START.log`. Each grant is
+/// logged by some member, either before that member exits or after it restarts.
 pub(super) fn all(folder: &Path) -> io::Result<Vec<LeaseReport>> {
     let mut reports = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -40,8 +40,8 @@ fn name(report: &LeaseReport) -> (String, u64, String) {
     (report.group.clone(), report.epoch, report.holder.clone())
 }
 
-/// Whether the logs contain every grant that a status reported. False if they contain none, since
-/// the daemon then does not log grants.
+/// Whether the logs contain every grant that status polling saw. False if the logs contain no grant
+/// at all, which means that the daemon does not log grants.
 pub(super) fn has_all(grants: &[LeaseReport], reports: &[LeaseReport]) -> bool {
     let known: BTreeSet<_> = grants.iter().map(name).collect();
     !known.is_empty() && reports.iter().all(|report| known.contains(&name(report)))

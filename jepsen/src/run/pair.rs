@@ -1,5 +1,5 @@
-//! A chaos run against a pair of Debian's keepalived. It uses the same observer, the same seeded
-//! faults where they apply, and the checkers that examine packets.
+//! A chaos run against a pair of Debian's keepalived. The observer is the same as for Leasehold. So
+//! are the seeded faults, as far as they apply. Only the checkers that examine packets are run.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -52,7 +52,8 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// The profile that scales fault lengths: its ttl is about this peer's failure detection time.
+    /// The profile that scales fault lengths. The profile's ttl is roughly keepalived's failure
+    /// detection time in this configuration.
     #[must_use]
     pub fn profile(self) -> Profile {
         match self {

@@ -43,7 +43,8 @@ pub struct Report {
     pub judged: Vec<(Checker, Judged)>,
     /// The one-answerer verdict for the VIP that moves between groups.
     pub wanderer: Option<Judged>,
-    /// Failures of the testbed, not of the product. With any, the run proves nothing.
+    /// Failures of the testbed, not of the product. If there is any such failure, the run proves
+    /// nothing.
     pub failures: Vec<String>,
 }
 
@@ -126,7 +127,7 @@ impl Report {
         found.min_by_key(|(_, at)| *at)
     }
 
-    /// Describes the first violation, and how long after the first fault it came.
+    /// Describes the first violation, with the time since the first fault.
     fn describe_first_violation(&self) -> String {
         let Some((judge, at_ns)) = self.first_violation() else {
             return "no violation with a timestamp was found".to_owned();

@@ -47,8 +47,8 @@ pub(super) const ERROR_BOUND_NS: u64 = 1_000_000;
 /// machine.
 const AFTER_HEAL_NS: u64 = 30_000_000_000;
 
-/// If the test machine delays a thread for longer than this, it is too slow for leases of a second,
-/// and outages are not judged.
+/// Outages are not judged if the test machine delays a thread for longer than this. Such a machine
+/// is too slow for one-second leases.
 const LATE_NS: u64 = 300_000_000;
 
 /// The cluster's timing profile.
@@ -265,13 +265,15 @@ impl Testbed {
         }
         self.setup.refused = self.recorder.refused();
         if active.late_ns > LATE_NS {
-            // The machine itself may have caused outages: lift their limits, but judge safety.
+            // The test machine itself may have caused outages. Remove the outage limits, but still
+            // check safety.
             self.setup.limits = Limits::default();
         }
         end::judge(settings, &self, &active, seen, rest, last)
     }
 
-    /// Stops the clients, the polling and the observer. Errors are collected, so the run is judged.
+    /// Stops the clients, the polling and the observer. Errors are only collected, so that the run
+    /// can still be judged.
     fn stop(&mut self, mut failures: Vec<LabError>) -> Collected {
         let clients = self.clients.take();
         failures.extend(clients.and_then(|clients| clients.stop(&self.runtime).err()));
@@ -382,7 +384,8 @@ fn configuration(ballast: u16, vips_of_flows: &[IpAddr]) -> String {
         } else {
             String::new()
         };
-        // Each instance prefers a different director, so that they seldom share one.
+        // Each instance prefers a different director, so that one director seldom holds both
+        // instances.
         text += &format!(
             "[instance.{name}]\nvirtual_router_id = {vrid}\ninterface = \"eth0\"\n\
              virtual_ipaddress = [\"{vip}/24\"{more}]\n{excluded}\

@@ -1,8 +1,8 @@
-//! The configuration under test. It holds a number that every change replaces, and the settings
-//! that the `churn` fault changes.
+//! The configuration under test. It holds a number, which every change replaces. It also holds the
+//! settings that the `churn` fault changes.
 //!
-//! The number is encoded as the VIP of an instance whose interface no host has, so it is never
-//! bound. Every change writes a unique number.
+//! The number is encoded as the VIP of an instance. No host has that instance's interface, so the
+//! VIP is never bound. Every change writes a unique number.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -15,13 +15,13 @@ use toml::{Table, Value};
 /// The instance that holds the number.
 const REGISTER: &str = "register";
 
-/// The setting in which each virtual server of the ballast repeats the number.
+/// The key under which each ballast virtual server repeats the document's number.
 const ECHO: &str = "virtualhost";
 
 /// The IPv4 address that encodes the number 0.
 const BASE: u32 = 0x0a00_0000;
 
-/// The queue's capacity: more changes than a run requests at a time.
+/// The queue's capacity. A run never requests this many changes at a time.
 const ORDERS_MAX: usize = 16;
 
 /// The instances, directors and VIP that a [`Change`] refers to.
@@ -29,7 +29,7 @@ const ORDERS_MAX: usize = 16;
 pub struct Layout {
     pub instances: Vec<String>,
     pub directors: Vec<String>,
-    /// The wandering VIP, which changes move between instances.
+    /// The wandering VIP. Configuration changes move this VIP between instances.
     pub wanderer: String,
 }
 
@@ -196,8 +196,8 @@ impl Values {
     }
 }
 
-/// Changes queued for a client to include in its next write. They go out one at a time and in
-/// order, so that a retry never undoes a later change.
+/// Changes queued for a client to include in its next write. The changes are written one at a time
+/// and in order, so that a retry never undoes a later change.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeQueue(Arc<Mutex<Queue>>);
 
@@ -208,7 +208,7 @@ struct Queue {
     is_out: bool,
 }
 
-/// A queued change, with a flag that is set once it has been applied.
+/// A queued change, with a flag that is set once the change has been applied.
 #[derive(Clone, Debug)]
 pub struct QueuedChange {
     pub change: Change,

@@ -1,5 +1,5 @@
-//! Clients that read and conditionally replace the configuration through random members: a
-//! compare-and-set register in which every state has a revision.
+//! Clients that read and conditionally replace the configuration through random members. The
+//! configuration acts as a compare-and-set register in which every state has a revision.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -18,16 +18,16 @@ use super::client::{Ended, classify, connect};
 use super::document::{ChangeQueue, Document, Layout, Values};
 use crate::history::{Cas, F, HistoryFull, Process, Read, Recorder, Version, Write};
 
-/// Timeout for a request. It is longer than a member waits for a leader to be elected.
+/// Timeout for a request. The timeout is longer than a member's wait for a leader election.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 
 /// The shortest and longest pause between two operations of one client.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 
-/// How long to wait for a client to finish its current operation when it is stopped.
+/// How long a client may take to finish its current operation after a stop request.
 const STOP_WITHIN: Duration = Duration::from_secs(12);
 
-/// A member's name and data directory, which holds its control socket.
+/// A member's name and data directory. The control socket is in that directory.
 #[derive(Clone, Debug)]
 pub struct Address {
     pub name: String,
@@ -127,7 +127,7 @@ impl Client {
         self.shared.members[nth].clone()
     }
 
-    /// Reads the cluster's configuration or, with `local`, the one that a member has applied.
+    /// Reads the cluster's configuration. With `local`, reads a member's applied configuration.
     async fn read(&mut self, local: bool) -> Result<Option<(u64, Document)>, HistoryFull> {
         let member = self.member();
         let name = local.then(|| member.name.clone());

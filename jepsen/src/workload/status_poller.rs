@@ -19,7 +19,7 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// More reports than a long run produces; any beyond this are dropped.
+/// The maximum number of reports; further reports are dropped. Even a long run produces fewer.
 const REPORTS_MAX: usize = 500_000;
 
 /// Polls every member's status until stopped.
@@ -88,7 +88,8 @@ impl MemberPoller {
                 serde_json::from_str::<Value>(&answer.json).ok()
             };
             let status = tokio::time::timeout(ANSWER_WITHIN, asked).await.ok().flatten();
-            // Discard the reply if the daemon restarted meanwhile: it may be from either run.
+            // Discard the reply if the daemon restarted meanwhile: the reply may be from either
+            // run.
             if let Some(status) = status
                 && self.runs[self.nth].load(Ordering::Relaxed) == run
             {

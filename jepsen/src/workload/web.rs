@@ -32,7 +32,8 @@ impl WebClient {
                 recorder.invoke(me, F::Get(Get { vip, by: None }))?;
                 match ask(&host, vip) {
                     Some(by) => recorder.ok(me, F::Get(Get { vip, by: Some(by) }))?,
-                    // A request changes no state, so an unanswered one is not in doubt.
+                    // A request changes no state, so an unanswered request is recorded as failed,
+                    // not as in doubt.
                     None => recorder.fail(me, F::Get(Get { vip, by: None }), "no answer")?,
                 }
                 std::thread::sleep(PAUSE);

@@ -1,5 +1,5 @@
-//! Checks that the patches of the planted faults still apply. A fault that can't be planted could
-//! be mistaken for one that the chaos run fails to detect.
+//! Checks that the patches of the planted faults still apply. If a patch did not apply, it could
+//! look as if the chaos run had failed to detect the fault.
 
 use std::path::Path;
 use std::process::Command;

@@ -114,7 +114,7 @@ async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::
     }
 }
 
-/// The state with `retiring` emptied, so the member never waits for an address's previous holder.
+/// Empties `retiring` in each state, so the member never waits for an address's previous holder.
 fn without_retiring(mut state: watch::Receiver<Arc<State>>) -> watch::Receiver<Arc<State>> {
     let (forge, forged) = watch::channel(Arc::default());
     state.mark_changed();

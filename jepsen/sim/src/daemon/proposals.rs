@@ -23,8 +23,8 @@ const COUNTER: &str = "changes";
 pub(crate) enum OperatorRequest {
     /// Apply the next change on top of the current configuration.
     Configure,
-    /// Like `Configure`, but only if the current configuration lacks the address that moves between
-    /// groups.
+    /// Like `Configure`, but does nothing if the configuration already has the extra address. That
+    /// address is the one that moves between groups.
     RestoreAddress,
     Drain(usize, bool),
     /// Pin the group to a host.
@@ -63,7 +63,7 @@ pub(super) async fn run(
     }
 }
 
-/// Commits this daemon's incarnation to the log, which ends the leases of earlier incarnations.
+/// Commits this daemon's incarnation to the log. The entry ends the leases of earlier incarnations.
 async fn commit_incarnation(parts: Parts, raft: RaftNode) {
     let (node, incarnation) = (parts.node, parts.life.1);
     loop {
@@ -200,8 +200,8 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let number = changes(&state) + 1;
     let floor = highest(parts);
     let config = document(number)?;
-    // All hosts restore the address at the same time. Unlike real daemons they do not take turns,
-    // so multi-entry drafts would keep replacing each other. Use a single entry for that change.
+    // All hosts restore the address at the same time, whereas real daemons take turns. Drafts of
+    // several entries would keep replacing each other, so use a single entry for this change.
     let restores_address = number % 4 == 1;
     let done = if number.is_multiple_of(3) && !restores_address {
         in_parts(raft, &state, &config).await?
@@ -235,9 +235,9 @@ fn highest(parts: &Parts) -> u64 {
 }
 
 /// The configuration after `number` changes: four instances with one address each. An extra address
-/// moves from VI_1 to VI_2 to VI_3, and is then absent for one change. In every second cycle it
-/// goes to VI_4 instead of VI_2. VI_1 prefers the first host. VI_4 is shared in two of every three
-/// configurations.
+/// moves from VI_1 to VI_2 to VI_3, and is then absent for one change. In every second cycle the
+/// extra address goes to VI_4 instead of VI_2. VI_1 prefers the first host. VI_4 is shared in two
+/// of every three configurations.
 fn document(number: u64) -> Result<Config, String> {
     let mut instances = serde_json::Map::new();
     let visited = if number % 8 == 6 { 4 } else { number % 4 };

@@ -1,5 +1,5 @@
-//! The healing phase: all faults end except for at most one handicap, and every address must be
-//! served again.
+//! The healing phase: the faults end, and every address must be served again. At most one lasting
+//! fault, the handicap, remains.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use crate::world::QUICK;
 /// The time limit for recovery, in units of the ttl or of one second, whichever is longer.
 const HEALS_WITHIN: u64 = 20;
 
-/// A lasting fault that leaves a majority, and a director that can serve.
+/// A lasting fault. A majority still works under it, and at least one director can serve.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Handicap {
     /// The host is drained, and its firewall blocks all incoming calls.

@@ -28,8 +28,8 @@ const VIP: Ipv4Addr = Ipv4Addr::new(10, 90, 0, 100);
 const KEEPALIVED: u16 = 61;
 const TARGET: u16 = 60;
 
-/// A server that is not removed within this time counts as never removed. It is three times the
-/// slowest detection.
+/// A server that is not removed within this time counts as never removed. The limit is three times
+/// the slowest detection time.
 const REMOVED_WITHIN: Duration = Duration::from_secs(15);
 const BACK_WITHIN: Duration = Duration::from_secs(30);
 const ALL_UP: Duration = Duration::from_secs(120);
@@ -41,7 +41,7 @@ const CALM: Duration = Duration::from_secs(3);
 const SHIFT_MS: u32 = 370;
 const INTERVAL_MS: u32 = 1000;
 
-/// One system's reaction times to one fault, per round. `None`: it did not react.
+/// One system's reaction time to one fault in each round; `None` if the system did not react.
 #[derive(Clone, Debug, Default)]
 struct ReactionTimes {
     removed_ms: Vec<Option<f64>>,
@@ -202,7 +202,7 @@ fn run_round(
     wait_out(CALM + Duration::from_millis((SHIFT_MS * round % INTERVAL_MS).into()))?;
     let broken = each(servers, |nth| target.inject(nth))?;
     let gone = |who: &TableWatch| servers.iter().all(|server| !who.is_present(*server));
-    // A timeout is no error: the row shows which servers were not removed.
+    // A timeout is not an error: the row shows which servers were not removed.
     let _ = until("every real server to be removed", REMOVED_WITHIN, || {
         seen.iter().all(|w| gone(w)).then_some(())
     });
@@ -228,7 +228,7 @@ fn run_round(
     Ok(())
 }
 
-/// Calls `what` for each server, and returns when each call finished.
+/// Calls `what` for each server. Returns the time at which each call finished.
 fn each(servers: &[Ipv4Addr], mut what: impl FnMut(usize) -> Result<()>) -> Result<Vec<u64>> {
     (0..servers.len()).map(|nth| what(nth).map(|()| now_ns())).collect()
 }

@@ -94,7 +94,7 @@ impl Target {
         faulty.as_mut().ok_or_else(|| LabError::Argument(format!("{name} has no test server")))
     }
 
-    /// Adds `address` to an nftables set of the fault rules, or deletes it.
+    /// Adds `address` to an nftables set of the fault rules, or deletes the address from that set.
     fn filter(&self, verb: &str, set: &str, address: Ipv4Addr) -> Result<()> {
         let element = format!("{{ {address} }}");
         let words = [verb, "element", "inet", "faults", set, &element];
@@ -115,13 +115,14 @@ fn faults(own: Ipv4Addr) -> String {
     )
 }
 
-/// A directory with the MISC_CHECK scripts and the flag files that make them fail. Removed on drop.
+/// A directory for the MISC_CHECK scripts and their flag files, removed on drop. A flag file makes
+/// its script fail.
 struct Scripts(PathBuf);
 
 impl Scripts {
     fn new() -> Result<Scripts> {
         let name = format!("leasehold-removal-{}", std::process::id());
-        // Scripts in a world-writable directory are refused when they are to run as root.
+        // Use `/run`: a script in a world-writable directory is not allowed to run as root.
         let path = Path::new("/run").join(name);
         fs::create_dir_all(&path).map_err(|error| path_error(&path, &error))?;
         Ok(Scripts(path))

@@ -84,7 +84,7 @@ pub fn run(binary: PathBuf, servers: usize, changes: usize) -> Result<String> {
 /// One call of `Edit`.
 struct Call {
     weight: u32,
-    /// When the call began, by the wall clock, which also timestamps the captured packets.
+    /// When the call began. This is wall clock time, like the timestamps of the captured packets.
     begun: SystemTime,
     ms: f64,
 }
@@ -115,9 +115,9 @@ fn set(
     })
 }
 
-/// Traces single changes to the holder's kernel. Returns two figures per change. The first is the
-/// time in ms from the call until IPVS got that weight or a later one. The second is the number of
-/// IPVS requests before the next call.
+/// Follows single changes into the holder's kernel. Returns two figures per change. The first is
+/// the time in ms from the call until IPVS got that weight or a later weight. The second is the
+/// number of IPVS requests before the next call.
 fn follow(cluster: &Cluster, leader: usize) -> Result<(Vec<f64>, Vec<f64>)> {
     let host = &cluster.nodes()[cluster.wait_for_holder("web")?].host;
     let tap = Tap::start(host)?;

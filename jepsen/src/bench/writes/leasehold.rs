@@ -13,10 +13,11 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::Store;
 
-/// The client's message size limit, set above every measured document and the daemon's own limit.
+/// The client's message size limit. It exceeds every measured document, and the daemon's own limit.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
-/// A configuration of one virtual server. Its first two real servers' weights encode a number.
+/// A configuration with one virtual server. The weights of the first two real servers encode a
+/// number.
 #[derive(Clone)]
 pub(super) struct Document {
     config: Config,
@@ -50,8 +51,8 @@ impl Document {
     }
 }
 
-/// Generates a document of virtual servers. No host has their instance's interface, so no VIP is
-/// bound.
+/// Generates a document of virtual servers. Their instance uses an interface that no host has, so
+/// no VIP is bound.
 pub(super) fn toml(virtual_servers: usize, real_servers: usize) -> String {
     let mut text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"none\"\n\
         virtual_ipaddress = [\"10.92.1.1\"]\n"

@@ -1,8 +1,9 @@
 //! Measures write latency and throughput of three members on one machine.
 //!
-//! A write is a whole configuration for Leasehold, and a value of the same size for Debian's etcd,
-//! in the same run and on the same disk. etcd runs without and with TLS between members; Leasehold
-//! always uses TLS. Writes go to the leader, over one HTTP/2 connection that all writers share.
+//! For Leasehold, a write is a whole configuration. For Debian's etcd, a write is a value of the
+//! same size. Both are measured in the same run and on the same disk. etcd runs without and with
+//! TLS between members; Leasehold always uses TLS. Writes go to the leader, over one HTTP/2
+//! connection that all writers share.
 
 pub mod changes;
 mod documents;

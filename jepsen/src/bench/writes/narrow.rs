@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const REST: Duration = Duration::from_millis(200);
 const REST_TICKS: u64 = 10;
 
-/// The parameters of one cluster, and the document sizes and link rates to measure with it.
+/// The parameters of one cluster, with the document sizes and link rates to measure.
 #[derive(Clone, Debug)]
 pub struct Plan<'a> {
     pub profile: &'static str,
@@ -40,7 +40,8 @@ pub struct Row {
     cell: String,
     /// How long `apply` took, or its error.
     applied: std::result::Result<Duration, String>,
-    /// The longest outage until every member has the document and is idle.
+    /// The longest outage while the document is applied. That phase ends when every member has the
+    /// document and is idle.
     outage_ns: u64,
     /// The part of that outage in which the observer was late and sent no probe.
     observer_pause_ns: u64,

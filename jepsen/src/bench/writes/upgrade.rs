@@ -114,8 +114,8 @@ fn document() -> String {
     (1..).zip(VIPS).map(served).collect::<String>() + &toml(SERVERS, 2).replace("lb_algo", &padded)
 }
 
-/// Adds real servers one at a time. The old version edits the document on the client, so it would
-/// lose every race against the new version.
+/// Adds real servers one at a time, never concurrently. The old version edits the document on the
+/// client, so its changes would lose every race against the new version's changes.
 fn write(writers: &[Mutex<Writer>], done: &AtomicBool) {
     let turns = (0..62_500).zip(writers.iter().cycle());
     for (nth, writer) in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -214,7 +214,7 @@ impl Upgrade<'_> {
             snapshot.metadata().and_then(|file| file.modified()).ok()
         };
         self.cluster.stop(away)?;
-        // Give a snapshot that began before the stop time to finish.
+        // Let any snapshot finish that began before the member was stopped.
         wait_out(PURGED_WITHIN)?;
         let before: Vec<_> = (0..MEMBERS).map(|index| written(&self.cluster, index)).collect();
         let has_new = |cluster: &Cluster, index: usize| written(cluster, index) > before[index];

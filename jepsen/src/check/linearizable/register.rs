@@ -5,7 +5,7 @@ use stateright::semantics::SequentialSpec;
 use crate::history::{Revision, Version};
 
 /// The current configuration. After a write in doubt or at the start of a window, `revision` is
-/// only a lower bound (`is_named` is false) until the next reply names it.
+/// only a lower bound and `is_named` is false. The next reply gives the exact revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Register {
     revision: Revision,
@@ -24,10 +24,11 @@ pub(super) enum Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Read(Version),
-    /// The write succeeded, and this revision has its document. The revision may have existed
-    /// before.
+    /// The write succeeded, and this revision has the written document. The revision may have
+    /// existed before.
     Made(Revision),
-    /// The `cas` failed, because this revision is current instead of the one that it named.
+    /// The `cas` failed, because the current revision is not `if_revision`. Holds the current
+    /// revision.
     Refused(Revision),
 }
 
@@ -68,7 +69,8 @@ impl SequentialSpec for Register {
     type Op = Request;
     type Ret = Answer;
 
-    /// Applies an operation in doubt. The search covers the case of no effect by leaving it out.
+    /// Applies an operation in doubt. The operation may also have had no effect: the search covers
+    /// that case by omitting the operation.
     fn invoke(&mut self, request: &Request) -> Answer {
         let now = self.revision;
         match *request {

@@ -10,7 +10,8 @@ use super::{Answer, name};
 use crate::check::{Run, Span, Violation, plural};
 use crate::history::{Nanos, Setup};
 
-/// The frames of one VIP that no grant explains, and how many a fault excuses.
+/// Returns the violations for one VIP's frames that no grant explains. Also returns the number of
+/// frames that a fault excuses.
 pub(super) fn unexplained(
     run: &Run,
     vip: IpAddr,

@@ -15,10 +15,12 @@ const APPLIED: &str = "log";
 #[derive(Debug, Default)]
 pub(super) struct Grants {
     holders: BTreeMap<u64, BTreeSet<String>>,
-    /// By epoch, when a member first logged applying the grant. No reply under it can be earlier.
+    /// For each epoch, when a member first logged that it applied the grant. No reply in that epoch
+    /// can be earlier.
     applied: BTreeMap<u64, Nanos>,
     error_ns: Nanos,
-    /// Sorted by time: from each instant on, the lowest epoch under which a director may reply.
+    /// Pairs of an instant and an epoch, sorted by time. From that instant on, no director may
+    /// reply under a lower epoch.
     floors: Vec<(Nanos, u64)>,
 }
 
@@ -47,9 +49,9 @@ impl Grants {
         self.holders.is_empty()
     }
 
-    /// Returns one violation for each series of replies by a director that none of its epochs
-    /// explains. `answers` must be sorted by probe time. `describe` formats their count for the
-    /// message, as in "2 replies".
+    /// Finds replies that none of the sender's epochs explains, and returns one violation for each
+    /// series of such replies. `answers` must be sorted by probe time. `describe` formats the
+    /// number of replies for the message, as in "2 replies".
     pub(super) fn unexplained(
         &self,
         vip: IpAddr,
@@ -99,7 +101,8 @@ impl Grants {
         runs.iter().map(|run| self.violation(vip, run, &describe(run.answers))).collect()
     }
 
-    /// Whether the grant may have been applied by the latest time at which the reply was sent.
+    /// Whether the grant of `epoch` may have been applied before the reply's latest possible send
+    /// time.
     fn could_be(&self, epoch: u64, answer: &Answer) -> bool {
         let applied = self.applied.get(&epoch);
         applied.is_none_or(|first_ns| first_ns.saturating_sub(self.error_ns) <= answer.until_ns)

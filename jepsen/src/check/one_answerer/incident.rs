@@ -24,7 +24,8 @@ pub(super) struct Incident {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overlap {
     pub vip: IpAddr,
-    /// The first probe that both answered. A second without such a probe ends the period.
+    /// The first probe that both directors answered. The period ends after one second without such
+    /// a probe.
     pub first_ns: Nanos,
     pub last_ns: Nanos,
     pub probes: usize,

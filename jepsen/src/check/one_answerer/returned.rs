@@ -16,7 +16,8 @@ struct Return<'a> {
     again: &'a Answer,
 }
 
-/// Reports each director that answers again within less than `quickest_ns`; 0 disables this.
+/// Reports each director that loses the VIP and replies again in less than `quickest_ns`. A value
+/// of 0 disables the check.
 pub(super) fn judge(
     vip: IpAddr,
     answers: &[Answer],
@@ -25,7 +26,7 @@ pub(super) fn judge(
 ) {
     let mut incidents = Vec::new();
     for Return { before, between, again } in returns(answers) {
-        // The longest duration that the timestamps allow, so a valid return is never reported.
+        // Use the longest duration that the timestamps allow, so a valid return is never reported.
         let took_ns = again.until_ns.saturating_sub(before.sent_ns);
         if took_ns < quickest_ns {
             let who = [before.by.clone(), between.by.clone()];
@@ -53,8 +54,9 @@ pub(super) fn count(answers: &[Answer]) -> usize {
 /// Finds each return once, at its first reply. `answers` must be sorted by probe time.
 fn returns(answers: &[Answer]) -> Vec<Return<'_>> {
     let mut found = Vec::new();
-    // For each director, the index of its last reply that certainly precedes the current probe.
-    // With it is stored each director's last reply that certainly precedes that reply.
+    // Maps each director to a pair. The first part is the index of R, the director's last reply
+    // that certainly precedes the current probe. The second part has, for every director, the last
+    // reply that certainly precedes R.
     let mut past: BTreeMap<&str, (usize, BTreeMap<&str, usize>)> = BTreeMap::new();
     let mut recent: BinaryHeap<Reverse<(Nanos, usize)>> = BinaryHeap::new();
     let mut preceding: BTreeMap<usize, BTreeMap<&str, usize>> = BTreeMap::new();

@@ -42,8 +42,8 @@ fn holders_in_sequence_are_valid() {
     );
 }
 
-/// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each takes 1 ms to
-/// arrive.
+/// Checks a valid move after which ds1 still sends datagrams at `stamps_ns`. Each datagram takes 1
+/// ms to arrive.
 fn with_late_frames(stamps_ns: &[Nanos], builder: HistoryBuilder) -> Judged {
     let answers = both(reign(1, 10 * MS, 100 * MS), reign(2, 150 * MS, 300 * MS));
     let mut observations = Observations { reports: moved(), ..seen(&answers) };
@@ -157,8 +157,8 @@ fn a_return_under_a_newer_epoch_is_valid() {
     assert_eq!(judged(&answers, back).verdict, Verdict::Valid);
 }
 
-/// ds1 keeps replying throughout ds2's short epoch, in which ds2 is never seen. Later ds1 is
-/// granted the group again.
+/// ds1 keeps replying throughout ds2's short epoch, and ds2 never replies. Later ds1 is granted the
+/// group again.
 #[test]
 fn a_grant_explains_nothing_before_it_is_applied() {
     let answers = reign(1, 10 * MS, 500 * MS);
@@ -337,8 +337,8 @@ proptest! {
         prop_assert!(!matches!(judged.verdict, Verdict::Invalid(_)), "{judged:?}");
     }
 
-    /// A holder that overstays by more than all delays together is detected, if the next holder
-    /// starts at once.
+    /// The checker detects a holder that keeps replying for longer than the sum of all delays. The
+    /// next holder must start at once for this.
     #[test]
     fn a_holder_that_overstays_is_detected(mut scenario in scenarios()) {
         scenario.reigns.truncate(1);

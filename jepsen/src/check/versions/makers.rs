@@ -1,12 +1,13 @@
-//! Each revision must come from exactly one write, which began before any client saw it.
+//! Each revision must come from exactly one write. That write must have begun before any client saw
+//! the revision.
 //!
-//! A revision that no answered write claims must come from a write in doubt. That is a bipartite
-//! matching problem. Each write creates at most one revision, with its own document, and a `cas`
-//! creates only the revision right after the one that it names. Any matching will do, since a write
-//! in doubt has no end time.
+//! If no answered write claims a revision, the revision must come from a write in doubt. That is a
+//! bipartite matching problem. Each write creates at most one revision, which has the write's
+//! document. A `cas` creates only the revision right after its `if_revision`. Any matching will do,
+//! since a write in doubt has no end time.
 //!
-//! A `cas` in doubt may name a revision that no client saw. It is then allowed to follow another
-//! write in doubt, since the client can only have guessed that revision.
+//! A `cas` in doubt may name a revision that no client saw. Such a `cas` may follow another write
+//! in doubt, since the client can only have guessed that revision.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +19,7 @@ use crate::history::{F, Revision};
 pub(super) struct Doubtful<'a> {
     call: Call<'a>,
     value: u64,
-    /// For a `cas`, the revision that it names. The revision that it creates must directly follow
-    /// this one.
+    /// For a `cas`, its `if_revision`. The new revision must directly follow `if_revision`.
     after: Option<Revision>,
 }
 
@@ -28,7 +28,8 @@ struct Orphan<'a> {
     revision: Revision,
     value: Option<u64>,
     previous: Option<Revision>,
-    /// The call that proves that the revision had taken effect, and by when.
+    /// A call that saw this revision or a newer revision. The revision had taken effect by the end
+    /// of this call.
     proof: Call<'a>,
 }
 
@@ -57,7 +58,7 @@ impl<'a> Doubtful<'a> {
     }
 }
 
-/// Reports the revisions that two writes created, and those that no write can have created.
+/// Reports each revision that two writes created, or that no write can have created.
 pub(super) fn choose<'a>(
     order: &Order<'a>,
     latest: &BTreeMap<Revision, (Call<'a>, Revision)>,
@@ -104,8 +105,8 @@ pub(super) fn choose<'a>(
             }
             continue;
         }
-        // Assume that the earliest call that applied this document created the revision, and that
-        // the later calls found it.
+        // Several calls may have applied this document. Assume that the earliest call created the
+        // revision, and that the revision already existed for the later calls.
         let applied = by(Relation::Applied).map(|(_, call)| call).min_by_key(|call| call.after());
         if applied.is_some_and(|call| call.after() < proof.before()) {
             continue;
@@ -123,13 +124,13 @@ pub(super) fn choose<'a>(
     violations
 }
 
-/// The orphans that remain without a write in a maximum matching, which is found by augmenting
-/// paths.
+/// Finds a maximum matching of orphans to writes, using augmenting paths. Returns the orphans that
+/// remain without a write.
 fn unmatched(orphans: &[Orphan<'_>], order: &Order<'_>) -> Vec<usize> {
     let mut child_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut left = Vec::new();
     for nth in 0..orphans.len() {
-        // For each write in doubt, the orphan from which the search reached it.
+        // For each write in doubt, the orphan from which the search reached that write.
         let mut reached: BTreeMap<usize, usize> = BTreeMap::new();
         let mut waiting = vec![nth];
         let mut free = None;

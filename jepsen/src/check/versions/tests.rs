@@ -203,8 +203,8 @@ fn a_member_that_has_just_joined_may_know_nothing_yet() {
 
 #[test]
 fn a_chain_in_doubt_is_explained_only_in_its_own_order() {
-    // A `cas` on revision 0 writes 10, and a `cas` on its result writes 20. Both are in doubt, and
-    // both values are read.
+    // One `cas` on revision 0 writes 10. A second `cas`, on the resulting revision, writes 20. Both
+    // are in doubt, and both values are read.
     let chain = |seen: [(u64, u64); 2]| {
         let mut builder = HistoryBuilder::default();
         builder.cas(1, Kind::Invoke, (0, 10), None);
@@ -282,7 +282,8 @@ fn steps() -> impl Strategy<Value = Steps> {
 }
 
 /// Builds a history from the steps. Each step begins an operation of its process, or completes the
-/// open one. A completion has the correct result, is in doubt, or has a wrong revision.
+/// process's open operation. A completion has the correct result, is in doubt, or has a wrong
+/// revision.
 fn play(steps: &Steps) -> HistoryBuilder {
     let mut builder = HistoryBuilder::default();
     let mut open: BTreeMap<u64, (u64, Action, Option<Version>, bool)> = BTreeMap::new();
@@ -359,8 +360,8 @@ fn take(doing: Action, now: &mut Version) -> (Version, bool) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 3_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The `versions` checker and the search agree on valid and on corrupted histories. The
-    /// exception is a `cas` in doubt on a guessed revision, where `versions` accepts more.
+    /// The `versions` checker and the search agree on valid and on corrupted histories. There is
+    /// one exception: `versions` is more lenient when a `cas` in doubt names a guessed revision.
     #[test]
     fn agrees_with_the_search_checker(steps in steps()) {
         let history = play(&steps).history();
