@@ -1,9 +1,11 @@
 //! When this node last acknowledged each leader.
 //!
-//! A leader approves a renewal only after a quorum has acknowledged it since the renewal arrived.
-//! So the times when the voters last acknowledged an older leader bound how long its approvals stay
-//! valid. This is sound only because an acknowledgement is recorded *before* Raft may accept the
-//! message: a reply given after this node's vote has changed cannot miss one.
+//! A leader approves a renewal only if a quorum acknowledged the leader after the renewal arrived.
+//! So the voters' last acknowledgements of an older leader limit how long that leader's approvals
+//! stay valid.
+//!
+//! For this to be sound, an acknowledgement is recorded *before* Raft may accept the message. Once
+//! this node's vote has changed, the record therefore has every acknowledgement of older leaders.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,8 +28,8 @@ struct Inner {
     floor: BootNanos,
     /// The latest acknowledgement of the leader of each term.
     terms: BTreeMap<u64, BootNanos>,
-    /// The term and arrival time of each message that Raft is still handling. Raft may have
-    /// accepted it already.
+    /// The term and arrival time of each message that Raft is still handling. Raft may already have
+    /// accepted such a message.
     pending: BTreeMap<u64, (u64, BootNanos)>,
     next: u64,
 }
@@ -39,7 +41,7 @@ impl Acks {
         Arc::new(Self { inner: Mutex::new(inner) })
     }
 
-    /// Records a message from the leader of `term` that arrived at `at`. Call before passing the
+    /// Records that a message from the leader of `term` arrived at `at`. Call before passing the
     /// message to Raft.
     pub(crate) fn begin(self: &Arc<Self>, term: u64, at: BootNanos) -> PendingAck {
         let mut inner = self.lock();
@@ -50,7 +52,7 @@ impl Acks {
         PendingAck { acks: Arc::clone(self), id }
     }
 
-    /// The latest acknowledgement of any leader of a term before `term`.
+    /// When this node last acknowledged a leader whose term is lower than `term`.
     pub(crate) fn latest_before(&self, term: u64) -> BootNanos {
         let inner = self.lock();
         let known = inner.terms.range(..term).map(|(_, at)| *at);
@@ -86,8 +88,8 @@ impl Acks {
     }
 }
 
-/// A leader's message that Raft is handling. It counts as acknowledged unless Raft refuses it, even
-/// if the call is cancelled.
+/// A leader's message that Raft is handling. The message counts as acknowledged unless Raft refuses
+/// it. Cancelling the call does not undo the acknowledgement.
 #[derive(Debug)]
 pub(crate) struct PendingAck {
     acks: Arc<Acks>,

@@ -1,7 +1,8 @@
 //! Confirms leadership, with one quorum round for many callers.
 //!
-//! A caller may rely only on a round that began after its request. Rounds run one at a time, and
-//! callers that arrive during one share the next, so a thousand renewals cost two rounds.
+//! A caller may rely only on a round that began after the caller's request. Rounds run one at a
+//! time. All callers that arrive during a round share the next round, so a thousand renewals cost
+//! two rounds.
 
 use std::future::Future;
 use std::time::Duration;

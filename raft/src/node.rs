@@ -141,8 +141,8 @@ impl RaftNode {
         store: Opened,
         channels: Arc<dyn Channels>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        // Boxed, because every calling crate would otherwise compile the `async fn` body again, and
-        // with it all of openraft.
+        // Boxed, because otherwise every calling crate would compile the body of the `async fn`
+        // again, including all of openraft.
         Box::pin(Self::start_on(settings, store, channels))
     }
 
@@ -182,8 +182,8 @@ impl RaftNode {
         Ok(Self { inner })
     }
 
-    /// The gRPC service for the peers' openraft. `caller` identifies the member behind a
-    /// connection. Without it senders are not verified, which is only for tests.
+    /// The gRPC service that openraft on the peers calls. `caller` identifies the member behind a
+    /// connection. If `caller` is `None`, senders are not verified; use that only in tests.
     #[must_use]
     pub fn raft_service(&self, caller: Option<CallerLookup>) -> RaftService {
         let inner = &self.inner;
@@ -198,7 +198,7 @@ impl RaftNode {
         .into_service()
     }
 
-    /// Makes this node the only voter of a new cluster, and waits until it leads it.
+    /// Makes this node the only voter of a new cluster, and waits until this node is the leader.
     pub async fn found(&self) -> Result<(), StartError> {
         let engine = self.engine();
         let settings = &engine.settings;
@@ -233,8 +233,8 @@ impl RaftNode {
         self.inner.node
     }
 
-    /// The timing that Raft is running with. It follows a change in the log after a short delay,
-    /// and never changes during one leadership of this node.
+    /// The timing that Raft is running with. A timing change in the log takes effect here after a
+    /// short delay, but never while this node remains the leader.
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.inner.engines.borrow().settings.timing
@@ -271,8 +271,8 @@ impl RaftNode {
         engine.confirmer.confirm(engine.settings.confirm_limit() * 2).await
     }
 
-    /// Resolves with the reason when Raft has failed fatally. The process must then exit, or it
-    /// would appear healthy while doing nothing.
+    /// Resolves with the reason when Raft has failed fatally. The process must then exit. Otherwise
+    /// the process would appear healthy while doing nothing.
     pub async fn fatal(&self) -> String {
         let mut engines = self.inner.engines.clone();
         loop {

@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
 
 /// A log entry.
 pub type Entry = <TypeConfig as RaftTypeConfig>::Entry;
-/// What a node voted for, and whether a quorum did.
+/// Which candidate a node voted for, and whether a quorum voted for that candidate.
 pub type Vote = <TypeConfig as RaftTypeConfig>::Vote;
 /// Identifies the leader in a log id, by its term.
 pub type CommittedLeaderId = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
@@ -30,8 +30,8 @@ pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Peer>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Peer>;
 
-/// A log entry's content. All clones share it, and it is serialised to JSON only once, for the disk
-/// and every peer. A follower keeps the JSON that it received unchanged.
+/// A log entry's content, shared by all clones. The content is serialised to JSON only once, for
+/// the disk and every peer. A follower keeps the received JSON unchanged.
 #[derive(Clone)]
 pub struct Proposal(Arc<Content>);
 

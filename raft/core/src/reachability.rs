@@ -6,18 +6,18 @@
 //! therefore detects members that reply but never send a request, and transfers the leadership to
 //! another voter.
 //!
-//! If only some members cannot reach the leader, as when one pair of machines is partitioned, they
-//! ask their peers who leads. The leadership then goes to the voter that most of those members
-//! reach. Other members may be unable to reach that voter, so a node doubles its delay before each
-//! further transfer.
+//! Sometimes only a few members cannot reach the leader, for example when one pair of machines is
+//! partitioned. Those members ask their peers who leads. The leadership then goes to the voter that
+//! most of them reach. Other members may be unable to reach that voter, so a node doubles its delay
+//! before each further transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Backoff, BootNanos, NodeId};
 
-/// A transfer counts as unsuccessful if this node leads again within this multiple of its current
-/// delay.
+/// A transfer counts as unsuccessful if this node leads again soon: within the current transfer
+/// delay times this factor.
 const BACKOFF_RESET_FACTOR: u32 = 8;
 const DOUBLINGS_MAX: u32 = 10;
 
@@ -28,7 +28,7 @@ pub struct Contact {
     pub last_reply: Option<BootNanos>,
     /// When the member's last request arrived.
     pub last_request: Option<BootNanos>,
-    /// Members that recently asked this member who leads, because they can't reach the leader.
+    /// Members that cannot reach the leader, and have recently asked this member who leads.
     pub queried_by: BTreeSet<NodeId>,
 }
 
@@ -40,12 +40,13 @@ pub struct LeaderReachability {
     last_poll: BootNanos,
     /// Since when each member has replied continuously. Reset when this leader stalls.
     replying_since: BTreeMap<NodeId, BootNanos>,
-    /// For each member that does not reach this leader: since when it has reached another voter.
+    /// The members that reach another voter but not this leader, each with the time when that
+    /// began.
     missed_since: BTreeMap<NodeId, BootNanos>,
     /// When this node last transferred the leadership, and to which voter.
     last_transfer: Option<(BootNanos, NodeId)>,
-    /// The number of consecutive transfers made for members that reach another voter but not this
-    /// leader. Each one doubles the delay.
+    /// How often the transfer delay has doubled. It doubles with each consecutive transfer for the
+    /// members in `missed_since`.
     doublings: u32,
 }
 
@@ -79,8 +80,8 @@ impl LeaderReachability {
             self.missed_since.clear();
         }
         self.last_poll = now;
-        // Shorter than the ttl, so that a dead member is dropped before it could be mistaken for
-        // one that replies but sends no requests.
+        // Shorter than the ttl, so that a dead member is dropped in time. Otherwise it would look
+        // like a member that replies but sends no requests.
         let recent = self.ttl * 3 / 4;
         let is_replying =
             |contact: &Contact| contact.last_reply.is_some_and(|at| now.since(at) < recent);
@@ -91,7 +92,7 @@ impl LeaderReachability {
             .collect();
         let votes = |node: &NodeId| voter_sets.iter().all(|set| set.contains(node));
         let voters: Vec<NodeId> = self.replying_since.keys().copied().filter(votes).collect();
-        // The quorum must not count this node, which the next leader may be unable to reach.
+        // Do not count this node towards the quorum: the next leader may be unable to reach it.
         let quorum = |set: &BTreeSet<NodeId>| {
             let up = set.iter().filter(|node| self.replying_since.contains_key(node)).count();
             up > set.len() / 2
@@ -286,8 +287,8 @@ mod tests {
         while cluster.now_ms < end {
             if cluster.run(600_000).is_some() {
                 moves += 1;
-                // Other members could not reach the next leader, so it transferred the leadership
-                // back.
+                // The next leader was unreachable for other members, and transferred the leadership
+                // back to node 1.
                 cluster.term += 2;
                 cluster.now_ms += 2000;
             }

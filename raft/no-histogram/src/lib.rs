@@ -1,8 +1,9 @@
 //! A replacement for the crate `base2histogram`, with histograms that record nothing.
 //!
-//! openraft records its batch sizes with that crate, even though only its feature `runtime-stats`
-//! can read them. The first histogram builds the bucket tables of all sixteen widths: 24 MiB, three
-//! quarters of an idle member's heap. This crate has just the items that openraft names.
+//! openraft always records its batch sizes with that crate, although only the openraft feature
+//! `runtime-stats` reads them. The first histogram builds the bucket tables of all sixteen widths:
+//! 24 MiB, three quarters of an idle member's heap. This crate has just the items that openraft
+//! uses.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -22,8 +22,8 @@ impl PeerAddresses {
         Self { members: BTreeMap::new(), moved }
     }
 
-    /// The address at which to dial `node`. `address` is the fallback: the address that the node
-    /// joined with, from Raft's membership.
+    /// The address at which to dial `node`. The fallback is `address`, which comes from Raft's
+    /// membership and is the address that the node joined with.
     fn find<'a>(&'a self, node: NodeId, address: &'a str) -> &'a str {
         let address = self.members.get(&node).map_or(address, String::as_str);
         let moved = self.moved.iter().find(|moved| moved.id == node && moved.from == address);

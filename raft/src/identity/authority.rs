@@ -20,8 +20,8 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const NODE_VALIDITY: Duration = YEAR.saturating_mul(10);
 /// Validity of client certificates, which cannot be revoked and only expire.
 const CLIENT_VALIDITY: Duration = YEAR;
-/// 2026-01-01. A clock that shows an earlier date is wrong, and a certificate whose validity was
-/// counted from that date might already have expired.
+/// 2026-01-01. A clock that shows an earlier date is wrong. A certificate issued by such a clock
+/// could already have expired.
 const NO_EARLIER_THAN: Duration = Duration::from_secs(1_767_225_600);
 
 /// The CA's certificate and key. Anyone who has the key can impersonate any node of the cluster.
@@ -132,7 +132,8 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// A certificate signing request whose signature proves that the sender owns its key.
+/// A certificate signing request with a verified signature, which proves that the sender owns the
+/// key.
 #[derive(Debug)]
 pub struct SigningRequest(PublicKey);
 
@@ -143,9 +144,9 @@ impl SigningRequest {
         let request = CertificateSigningRequestParams::from_der(&der)
             .map_err(|_| Error::SigningRequest("it is malformed or has a bad signature"))?;
         let key = request.public_key;
-        // The signature algorithm does not identify the curve, but the length of the uncompressed
-        // point does. This version generates P-256 keys; builds with a later rcgen generated P-384
-        // keys.
+        // Identify the curve by the length of the uncompressed point, because the signature
+        // algorithm does not name the curve. This version generates P-256 keys; builds with a later
+        // rcgen generated P-384 keys.
         let curves = [(&rcgen::PKCS_ECDSA_P256_SHA256, 65), (&rcgen::PKCS_ECDSA_P384_SHA384, 97)];
         let drawn = (key.algorithm(), key.der_bytes().len());
         if curves.contains(&drawn) {
@@ -193,8 +194,8 @@ impl fmt::Debug for ClientCertificate {
     }
 }
 
-/// Generates a P-256 key, which every version can sign. rcgen's default curve depends on its
-/// version.
+/// Generates a P-256 key, which every version of Leasehold can sign. The curve is explicit, because
+/// rcgen's default differs between rcgen versions.
 pub(super) fn new_key() -> Result<KeyPair, Error> {
     Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
 }

@@ -1,4 +1,4 @@
-//! Authenticates callers of every service that is not open to unknown machines.
+//! Authenticates callers, for every service except those that unknown machines may call.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use tracing::warn;
 use super::names::{self, Principal};
 use super::{Identity, Rights};
 
-/// A caller whose certificate TLS has verified, or who may open the control socket.
+/// An authenticated caller: TLS has verified its certificate, or it came over the control socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     Node(NodeId),
@@ -50,9 +50,9 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
 /// Whether `node`'s certificate is accepted, according to `state`.
 ///
 /// A node's id is the log index of its admission. An id above the applied index is accepted,
-/// because otherwise a lagging member would reject a newer leader. A lower id that is not a member
-/// belongs to a removed node. Node 1 gets its id before the log has an entry for it, so every node
-/// is accepted until the founding entry is applied.
+/// because otherwise a lagging member would reject a newer leader. Any lower id must be a member's;
+/// if not, the node was removed. Until the founding entry is applied, every node is accepted,
+/// because node 1 gets its id before that entry exists.
 #[must_use]
 pub fn is_accepted_node(state: &State, node: NodeId) -> bool {
     state.cluster.is_empty() || state.members.contains_key(&node) || node.0 > state.applied
@@ -79,8 +79,8 @@ impl Identity {
         self.authenticator(true, is_member)
     }
 
-    /// An interceptor that admits nodes for which `is_member` is true, clients, and the control
-    /// socket.
+    /// An interceptor that admits clients, callers on the control socket, and nodes for which
+    /// `is_member` is true.
     pub fn require_any<M>(&self, is_member: M) -> Authenticator<M>
     where
         M: Fn(NodeId) -> bool + Clone,

@@ -222,7 +222,7 @@ fn require_node(dir: &Path) -> Result<(), Error> {
     }
 }
 
-/// The name of a file that shows that a node has run in `dir`, if there is one.
+/// The name of a file left in `dir` by a node that ran there, if any.
 fn first_leftover(dir: &Path) -> Option<&'static str> {
     ["store"].into_iter().find(|name| dir.join(name).exists())
 }

@@ -36,7 +36,7 @@ pub enum Error {
     FutureFormat { path: PathBuf, found: u64, known: u64 },
     #[error(
         "{} can be read by other users (mode {mode:04o}); chmod 600 it, and replace the key if \
-         someone may have read it", .path.display()
+         someone may have read the file", .path.display()
     )]
     Exposed { path: PathBuf, mode: u32 },
     #[error("cannot {action} {}: {source}{}", .path.display(), hint(.source))]
@@ -66,9 +66,9 @@ pub enum Error {
     #[error("the cluster's reply to the join request is invalid: {0}")]
     JoinAnswer(String),
     #[error(
-        "the cluster admitted this machine as node {node}, but its identity could not be saved: \
-         {source}; then run `leasehold member remove {name}` on a member, and join again with a \
-         new token"
+        "the cluster admitted this machine as node {node}, but the node's identity could not \
+         be saved: {source}; after fixing that, run `leasehold member remove {name}` on a \
+         member, and join again with a new token"
     )]
     Unrecorded { node: NodeId, name: String, source: Box<Error> },
     #[error("the client certificate file is invalid: {0}")]

@@ -75,8 +75,8 @@ pub(super) fn read(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// Reads a secret, and refuses it if other users have access to the file: they could have copied
-/// it.
+/// Reads a secret. Fails if other users have access to the file, because they could have copied the
+/// secret.
 pub(super) fn read_secret(path: &Path) -> Result<String, Error> {
     let text = read(path)?;
     let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions().mode() & 0o7777;
@@ -86,7 +86,7 @@ pub(super) fn read_secret(path: &Path) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Locks `dir/lock` and writes our process id to it, for a second process's error message.
+/// Locks `dir/lock` and writes our process id to it. A second process shows that id in its error.
 pub(super) fn lock(dir: &Path) -> Result<Lock, Error> {
     let path = dir.join("lock");
     let mut options = OpenOptions::new();

@@ -125,7 +125,7 @@ pub fn answer_join(
     })
 }
 
-/// Verifies the cluster's response against the token, and saves it in the data directory.
+/// Verifies the cluster's response against the token, and saves the response in the data directory.
 pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Directory, Error> {
     let unusable = |why: &str| Error::JoinAnswer(why.to_owned());
     let PendingJoin { claim, name, listen, token, key, .. } = pending;

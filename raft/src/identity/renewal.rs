@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::directory::CERTIFICATE;
 use super::{Directory, Error, Identity, authority, tls};
 
-/// Half of a certificate's validity, so a node that is down for a year or two still renews in time.
+/// Half of a certificate's validity. A node can be down for a year or two and still renew in time.
 const RENEWED_BEFORE: Duration = Duration::from_secs(5 * 365 * 24 * 60 * 60);
 
 /// When the node's and the CA's certificates expire.
@@ -41,7 +41,7 @@ impl Identity {
 }
 
 impl Directory {
-    /// Renews the certificate if that is due and this node has the CA's key. Call at startup,
+    /// Renews the certificate if renewal is due and this node has the CA's key. Call at startup,
     /// before the identity is in use.
     pub fn renew(&mut self, now: SystemTime) -> Result<bool, Error> {
         let identity = self.identity();

@@ -22,11 +22,12 @@ use super::{ClientCertificate, Error, Fingerprint, Identity, names, pem};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Identity {
-    /// The server's TLS configuration. A client certificate is optional, but must be signed by this
-    /// cluster's CA if present. [`super::Authenticator`] decides whether the caller is admitted.
+    /// The server's TLS configuration. A client certificate is optional. If a caller presents one,
+    /// this cluster's CA must have signed it. [`super::Authenticator`] decides whether the caller
+    /// is admitted.
     #[must_use]
     pub fn server_config(&self) -> ServerTlsConfig {
-        // Send the CA's certificate too, because a joining node knows only its hash.
+        // Send the CA's certificate too, because a joining node knows only that certificate's hash.
         let chain = format!("{}{}", self.certificate_pem, self.ca_pem);
         ServerTlsConfig::new()
             .identity(tonic::transport::Identity::from_pem(chain, &self.key_pem))
@@ -71,11 +72,11 @@ impl ClientCertificate {
     }
 }
 
-/// An endpoint for `address` that accepts any node signed by a CA whose fingerprint is in
-/// `trusted`.
+/// An endpoint for `address` that accepts any node of a trusted CA. `trusted` lists the
+/// fingerprints of those CAs.
 ///
-/// The server sends the CA's certificate, and the server's own certificate is verified against
-/// that.
+/// The server sends the CA's certificate, which is then used to verify the server's own
+/// certificate.
 pub fn any_node_endpoint(
     address: &str,
     trusted: Vec<Fingerprint>,
@@ -94,7 +95,7 @@ pub fn any_node_endpoint(
     Ok(endpoint.tls_config_with_verifier(tls, verifier)?)
 }
 
-/// Accepts any node certificate, but no client certificate, signed by a CA in `trusted`.
+/// Accepts any node certificate signed by a CA in `trusted`. Refuses client certificates.
 #[derive(Debug)]
 struct AnyNode {
     trusted: Vec<Fingerprint>,
@@ -152,7 +153,7 @@ impl ServerCertVerifier for AnyNode {
 }
 
 /// Checks that the certificate is for this key and node. Returns the CA in `trusted` that signed
-/// it, or the reason why it can't be used.
+/// the certificate, or the reason why the certificate cannot be used.
 pub(super) fn check_certificate(
     text: &str,
     key: &KeyPair,

@@ -24,7 +24,7 @@ pub trait Channels: Send + Sync + 'static {
     /// The endpoint for `node` at `address` (host:port). It must verify that the peer is `node`.
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError>;
 
-    /// The current address of `node`, which Raft's membership lists at `address`.
+    /// The current address of `node`. `address` is the address in Raft's membership.
     fn peer_address(&self, node: NodeId, address: &str) -> String {
         let _ = node;
         address.to_owned()
@@ -52,8 +52,8 @@ pub struct ChannelError {
     pub reason: String,
 }
 
-/// One connection to each peer, made at its first use and again when the peer's address or the
-/// timing changes.
+/// One connection to each peer. A connection is made on first use, and replaced when the peer's
+/// address or the timing changes.
 pub struct Connections {
     channels: Arc<dyn Channels>,
     tune: fn(Endpoint, Duration) -> Endpoint,

@@ -35,8 +35,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
-    /// The minimum timeout of an append. openraft's own is one heartbeat, which a slow disk on the
-    /// peer exceeds: a retry would resend the entries while the peer is still writing them.
+    /// The minimum timeout of an append. openraft's own timeout is one heartbeat, too short for a
+    /// peer with a slow disk. A retry would resend the entries while the peer is still writing
+    /// them.
     pub(crate) append_limit: Duration,
     pub(crate) pace: Pace,
 }
@@ -130,8 +131,8 @@ impl Client {
 
     /// Removes large entries of earlier terms from `rpc` if the peer already has them.
     ///
-    /// A new leader finds where a peer's log ends by resending the last entries, and commits
-    /// nothing until it knows. An empty request gets the same information faster.
+    /// A new leader commits nothing until it knows where a peer's log ends. openraft finds that
+    /// point by resending the last entries. An empty request finds it faster.
     async fn drop_known(
         &self,
         rpc: &mut AppendEntriesRequest<TypeConfig>,

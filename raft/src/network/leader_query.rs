@@ -15,15 +15,16 @@ use crate::TypeConfig;
 /// A peer's reply to a leader query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderReply {
-    /// The peer's current vote. It names an elected leader if it is committed.
+    /// The peer's current vote. A committed vote names an elected leader.
     Follows(VoteOf<TypeConfig>),
     /// The node that asked has been removed from the cluster.
     Removed,
 }
 
-/// Asks `peer` which leader it follows; `None` if it does not reply. The query is a pre-vote in
-/// term 0, which no candidate uses. A pre-vote changes no Raft state, and in every version its
-/// reply carries the peer's vote.
+/// Asks `peer` which leader it follows. Returns `None` if the peer does not reply.
+///
+/// The query is a pre-vote in term 0, a term that no candidate uses. A pre-vote changes no Raft
+/// state. In every version, the reply carries the peer's vote.
 pub(crate) async fn query_leader(
     peers: &Peers,
     me: NodeId,

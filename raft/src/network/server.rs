@@ -37,8 +37,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// large file.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server builder for nodes and operators alike. Clients set their own timeouts, as members do
-/// with [`tuned`](super::tuned); the server's keepalive only drops dead connections.
+/// A builder for the server that both nodes and operators call. The server's keepalive only drops
+/// dead connections. Clients set their own timeouts; members use [`tuned`](super::tuned) for that.
 pub fn server_builder() -> Server {
     Server::builder()
         .tcp_nodelay(true)
@@ -147,7 +147,8 @@ impl RaftRpc for RaftHandler {
         let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
         match &answer {
             AppendEntriesResponse::HigherVote(_) => ack.refused(),
-            // A conflict concerns only the log: the leader still counts it as an acknowledgement.
+            // A conflict concerns only the log. The leader still counts the reply as an
+            // acknowledgement.
             AppendEntriesResponse::Success
             | AppendEntriesResponse::PartialSuccess(_)
             | AppendEntriesResponse::Conflict => drop(ack),

@@ -23,8 +23,8 @@ use crate::blocking::blocking;
 
 /// The size limit of an upload in bytes, both compressed and decompressed.
 const LIMIT: usize = 1 << 30;
-/// An upload that is neither continued nor collected for this long is dropped when the next piece
-/// of any upload arrives.
+/// An upload expires if it is neither continued nor collected for this long. Expired uploads are
+/// dropped when the next piece of any upload arrives.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// The fastest level of deflate. It shrinks a configuration to about a tenth.
 const LEVEL: u8 = 1;
@@ -60,8 +60,8 @@ impl Pace {
     fn handle_round_trip(&mut self, took: Duration) {
         self.fastest = self.fastest.min(took);
         let queued = took - self.fastest > self.heartbeat / 4;
-        // A traffic shaper lets the first burst through, which hides the queue. So grow more slowly
-        // before pieces become large.
+        // A traffic shaper lets the first burst through, so the first round trips show no queue.
+        // Slow the growth down before the pieces become large.
         let growth = if self.piece < self.unpaced() / 2 { self.piece } else { self.piece / 8 };
         let next = if queued { self.piece / 2 } else { self.piece + growth };
         self.piece = next.clamp(SMALLEST_PIECE, LARGEST_PIECE);
@@ -76,7 +76,7 @@ pub(crate) struct ChunkedUpload {
 
 impl ChunkedUpload {
     /// Compresses `message`. Also returns the original, for a peer that does not support chunked
-    /// uploads. Equal messages that are uploaded concurrently need different values of `salt`.
+    /// uploads. Concurrent uploads of the same message need different values of `salt`.
     pub(crate) async fn of(message: Vec<u8>, salt: u64) -> Result<(Self, Vec<u8>), Status> {
         let pack = move || {
             let bytes = compress_to_vec_zlib(&message, LEVEL);

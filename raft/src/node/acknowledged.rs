@@ -48,7 +48,7 @@ pub struct Acknowledgement {
     pub ago: Duration,
 }
 
-/// The replies from the voters of a leader's election.
+/// The replies from the nodes that were voters when the leader was elected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
     /// The term of the leader who asked.
@@ -67,8 +67,8 @@ impl Acknowledged {
 
 impl RaftNode {
     /// Serves `Lease.LastAcknowledged`: how long ago this node last acknowledged a leader older
-    /// than the one in `vote`. Fails until this node's own durable vote has reached that leader's
-    /// term, because until then it could still acknowledge an older leader.
+    /// than the leader in `vote`. Fails until this node's own durable vote has reached the term of
+    /// `vote`. Before that, this node could still acknowledge an older leader.
     pub fn last_acknowledged(&self, vote: &[u8]) -> Result<Duration, LastAcknowledgedError> {
         let vote: VoteOf<TypeConfig> = serde_json::from_slice(vote)
             .map_err(|error| LastAcknowledgedError::Malformed(error.to_string()))?;
@@ -86,8 +86,8 @@ impl RaftNode {
         Ok(boot_now().since(latest))
     }
 
-    /// Asks the voters of this leader's election, including this node, when each last acknowledged
-    /// an older leader. Later voter sets are not used, because they need not intersect an older
+    /// Asks each voter, including this node, when it last acknowledged an older leader. Uses the
+    /// voter sets from this leader's election, because later sets need not intersect an older
     /// leader's quorum.
     ///
     /// Returns as soon as a majority of each voter set has replied. On timeout it returns the
@@ -113,8 +113,8 @@ impl RaftNode {
             while !collected.has_quorum() {
                 match asking.join_next().await {
                     Some(answer) => collected.answers.extend(answer.ok()),
-                    // The remaining voters were removed. Wait for the timeout, or a caller that
-                    // retries would spin.
+                    // The remaining voters were removed. Wait for the timeout; otherwise a retrying
+                    // caller would spin.
                     None => std::future::pending().await,
                 }
             }

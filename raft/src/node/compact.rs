@@ -1,5 +1,5 @@
-//! Replaces the log with a snapshot when it has grown large in bytes. openraft's own policy counts
-//! only entries.
+//! Replaces the log with a snapshot when the log has grown large in bytes. openraft's own policy
+//! counts only entries.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::Raft;
 use crate::TypeConfig;
 
-/// Time for the snapshot to be written, and for members that lag a little to fetch the entries.
+/// Gives the snapshot time to be written, and slightly lagging members time to fetch the entries.
 const PAUSE: Duration = Duration::from_secs(2);
 const SNAPSHOT_RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(64));
 /// The most pauses to wait for a member that is still fetching the entries.
@@ -31,8 +31,8 @@ pub(super) async fn run(
             raft.trigger().snapshot().await?;
             tokio::time::sleep(pause).await;
         }
-        // Delay the purge: on a slow link, a lagging member gets the rest of the log sooner than a
-        // snapshot.
+        // Delay the purge. On a slow link, sending a lagging member the rest of the log is faster
+        // than sending a snapshot.
         for _ in (0..WAITS).take_while(|_| is_being_fetched(&raft, index)) {
             tokio::time::sleep(PAUSE).await;
         }

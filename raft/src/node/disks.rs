@@ -1,8 +1,8 @@
 //! Checks whether the members' disks could commit an entry promptly.
 //!
-//! Renewals need no disk, so VIPs survive stalled disks as long as the log is idle. A single new
-//! entry ends that: a member replies to no heartbeat until it has stored the entry, and the leader
-//! steps down. So a member probes the disks before it proposes an entry that is not urgent.
+//! Renewals need no disk, so VIPs survive stalled disks as long as the log is idle. But after a new
+//! entry, a member replies to no heartbeat until it has stored that entry, and the leader steps
+//! down. So a member probes the disks before it proposes an entry that is not urgent.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +17,9 @@ use crate::network::Lane;
 use crate::store::Probe;
 
 impl RaftNode {
-    /// Whether the leader and a majority of the voters each sync a write within half of
-    /// `election_max`, the time after which the log counts as stalled. `own` probes this node's
-    /// disk.
+    /// Whether the leader and a majority of the voters can each sync a write within half of
+    /// `election_max`. The log counts as stalled after a whole `election_max`. `own` probes this
+    /// node's disk.
     pub async fn disks_are_responsive(&self, own: &Probe) -> bool {
         let Some(leader) = self.leadership().borrow().leader else { return false };
         let members = self.members();

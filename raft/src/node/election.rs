@@ -25,8 +25,8 @@ pub struct Leadership {
     pub leader_address: Option<String>,
     /// When this node first saw this leader and term; never earlier than the election.
     pub since: BootNanos,
-    /// The voter sets at the time `since`. On the leader these are the sets that elected it,
-    /// because it changes no voter before it has observed its own leadership.
+    /// The voter sets at the time `since`. On the leader, these are the sets of its election: a
+    /// leader changes no voter before it has observed its own leadership.
     pub first_voter_sets: Arc<[BTreeSet<NodeId>]>,
 }
 
@@ -78,7 +78,7 @@ fn observe(raft: &Raft, me: NodeId) -> Leadership {
         term: metrics.vote.leader_id.term,
         is_leader: metrics.state == ServerState::Leader && leader == Some(me.0),
         leader_address: address,
-        // Read after the metrics, so the time is later than the change that they show.
+        // Read the clock after the metrics, so that `since` is later than the leader change.
         since: boot_now(),
         first_voter_sets: voter_sets(metrics.membership_config.membership()).into(),
     }
@@ -104,9 +104,10 @@ async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
 }
 
 impl RaftNode {
-    /// Starts an election immediately, as in a leadership transfer, so voters do not wait for their
-    /// election timeout. Used when the leader's guard reports that the leader's daemon is dead.
-    /// This node needs an up-to-date log to win; if it fails, the caller may try another node.
+    /// Starts an election immediately. As in a leadership transfer, the voters do not wait for
+    /// their election timeout. Used when the leader's guard reports that the leader's daemon is
+    /// dead. This node needs an up-to-date log to win. If this node loses, the caller may try
+    /// another node.
     pub async fn stand_for_election(&self) -> Result<(), ElectionError> {
         let raft = &self.engine().raft;
         let me = self.node();

@@ -32,14 +32,14 @@ use crate::store::{LogStore, StateMachine};
 pub(crate) struct Engine {
     pub(crate) raft: Raft,
     /// Until this time, this node votes only in a leadership transfer. After a restart, openraft
-    /// has forgotten that it just acknowledged a leader, and could help to depose that leader.
+    /// has forgotten which leader it just acknowledged. A vote could help to depose that leader.
     pub(crate) votes_from: Instant,
     pub(super) settings: RaftSettings,
     pub(super) peers: Arc<Peers>,
     pub(super) confirmer: Confirmer,
     /// The vote that was on disk when this engine started.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
-    /// Set when this engine is stopped in order to start another, which is not a failure.
+    /// Set when this engine is stopped in order to start another. Such a stop is not a failure.
     pub(super) is_replaced: AtomicBool,
     tasks: Vec<AbortHandle>,
 }
@@ -179,7 +179,7 @@ impl EngineContext {
         settings: RaftSettings,
         machine: StateMachine,
     ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
-        // openraft assumes that the log it starts with is durable, but the old engine may have left
+        // openraft assumes that the log is durable at startup, but the old engine may have left
         // appends in the queue. Writes complete in order, so saving the vote again waits for those
         // appends.
         if let Some(vote) = self.vote().await? {

@@ -1,15 +1,15 @@
 //! Finds the leader by asking peers, when this member has no two-way contact with a leader.
 //!
-//! A member behind a firewall that blocks incoming connections gets no heartbeats from a new
-//! leader, although it can reach its peers. A replaced leader would then consider itself leader for
-//! ever, and commands run on that machine would find no leader. A removed member is not notified at
-//! all. So a member that gets no heartbeats asks its peers.
+//! A firewall may block a member's incoming connections. The member can then reach its peers, but
+//! gets no heartbeats from a new leader. If the member was the old leader, it would consider itself
+//! leader for ever, and commands run on its machine would find no leader. A removed member is not
+//! notified at all. So a member that gets no heartbeats asks its peers.
 //!
-//! The reply carries an elected leader's vote. The vote is passed to the local Raft as if it were a
-//! delayed heartbeat from that leader, which Raft tolerates. Raft's response is discarded, so no
-//! leader counts an acknowledgement, no lease depends on it, and [`Acks`] records nothing. This
-//! happens only once per leader. Otherwise two members could keep a dead leader alive by reporting
-//! it to each other.
+//! The reply carries an elected leader's vote. The local Raft receives that vote in the form of a
+//! delayed heartbeat from that leader, which Raft tolerates. Raft's response is discarded. So no
+//! leader counts an acknowledgement, no lease depends on the response, and [`Acks`] records
+//! nothing. Each leader's vote is passed on only once. Otherwise two members could keep reporting a
+//! dead leader to each other, and it would seem alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -37,13 +37,14 @@ pub(crate) struct LeaderDiscovery {
     /// When each member last asked this node who leads. A member asks when it gets no heartbeats,
     /// or cannot reach its leader.
     queries: Mutex<BTreeMap<NodeId, BootNanos>>,
-    /// For each member: when its last renewal arrived, and which members had asked it who leads.
+    /// Each member's last renewal: its arrival time, and the members that had asked the sender who
+    /// leads.
     renewals: Mutex<BTreeMap<NodeId, LastRenewal>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
     leader_replied_at: AtomicU64,
     /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
-    /// Peers that did not reply to the last query. Queries repeat until they do.
+    /// Peers that did not reply to the last query. Queries repeat until these peers reply.
     unresponsive: watch::Sender<BTreeSet<NodeId>>,
     /// Notified when this node must query its peers immediately.
     query_requested: Notify,
@@ -60,8 +61,8 @@ impl LeaderDiscovery {
         self.leader_replied_at.store(boot_now().0, Ordering::Relaxed);
     }
 
-    /// Makes this node ask its peers who leads, even if it gets heartbeats. Used when it cannot
-    /// reach the leader: the peers record the query and report it to the leader.
+    /// Makes this node ask its peers who leads, even while heartbeats arrive. Used when this node
+    /// cannot reach the leader: the peers record the query and report it to the leader.
     pub(super) fn request_query(&self) {
         self.query_requested.notify_one();
     }
@@ -96,8 +97,8 @@ pub(super) fn watch(
     async move {
         asker.run().await;
         tracing::error!(
-            "this node was removed from the cluster, and holds no VIP and no vote; stop it and \
-             wipe its data directory, which contains the cluster's keys"
+            "this node was removed from the cluster, and holds no VIP and no vote; stop the \
+             daemon and wipe its data directory, which contains the cluster's keys"
         );
         removed.send_replace(true);
     }
@@ -109,7 +110,8 @@ struct LeaderPoller {
     peers: Arc<Peers>,
     acks: Arc<Acks>,
     discovery: Arc<LeaderDiscovery>,
-    /// After this long without a leader's message, a member asks its peers every half of this time.
+    /// A member starts asking its peers after this long without a message from a leader. It repeats
+    /// the query every `timeout / 2`.
     timeout: Duration,
 }
 
@@ -240,8 +242,8 @@ impl RaftNode {
         asked.keys().copied().collect()
     }
 
-    /// On the leader: for each other member, the send time of the latest message that it replied
-    /// to.
+    /// On the leader: for each other member, when the leader sent the latest message that the
+    /// member replied to.
     pub(super) fn last_replies(&self) -> BTreeMap<NodeId, BootNanos> {
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();

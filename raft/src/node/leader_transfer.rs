@@ -1,8 +1,8 @@
 //! Keeps the leadership on a node that the members can reach.
 //!
-//! A leader that gets replies but no requests transfers the leadership. A follower that gets
-//! heartbeats but whose renewals fail asks its peers who leads. [`LeaderReachability`] decides on
-//! transfers, and this file supplies its inputs.
+//! If a leader gets replies but no requests, it transfers the leadership. If a follower gets
+//! heartbeats but its renewals fail, it asks its peers who leads. [`LeaderReachability`] decides on
+//! transfers, and this file supplies the inputs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -14,8 +14,9 @@ use leasehold_raft_core::reachability::{Contact, LeaderReachability};
 use super::RaftNode;
 use crate::clock::boot_now;
 
-/// How long a leader that members could not reach is skipped when leadership moves to spread load.
-/// Once another member leads, a firewall that passes established connections cannot be detected.
+/// After members could not reach this node as leader, transfers that spread load skip this node for
+/// this long. The fault cannot be rechecked while another member leads, if the firewall passes
+/// established connections.
 const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
 
 impl RaftNode {

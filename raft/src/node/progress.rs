@@ -2,7 +2,7 @@
 //!
 //! Heartbeats need no disk, so a leader with a stalled disk could confirm its leadership for ever
 //! and commit nothing. No VIP would move again. So if an entry stays unwritten or unapplied for
-//! longer than `election_max`, the leader stops confirming its leadership and transfers it.
+//! longer than `election_max`, the leader stops confirming and transfers the leadership.
 
 use std::future::Future;
 use std::time::Duration;
@@ -21,12 +21,15 @@ pub(super) enum Stall {
     Disk,
     #[error("no majority has stored a log entry in time; check the network and the other members")]
     Peers,
-    #[error("the leader has not applied a committed entry in time; check its machine's load")]
+    #[error(
+        "the leader has not applied a committed entry in time; check the load on the leader's \
+         machine"
+    )]
     Applying,
 }
 
-/// The index of the oldest entry known not to be written and applied yet, and since when it has
-/// waited.
+/// The oldest entry that is known to be unwritten or unapplied: its index, and when it began to
+/// wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OldestPending(Option<(u64, Instant)>);
 
@@ -34,7 +37,7 @@ impl OldestPending {
     /// The log ends at `last`, and is written and applied up to `done`.
     fn handle_progress(&mut self, last: Option<u64>, done: Option<u64>, now: Instant) {
         self.0 = match (self.0, last) {
-            // The entry may also be gone: a new leader truncates entries that it does not have.
+            // The entry may also be gone, because a new leader can truncate this node's log.
             (Some((index, since)), Some(last)) if done < Some(index) && index <= last => {
                 Some((index, since))
             }
@@ -130,9 +133,9 @@ async fn at(instant: Option<Instant>) {
     }
 }
 
-/// Transfers leadership to the voter with the longest log. If no quorum responds, it only logs an
-/// error: the network is at fault, no voter could take over, and openraft's own quorum check
-/// handles that case.
+/// Transfers leadership to the voter with the longest log. If no quorum responds, this function
+/// only logs an error. In that case the network is at fault and no voter could take over, so
+/// openraft's own quorum check handles it.
 async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
     let metrics = raft.metrics().borrow_watched().clone();
     if metrics.current_leader != Some(metrics.id) {

@@ -33,8 +33,8 @@ pub struct Proposed {
     pub index: u64,
 }
 
-/// Why a proposal failed. [`is_definite`](Self::is_definite) shows whether it may still take
-/// effect.
+/// Why a proposal failed. Use [`is_definite`](Self::is_definite) to learn whether the proposal may
+/// still take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("this node is not the leader")]
@@ -129,7 +129,8 @@ impl RaftNode {
     }
 
     /// Commits `command` if this node still leads in `term`. A decision is valid only in the term
-    /// in which it was made: a lease that had expired then may have been renewed since.
+    /// in which it was made. For example, a lease that was expired in that term may have been
+    /// renewed since.
     pub async fn propose_in(&self, term: u64, command: Command) -> Result<Proposed, ProposeError> {
         let until = Instant::now() + self.engine().settings.propose_limit();
         self.propose_as(Some(term), command, until).await
@@ -179,7 +180,9 @@ impl RaftNode {
         match written {
             Ok(written) => match written.data.0 {
                 Some(outcome) => Ok(Proposed { outcome, index: written.log_id.index }),
-                None => Err(ProposeError::Unknown("its log entry returned no result".to_owned())),
+                None => Err(ProposeError::Unknown(
+                    "the change's log entry returned no result".to_owned(),
+                )),
             },
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(ProposeError::NotLeader { leader: forward.leader_id.map(NodeId) })

@@ -57,9 +57,9 @@ impl RaftNode {
         Ok(Proposed { outcome: Outcome::Stale, index })
     }
 
-    /// Sends `message` to a member without delaying heartbeats. Returns the id with which the
-    /// member [collects](Self::collect) it, or `None` if the member's version does not support
-    /// chunked uploads.
+    /// Sends `message` to a member without delaying heartbeats. Returns the id that the member
+    /// passes to [`collect`](Self::collect). Returns `None` if the member's version does not
+    /// support chunked uploads.
     pub async fn upload(
         &self,
         to: NodeId,

@@ -46,8 +46,8 @@ impl Round {
     }
 
     async fn prove(&self) -> Result<(), NotLeader> {
-        // A sole voter confirms itself without sending a message, so its learners still need
-        // heartbeats.
+        // A sole voter confirms itself without sending a message. Its round does not count as a
+        // heartbeat, because the learners receive nothing.
         if !status::votes_alone(&self.raft) {
             self.last.record();
         }

@@ -10,8 +10,8 @@ use crate::network::Pace;
 
 /// The most entries between two snapshots. Large entries trigger a snapshot sooner.
 const SNAPSHOT_EVERY: u64 = 2000;
-/// How many entries stay in the log after a snapshot covers them, so that a peer that was briefly
-/// down needs no snapshot.
+/// How many entries stay in the log after a snapshot covers them. With these entries, a peer that
+/// was briefly down catches up without a snapshot.
 const ENTRIES_KEPT: u64 = 1000;
 /// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
@@ -44,7 +44,8 @@ impl RaftSettings {
         Config {
             cluster_name: "leasehold".to_owned(),
             // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout and
-            // openraft's tick (a fifth of the interval), so it is as long as openraft allows.
+            // openraft's tick, which is a fifth of the interval. So use the longest interval that
+            // openraft allows.
             enable_heartbeat: false,
             heartbeat_interval: min - 1,
             election_timeout_min: min,
@@ -60,8 +61,8 @@ impl RaftSettings {
             enable_pre_vote: Some(true),
             // A restarted leader has forgotten its approvals, so it must be elected again.
             enable_leader_restore: Some(false),
-            // The daemon decides when a removed leader steps down, after it has dealt with its
-            // leases.
+            // The daemon decides when a removed leader steps down: only after the daemon has dealt
+            // with the leader's leases.
             removed_leader_step_down: StepDownPolicy::Never,
             quorum_loss_probe_interval: Some(max * 2),
             allow_log_reversion: Some(false),

@@ -38,17 +38,17 @@ impl RaftNode {
         }
     }
 
-    /// Whether this node has recently had contact with the leader or, as leader, with a quorum.
-    /// "Recently" is the time that it takes to detect a failed leader. In contrast,
-    /// [`leadership`](Self::leadership) keeps naming an unreachable leader until another is
-    /// elected.
+    /// On a follower, whether there was recent contact with the leader. On the leader, whether
+    /// there was recent contact with a quorum. "Recent" means within the time needed to detect a
+    /// failed leader. In contrast, [`leadership`](Self::leadership) keeps naming an unreachable
+    /// leader until another is elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.since_leader_contact().is_some_and(|ago| ago < self.engine().settings.election_limit())
     }
 
     /// On a follower, the time since the last contact with the leader. On the leader, the time
-    /// since a quorum last acknowledged it, which is zero for a sole voter. `None` if no leader is
+    /// since the last acknowledgement by a quorum; zero for a sole voter. `None` if no leader is
     /// known, or if this node has only just been elected.
     #[must_use]
     pub fn since_leader_contact(&self) -> Option<Duration> {
@@ -59,7 +59,7 @@ impl RaftNode {
         if leadership.is_leader {
             return self.status().millis_since_quorum_ack.map(Duration::from_millis);
         }
-        // A leader that cannot connect to this node may still answer its requests.
+        // A leader that cannot connect to this node may still reply to this node's requests.
         let last_contact = self.inner.acks.latest_before(u64::MAX).max(self.last_leader_reply());
         leadership.leader.map(|_| boot_now().since(last_contact))
     }

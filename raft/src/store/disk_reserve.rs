@@ -1,7 +1,8 @@
 //! Reserves disk space for lease changes, in case something else fills the disk.
 //!
-//! A member whose log cannot grow must exit. So blocks past the end of the log file are reserved,
-//! enough for lease changes over a long time. Larger writes check the free space here first.
+//! A member must exit if its log cannot grow. So this module reserves blocks past the end of the
+//! log file, enough for lease changes over a long time. Larger writes first check the free space
+//! with this module.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -15,8 +16,8 @@ use nix::sys::statfs::fstatfs;
 use super::StoreError;
 use super::open::{SUBDIRECTORY, log_path};
 
-/// The log file grows by doubling. This much is reserved on top of the space for one doubling. The
-/// same amount must be free to accept a configuration.
+/// The log file grows by doubling. The reserve is the space for one doubling plus this much. A new
+/// configuration is accepted only if this much is also free.
 const SPARE: u64 = 16 << 20;
 
 /// Left free for the rest of the data directory and for other programs.
@@ -65,14 +66,15 @@ pub(super) fn reserve(log: &File) -> io::Result<u64> {
     }
     let all = i64::try_from(wanted).map_err(io::Error::other)?;
     match fallocate(log, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, all) {
-        // If the file system cannot reserve, the space is at least free for now.
+        // The file system may not support reserving. The space is then unreserved, but free for
+        // now.
         Ok(()) | Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(free - more),
         Err(Errno::ENOSPC | Errno::EDQUOT) => Ok(0),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Frees the reserved blocks: a start on a full disk needs space before it writes to the log.
+/// Frees the reserved blocks. On a full disk, startup needs that space before writing to the log.
 pub(super) fn release(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }

@@ -39,8 +39,8 @@ impl Op {
         }
     }
 
-    /// The index after the log's last entry once `op` is applied, given that it was `end` before. A
-    /// log that was purged completely continues after the purged index.
+    /// The log's end after `op` is applied. The end is the index after the last entry, and `end` is
+    /// its value before `op`. A completely purged log continues after the purged index.
     pub(super) fn end_after(end: u64, op: &Self) -> u64 {
         match op {
             Self::Append { index, .. } => index + 1,

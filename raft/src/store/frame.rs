@@ -22,8 +22,8 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
     encode_as(FIRST, value)
 }
 
-/// Encodes `value`. `format` must be the earliest format that can hold it, so that an older version
-/// reports an unsupported format rather than damage.
+/// Encodes `value`. `format` must be the earliest format that can hold `value`. A version that
+/// cannot read the value then reports an unsupported format rather than damage.
 pub(super) fn encode_as<T: Serialize>(format: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut frame = vec![0; HEADER];
     serde_json::to_writer(&mut frame, value)?;
@@ -70,7 +70,7 @@ pub(super) fn verify(frame: &[u8]) -> Result<(), FrameError> {
 fn total(start: &[u8]) -> Result<usize, FrameError> {
     if start.len() < HEADER {
         return Err(FrameError::Damaged(format!(
-            "its length, {}, is less than a header",
+            "its length is {}, too short for a header",
             start.len()
         )));
     }

@@ -31,8 +31,7 @@ const TAIL_BYTES: usize = 1 << 20;
 /// The most bytes of entries in one replication message, not counting its first entry.
 const READ_BYTES: usize = 64 << 10;
 
-/// The Raft log, the vote and how far the log is known to be committed. Only one clone may write
-/// at a time.
+/// The Raft log, the vote and the known commit index. Only one clone may write at a time.
 #[derive(Clone)]
 pub struct LogStore {
     shared: Arc<Shared>,
@@ -183,7 +182,7 @@ impl Drop for Shared {
 }
 
 impl LogCache {
-    /// The first entry that does not fit into a message that begins at `start`.
+    /// For a message that begins at index `start`, the index of the first entry that does not fit.
     fn end_of_batch(&self, start: u64) -> Option<u64> {
         let mut bytes = 0;
         self.sizes.range(start..).skip(1).find_map(|(index, size)| {

@@ -34,7 +34,7 @@ pub struct StateMachine {
     last_membership: StoredMembership,
     state: Arc<State>,
     publish: watch::Sender<Arc<State>>,
-    /// The bytes of the entries applied since the start, or since `compact` was last set.
+    /// The total size of the entries applied since `compact` was last set, or else since startup.
     grown: usize,
     compact: watch::Sender<u64>,
     file: Arc<Mutex<SnapshotFile>>,
@@ -74,7 +74,8 @@ impl StateMachine {
     }
 
     fn apply_one(&mut self, entry: &Entry) -> Answer {
-        // Watchers still hold the previous batch's state, so the first entry of a batch copies it.
+        // Watchers still hold the previous batch's state, so the first entry of a batch copies the
+        // state.
         let state = Arc::make_mut(&mut self.state);
         let answer = apply_entry(state, entry);
         log_grants(state, entry.log_id.index);
@@ -148,7 +149,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 let (inside, outside) = (content.meta.last_log_id, meta.last_log_id);
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("the snapshot ends at {inside:?} but was announced as {outside:?}"),
+                    format!(
+                        "the snapshot ends at {inside:?} but the sender announced that it ends \
+                         at {outside:?}"
+                    ),
                 ));
             }
             content.meta = meta;

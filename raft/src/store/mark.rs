@@ -1,9 +1,10 @@
 //! The number of the last batch written, kept in a file beside the log.
 //!
-//! An outdated log is internally consistent: a restored copy, or a state that the engine rolled
-//! back to, opens without error. So each batch contains its number, which is also written to this
-//! file, the *mark*, once the batch is durable. The mark is not synced. It may lag after a power
-//! cut, but is never ahead, so a log that is behind the mark has lost acknowledged writes.
+//! An outdated log is internally consistent, so it opens without error. Examples are a restored
+//! copy, or a log that the engine rolled back. To detect this, each batch contains its own number.
+//! Once the batch is durable, the number is also written to this file, the *mark*. The mark is not
+//! synced, so it may lag behind the log after a power cut, but it is never ahead. A log that is
+//! behind the mark has therefore lost acknowledged writes.
 //!
 //! Restoring a whole data directory restores the mark too, and is not detected.
 

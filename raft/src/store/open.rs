@@ -87,7 +87,7 @@ fn open_with(
     Ok(Opened { log, state_machine, state })
 }
 
-/// Checks the whole log, also against the snapshot and the mark.
+/// Checks the whole log, and compares it with the snapshot and the mark.
 fn validate(
     engine: &RedbEngine,
     path: &Path,
@@ -107,9 +107,8 @@ fn validate(
     Ok(known)
 }
 
-/// Opens a store with its log on `engine` and its other files in `dir`, for simulated disks. The
-/// log is written only while the returned task is polled. An engine that was never written to gives
-/// an empty store.
+/// Opens a store on a simulated disk. The log is on `engine`, and the other files are in `dir`. The
+/// log is written only while the returned task is polled. A new engine gives an empty store.
 pub fn open_on(
     mut engine: Box<dyn Engine>,
     dir: &Path,
@@ -133,7 +132,8 @@ pub fn open_on(
     Ok((Opened { log, state_machine, state }, task))
 }
 
-/// Whether this data directory has a store. A sled log, or a snapshot without a log, is an error.
+/// Whether this data directory has a store. Fails if it has a sled log, or a snapshot without a
+/// log.
 pub fn exists(dir: &Path) -> Result<bool, StoreError> {
     let root = dir.join(SUBDIRECTORY);
     let is_there =
@@ -173,9 +173,9 @@ pub(super) fn create(dir: &Path) -> Result<PathBuf, StoreError> {
     Ok(root)
 }
 
-/// Syncs the store's directory, the data directory and its parent: a power cut that lost a new
-/// directory entry would make the node forget its vote. Runs at every start, because the process
-/// that created the store may have died before syncing.
+/// Syncs the store's directory, the data directory and the data directory's parent. If a power cut
+/// lost a new directory entry, the node would forget its vote. Runs at every start, because the
+/// process that created the store may have died before syncing.
 fn sync_directories(dir: &Path) -> Result<(), StoreError> {
     let io = |path: &Path| StoreError::io(path, "sync the directory");
     let whole = dir.canonicalize().map_err(io(dir))?;
@@ -239,7 +239,7 @@ fn check(
         return Err(StoreError::damaged(
             path,
             format!(
-                "the log ends at {}, but was committed up to {}",
+                "the log ends at {}, but the last committed entry is {}",
                 show(known.last),
                 show(known.committed)
             ),

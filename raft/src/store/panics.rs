@@ -1,8 +1,8 @@
 //! Distinguishes panics in the storage engine from other panics.
 //!
-//! redb panics on some damaged files. Release builds abort on a panic, so it cannot be caught and
-//! returned as an error. Instead, each thread records which log it is using, for the process's
-//! panic hook.
+//! redb panics on some damaged files. Release builds abort on a panic, so the panic cannot be
+//! caught and returned as an error. Instead, each thread records which log it is using, and the
+//! process's panic hook reads that record.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Builds a new cluster's store from the store of a lost cluster's survivor.
+//! Builds a new cluster's store from the store of a member that survived the loss of its cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,8 +33,8 @@ pub async fn inspect(dir: &Path) -> Result<StoreContents, StoreError> {
     Ok(StoreContents { state, last, committed })
 }
 
-/// The state after every entry in a stopped member's log, committed or not. It is empty if no
-/// leader has reached the member yet.
+/// The state after every entry in a stopped member's log, committed or not. The state is empty if
+/// no leader has reached the member yet.
 pub async fn last_state(dir: &Path) -> Result<State, StoreError> {
     read(dir).await.map(|(state, ..)| state)
 }
@@ -50,7 +50,7 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     if let Some(entry) = entries.last() {
         last = Some(entry.log_id);
     }
-    // Bypass the state machine, which logs the grants it applies: these may never be committed.
+    // Bypass the state machine. It would log each grant, but these grants may never be committed.
     let mut state = State::clone(&opened.state.borrow());
     for entry in &entries {
         machine::apply_entry(&mut state, entry);

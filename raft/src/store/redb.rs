@@ -40,8 +40,8 @@ impl RedbEngine {
         Self::open_where(path, |_| Ok(()))
     }
 
-    /// Like `open`. If the page cache may differ from the disk, `is_good` checks the data read
-    /// before a durable copy of it replaces the file.
+    /// Like `open`, with a check. If the page cache may differ from the disk, the file is read and
+    /// then replaced by a durable copy. `is_good` checks the data before that replacement.
     pub(super) fn open_where(
         path: &Path,
         is_good: impl FnOnce(&Self) -> Result<(), EngineError>,

@@ -1,7 +1,7 @@
 //! The snapshot: one file, replaced as a whole.
 //!
-//! It is a frame like a log entry's, and is sent to other members as stored, so the receiver
-//! detects a bit flipped on either disk or in transit.
+//! The file is one frame, in the same format as a log entry. It is sent to other members unchanged,
+//! so the receiver detects a bit that was flipped on either disk or in transit.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -122,14 +122,15 @@ impl SnapshotFile {
         file.write_all(frame)?;
         file.sync_all()?;
         fs::rename(&unfinished, Self::path_in(&self.dir))?;
-        // The new name must be durable before the log that it replaces is purged.
+        // The snapshot's new name must be durable before the entries that the snapshot covers are
+        // purged.
         File::open(&self.dir)?.sync_all()
     }
 
     pub(super) fn read(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
         let Some(meta) = &self.meta else { return Ok(None) };
         let frame = fs::read(Self::path_in(&self.dir))?;
-        // Verify without parsing, because openraft applies no entry while it waits for this call.
+        // Verify without parsing, to be quick: openraft applies no entry until this call returns.
         frame::verify(&frame).map_err(|broken| invalid(&broken))?;
         Ok(Some((meta.clone(), frame)))
     }

@@ -4,9 +4,10 @@
 //! succeed, and a power cut loses them. A process that opens the file cannot detect this.
 //!
 //! So before any write, a marker file beside the log durably marks the log as in use. The marker is
-//! cleared only when the log is closed and every sync has succeeded. A log that is found marked as
-//! in use is rewritten completely first. After a reboot that is unnecessary but harmless. It cannot
-//! be skipped, because a container restart looks like a reboot but keeps the page cache.
+//! cleared only when the log is closed and every sync has succeeded. If the marker is still set at
+//! startup, the whole log is rewritten first. After a reboot, the rewrite is unnecessary but
+//! harmless. It cannot be skipped, because a container restart looks like a reboot but keeps the
+//! page cache.
 //!
 //! The marker file is locked for as long as the log is open.
 
@@ -25,7 +26,7 @@ use super::error::EngineError;
 use super::open::remove;
 
 const NAME: &str = "synced";
-/// Equal in length, so that either overwrites the other completely.
+/// The two marker texts have the same length, so that each overwrites the other completely.
 const YES: &str = "yes\n";
 const NO: &str = "no!\n";
 
@@ -45,15 +46,15 @@ impl LockedLog {
         Ok(LockedLog { path: path.to_owned(), marker: note })
     }
 
-    /// Whether the log is not known to have been closed cleanly.
+    /// Whether the log may have been left without a clean close.
     pub(super) fn is_in_doubt(&self) -> bool {
         !std::fs::read_to_string(self.path.with_file_name(NAME)).is_ok_and(|text| text == YES)
     }
 
     /// The log's contents, as the page cache has them.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, EngineError> {
-        // Read the bytes rather than copy the file: `copy_file_range` may only share the blocks on
-        // disk.
+        // Read the bytes instead of copying the file. `copy_file_range` might just share the blocks
+        // on disk, and write nothing.
         std::fs::read(&self.path).map_err(EngineError::from)
     }
 
@@ -144,7 +145,7 @@ fn lock(file: &File) -> Result<(), EngineError> {
     })
 }
 
-/// A redb backend for the log file that records whether any write or sync has failed.
+/// A redb backend for the log file. It records whether any write or sync has failed.
 #[derive(Debug)]
 pub(super) struct TrackedFile {
     file: FileBackend,
@@ -172,8 +173,8 @@ impl TrackedFile {
         result
     }
 
-    /// Marks the log as closed cleanly if no write or sync failed. If this fails, the log stays
-    /// marked as in use, and the next start rewrites it.
+    /// Marks the log as closed cleanly if no write or sync failed. If the marking itself fails, the
+    /// log stays marked as in use, and the next start rewrites the log.
     fn mark_clean(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
             return Ok(());

@@ -59,8 +59,9 @@ impl Done {
     }
 }
 
-/// The commit index, for the writer to add to its next batch. It need not be durable, since it only
-/// speeds up the next start. So the writer is not woken if it will check anyway.
+/// The commit index, which the writer adds to its next batch. The index only speeds up the next
+/// start, so it need not be durable. A new index therefore does not wake a writer that will poll
+/// anyway.
 #[derive(Debug, Default)]
 pub(super) struct Committed {
     latest: Mutex<Latest>,
@@ -69,8 +70,8 @@ pub(super) struct Committed {
 #[derive(Debug, Default)]
 struct Latest {
     id: Option<LogId>,
-    /// The writer will poll again without being woken. May be wrongly false, but never wrongly
-    /// true.
+    /// Whether the writer will poll again without being woken. True is always correct; false may be
+    /// wrong.
     will_poll: bool,
 }
 
@@ -83,8 +84,8 @@ impl Committed {
         !std::mem::replace(&mut latest.will_poll, true)
     }
 
-    /// Takes the commit index if the local log reaches it: a quorum may commit entries before they
-    /// are written here. `will_poll` records for `put` whether the writer will poll again.
+    /// Takes the commit index if the local log has that entry. A quorum may commit entries before
+    /// this node has written them. Also stores `will_poll`, which `put` reads.
     fn take(&self, end: u64, will_poll: bool) -> Option<LogId> {
         let mut latest = self.lock();
         latest.will_poll = will_poll;

@@ -136,7 +136,8 @@ fn acknowledged_writes_survive_power_cuts() {
     }
 }
 
-/// Tests the checker: a disk that confirms syncs without doing them must lose acknowledged writes.
+/// Tests the checker: if a disk confirms syncs without doing them, the checker must find lost
+/// writes.
 #[test]
 fn a_disk_that_ignores_syncs_is_detected() {
     let (root, mut events) = record(40, 0);
@@ -151,7 +152,8 @@ fn a_disk_that_ignores_syncs_is_detected() {
         let disk = TempDir::new().unwrap();
         trace::power_cut(&events[..until], &root, disk.path(), &mut random);
         let check = || block_on(durable_writes(&events[..until]).check(disk.path())).is_err();
-        // The storage engine panics on some of these disks, which the daemon reports as damage.
+        // The storage engine panics on some of these disks. The daemon reports such a panic as
+        // damage.
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).unwrap_or_else(|_| {
             take_damage_behind_panic("see above").expect("a panic outside the storage engine");
             true

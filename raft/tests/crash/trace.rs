@@ -2,8 +2,8 @@
 //!
 //! File data is durable if it was written before the start of a completed sync. Any part of the
 //! other writes may survive, in any order, torn at sector boundaries. Directory changes (create,
-//! rename, unlink) persist in order: all that precede a sync of their directory, and any number of
-//! the later ones.
+//! rename, unlink) persist in order. Every change before a sync of its directory survives, and any
+//! number of the later changes may survive too.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -106,7 +106,7 @@ struct Disk {
     durable_namings: usize,
 }
 
-/// Builds in `into` the files that remain of `root` if the power fails after `events`.
+/// Simulates a power failure after `events`. Writes the surviving files of `root` to `into`.
 pub(crate) fn power_cut(events: &[Event], root: &Path, into: &Path, random: &mut Random) {
     let mut disk = Disk::default();
     for event in events {

@@ -17,9 +17,9 @@ const WAITING_PER_NODE_MAX: usize = 8;
 /// An action that the caller must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum GrantorCommand {
-    /// Start a read-index round now: a quorum must confirm, in messages sent after this command,
-    /// that this node still leads. Then wait until every entry committed by that time is applied,
-    /// and report with [`Grantor::handle_confirm_result`].
+    /// Start a read-index round now. A quorum must confirm that this node still leads, in messages
+    /// sent after this command. Then wait until every entry committed by that time is applied, and
+    /// report with [`Grantor::handle_confirm_result`].
     Confirm { round: u64 },
     /// Reply to a renewal. `good` lists the requested leases that are approved.
     Answer { request: u64, good: Vec<(GroupId, Epoch)> },
@@ -54,8 +54,8 @@ struct Leading {
     term: u64,
     /// No earlier leader approved a renewal after this time.
     earlier: BootNanos,
-    /// This node's last approval in its earlier terms as leader. It counts as an acknowledgement by
-    /// this node as a voter.
+    /// The time of this node's last approval in its earlier terms as leader. This node is also a
+    /// voter, so the approval counts as an acknowledgement of an earlier leader.
     own_before: BootNanos,
     last_ok: BTreeMap<(GroupId, Epoch), BootNanos>,
     /// The epoch of each held group at the last `handle_applied`.
@@ -113,8 +113,8 @@ impl Grantor {
         });
     }
 
-    /// No renewal that an earlier leader approved was acknowledged after `latest_ack`:
-    /// see [`takeover`](super::takeover).
+    /// Sets the latest time, `latest_ack`, at which a quorum can have confirmed an earlier leader.
+    /// See [`takeover`](super::takeover).
     pub fn handle_takeover_bound(&mut self, term: u64, latest_ack: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         if leading.term != term {
@@ -133,8 +133,8 @@ impl Grantor {
         self.stop_leading();
     }
 
-    /// New entries were applied. A lease granted during this leadership counts as approved now, so
-    /// that it does not expire before its holder learns of the grant.
+    /// New entries were applied. A lease granted during this leadership counts as approved now.
+    /// Otherwise the lease could expire before the holder learns of the grant.
     pub fn handle_applied(&mut self, state: &State, now: BootNanos) {
         let Some(leading) = &mut self.leading else { return };
         let held = state.leases.iter().filter(|(_, lease)| lease.holder.is_some());
@@ -202,8 +202,8 @@ impl Grantor {
     }
 
     /// Stops approving renewals of `group` until a matching call of [`unblock`](Self::unblock).
-    /// Call this before proposing an entry that ends the group's lease, or when its holder releases
-    /// it.
+    /// Call this before proposing an entry that ends the group's lease, or when the holder releases
+    /// the lease.
     pub fn block(&mut self, group: GroupId) {
         *self.blocked.entry(group).or_default() += 1;
         if let Some(round) = self.leading.as_mut().and_then(|leading| leading.round.as_mut()) {
@@ -211,8 +211,8 @@ impl Grantor {
         }
     }
 
-    /// Call when the entry that ends the lease has been applied here, or can never be applied. A
-    /// timeout proves neither.
+    /// Call once the entry that ends the lease has been applied on this node, or can never be
+    /// applied. A proposal that timed out may still be applied, so a timeout is not enough.
     pub fn unblock(&mut self, group: GroupId) {
         if let Some(count) = self.blocked.get_mut(&group) {
             *count -= 1;
@@ -242,12 +242,12 @@ impl Grantor {
     }
 
     /// The entries of `state.retiring` whose holder has stopped answering for the address. The
-    /// caller proposes them as [`Retired`](crate::state::Command::Retired). `programmed` is, for
-    /// each member, the last log index that it reported as applied to its addresses and fence.
+    /// caller proposes them as [`Retired`](crate::state::Command::Retired). `programmed` holds each
+    /// member's latest report: the log index that the member's addresses and fence reflect.
     ///
     /// Expiry is not enough while the epoch is still current. A partitioned holder could return
     /// with a stale state that has the address, get a renewal approved, and open the address. Give
-    /// such a group a new epoch instead, with `Grant` or `Release`, which also retires its
+    /// such a group a new epoch instead, with `Grant` or `Release`. That also retires the group's
     /// addresses.
     #[must_use]
     pub fn retired(
@@ -295,8 +295,8 @@ impl Grantor {
         if leading.round.is_some() {
             return None;
         }
-        // The round begins when the caller takes this command, which is after every waiting renewal
-        // arrived.
+        // The round begins when the caller takes this command. Every waiting renewal has arrived by
+        // then.
         let latest = leading.waiting.iter().map(|request| request.arrived).max()?;
         let id = self.next_round;
         self.next_round += 1;
@@ -328,8 +328,8 @@ impl Grantor {
     }
 
     fn stop_leading(&mut self) {
-        // A later leader may still commit the pending entries, but it applies them before it
-        // approves any renewal.
+        // A later leader may still commit the pending entries. That is safe, because that leader
+        // applies the entries before approving any renewal.
         self.blocked.clear();
         let Some(leading) = self.leading.take() else { return };
         let rounds = leading.round.into_iter().flat_map(|round| round.requests);

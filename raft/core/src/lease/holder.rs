@@ -12,7 +12,8 @@ use leasehold_model::{BootNanos, Epoch, GroupId};
 
 use super::Timing;
 
-/// The most unanswered renewals tracked. The oldest is dropped: it would extend a lease least.
+/// The limit on unanswered renewals. Beyond it the oldest renewal is dropped, because it would give
+/// the earliest deadline.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// An action that the caller must execute.
@@ -64,7 +65,7 @@ pub struct HolderLease {
 pub struct Holder {
     timing: Timing,
     leases: BTreeMap<GroupId, Holding>,
-    /// For each group, the last epoch that was surrendered or revoked. It is never opened again.
+    /// For each group, the last epoch that was surrendered or revoked. That epoch never reopens.
     ended: BTreeMap<GroupId, Epoch>,
     /// The leases requested by each unanswered renewal, keyed by its send time.
     in_flight: BTreeMap<BootNanos, BTreeSet<(GroupId, Epoch)>>,
@@ -72,7 +73,7 @@ pub struct Holder {
     renew_at: BootNanos,
     /// The log index that this node's addresses and fence reflect.
     programmed: u64,
-    /// A confirmed lease stays closed because `programmed` has not reached its epoch.
+    /// Whether a confirmed lease is kept closed until `programmed` reaches the lease's epoch.
     withheld: bool,
     commands: VecDeque<HolderCommand>,
     /// How many of `commands` are [`HolderCommand::OpenUntil`].
@@ -139,9 +140,11 @@ impl Holder {
         self.renew_if_due(now);
     }
 
-    /// The fence's map from addresses to groups reflects the log up to `index`. A lease opens only
-    /// once `index` reaches its epoch. Before that, the map may still list an address that left the
-    /// group under another holder, and the address's new holder does not wait for this node.
+    /// Records that the fence's map from addresses to groups reflects the log up to `index`.
+    ///
+    /// A lease opens only once `index` reaches the lease's epoch. An older map may still list an
+    /// address that left the group while another node held the group. The new holder of that
+    /// address does not wait for this node.
     pub fn handle_programmed(&mut self, index: u64) {
         if index > self.programmed {
             self.programmed = index;
@@ -157,7 +160,7 @@ impl Holder {
         // Ignore a reply to a renewal that is not in flight: a duplicate, or one sent before a
         // clock jump.
         let Some(asked) = self.in_flight.remove(&sent) else { return };
-        // Counted from sending, not from now: an answer that waited in a queue buys no time.
+        // Count from the send time, so that a delayed reply does not extend the lease.
         let deadline = self.timing.holder_deadline(sent);
         let good: BTreeSet<(GroupId, Epoch)> = good.iter().copied().collect();
         for (group, epoch) in asked {
@@ -343,7 +346,8 @@ impl Holder {
         *last = epoch.max(*last);
     }
 
-    /// Queues a `Close`, and drops the group's queued `OpenUntil` commands, which would reopen it.
+    /// Queues a `Close`. Drops the group's queued `OpenUntil` commands, which would reopen the
+    /// group.
     fn close(&mut self, group: GroupId, epoch: Epoch, why: Closed) {
         // Usually no `OpenUntil` is queued, so closing many leases at once needs no scan.
         if self.openings > 0 {

@@ -11,11 +11,11 @@ use super::Timing;
 /// A voter's answer to "when did you last acknowledge a leader before me?"
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastAcknowledged {
-    /// Measured by the voter when it replied. If it never acknowledged a leader, this is the time
-    /// since it started.
+    /// Measured by the voter when it replied. A voter that never acknowledged a leader reports the
+    /// time since its own start.
     pub ago: Duration,
-    /// When the reply arrived, by this node's clock. For this node's own reply, when its record was
-    /// read.
+    /// When the reply arrived, by this node's clock. This node's own reply counts as arriving when
+    /// its record of acknowledgements is read.
     pub received_at: BootNanos,
 }
 
@@ -25,8 +25,8 @@ pub struct LastAcknowledged {
 /// `voters` must be the voter sets from **when this node was elected** (two during a membership
 /// change). A later set need not intersect the quorums of earlier leaders.
 ///
-/// `answers` must come from voters that had seen this leader's vote when they replied, so that none
-/// acknowledges an earlier leader afterwards. This node's own reply is included.
+/// Each voter in `answers` must have seen this leader's vote before replying. Otherwise the voter
+/// could still acknowledge an earlier leader afterwards. `answers` includes this node's own reply.
 #[must_use]
 pub fn takeover(
     timing: &Timing,
@@ -49,16 +49,16 @@ pub fn takeover(
         .max()
 }
 
-/// A voter's record of the leaders that it acknowledged, from which it computes
-/// [`LastAcknowledged`].
+/// Records when a voter acknowledged each leader. The voter computes [`LastAcknowledged`] from this
+/// record.
 ///
 /// To acknowledge is to reply with success to an append-entries request or a heartbeat. A leader
 /// acknowledges itself in each of its rounds, and must record that too. `V` is Raft's vote, which
 /// distinguishes leaders within one term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acknowledgements<V> {
-    /// The newest leader acknowledged since the process started, and the time of its last
-    /// acknowledgement.
+    /// The newest leader that this process has acknowledged, and when that leader was last
+    /// acknowledged.
     latest: Option<(V, BootNanos)>,
     /// When an older leader was last acknowledged. The process's start counts as such a time.
     before: BootNanos,

@@ -14,9 +14,9 @@ const DRIFT_PPM_MAX: u32 = 100_000;
 
 /// The lease and Raft timeouts of a cluster.
 ///
-/// No holder may use a longer ttl than its leader, or it would still answer when the leader
-/// reassigns its lease. [`TimingChange`](crate::state::TimingChange) ensures this while the timing
-/// changes.
+/// No holder may use a longer ttl than the leader. Otherwise the holder would still answer after
+/// the leader has reassigned the lease. [`TimingChange`](crate::state::TimingChange) keeps this
+/// rule while the timing changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timing {
     /// How long a confirmed renewal is valid, counted from when it was sent.
@@ -25,8 +25,9 @@ pub struct Timing {
     /// The pause before a failed renewal is retried. It also bounds how long large messages may
     /// delay a heartbeat.
     pub heartbeat: Duration,
-    /// The interval between an idle leader's heartbeats. Defaults to `heartbeat`. If it is longer
-    /// than `renew_interval`, the rounds that confirm renewals are the only heartbeats.
+    /// The interval between an idle leader's heartbeats. Defaults to `heartbeat`. If this interval
+    /// is longer than `renew_interval`, the confirmation rounds for renewals are the only
+    /// heartbeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_heartbeat: Option<Duration>,
     /// Raft's election timeout is chosen at random between `election_min` and `election_max`.
@@ -35,8 +36,8 @@ pub struct Timing {
     /// The holder stops this much earlier and the grantor waits this much longer, to cover the time
     /// between reading a clock and acting on it.
     pub margin: Duration,
-    /// The extra time, beyond an election, that a renewal may take before a healthy holder loses
-    /// its lease.
+    /// A renewal may be delayed by an election plus this much, without a healthy holder losing its
+    /// lease.
     pub slack: Duration,
     /// How much faster one member's clock may run than another's, in parts per million.
     pub max_clock_drift_ppm: u32,
@@ -131,7 +132,8 @@ impl Timing {
         self.renew_interval.saturating_mul(2)
     }
 
-    /// How long a healthy holder may go without a confirmed renewal because a leader was lost.
+    /// The longest time that the loss of a leader can leave a healthy holder without a confirmed
+    /// renewal.
     #[must_use]
     pub fn leader_loss(&self) -> Duration {
         let detection = self.election_max.saturating_mul(2);
@@ -145,8 +147,8 @@ impl Timing {
         sent.after(self.ttl).before(self.margin)
     }
 
-    /// When a lease last approved at `last_ok` has certainly expired, on the grantor's clock. This
-    /// allows for a holder whose clock runs slower.
+    /// The time, on the grantor's clock, by which a lease has certainly expired. `last_ok` is the
+    /// lease's last approval. The result allows for a holder whose clock runs slower.
     #[must_use]
     pub fn grantor_over(&self, last_ok: BootNanos) -> BootNanos {
         last_ok.after(self.stretched(self.ttl)).after(self.margin)

@@ -161,8 +161,8 @@ impl State {
         }
     }
 
-    /// Assigns a group to every instance in `next` that is not shared. A group keeps its number,
-    /// and therefore its holder, as long as one of its instances stays in it.
+    /// Assigns a group to every unshared instance in `next`. A group keeps its number and its
+    /// holder if at least one instance stays in the group.
     fn groups_of(&mut self, next: &Config) -> BTreeMap<String, GroupId> {
         let mut groups = BTreeMap::new();
         let mut taken = BTreeSet::new();
@@ -178,8 +178,8 @@ impl State {
         groups
     }
 
-    /// Marks as retiring every address that `next` takes out of a held group: the holder may answer
-    /// for it until it has applied the change.
+    /// Marks as retiring every address that `next` takes out of a held group. The holder may answer
+    /// for such an address until the holder has applied the change.
     fn retire_departing(
         &mut self,
         index: u64,
@@ -206,7 +206,7 @@ impl State {
         }
     }
 
-    /// Drops the overrides of removed real servers, so one that is added again starts without any.
+    /// Drops the overrides of removed real servers. A server that is added again has no override.
     fn forget_overrides_of_removed(&mut self, next: &Config) {
         let stays = |name: &RealName| next.real_server(name).is_some();
         if !self.overrides.keys().all(stays) {
@@ -320,8 +320,8 @@ impl State {
     }
 
     fn retired(&mut self, items: &[Retiring]) -> Outcome {
-        // Ignore the zone, which the first release omits. An address that left a group in one entry
-        // is retired in all zones together.
+        // Ignore the zone, which the first release omits. If one entry took an address out of a
+        // group, the address is retired in all zones together.
         let named =
             |item: &Retiring| (item.vip.address, item.group, item.epoch, item.holder, item.index);
         let items: BTreeSet<_> = items.iter().map(named).collect();
@@ -347,7 +347,8 @@ impl State {
         }
         member.format = format;
         if incarnation == member.incarnation {
-            // The same start, repeated to announce a format that older members did not record.
+            // The daemon repeated this entry to announce its format, which older members did not
+            // record.
             return Outcome::Done;
         }
         member.incarnation = incarnation;

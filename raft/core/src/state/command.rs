@@ -40,8 +40,8 @@ pub enum Command {
     Revise(Part),
     /// Drop the parts of a revision that will not be completed. Since format 3.
     Discard,
-    /// Grant the group to `holder`. Has no effect unless `replaces` is still the group's epoch,
-    /// because that is the only epoch that the proposer knows to have expired.
+    /// Grant the group to `holder`. Has no effect unless `replaces` is still the group's epoch: the
+    /// proposer does not know whether any other epoch has expired.
     Grant {
         group: GroupId,
         holder: NodeId,
@@ -77,14 +77,15 @@ pub enum Command {
     Unpin {
         group: GroupId,
     },
-    /// The old holders of these addresses have stopped answering for them. Only exact matches are
-    /// retired: an address that has since rejoined and left the group again has a separate item.
+    /// The old holders of these addresses have stopped answering for them. Only items that match
+    /// exactly are retired. If an address has rejoined the group and left again, the second removal
+    /// is a separate item.
     Retired {
         items: Vec<Retiring>,
     },
     /// The daemon of `node` has started and has closed its fence, so all leases of its earlier
-    /// incarnations end. A delayed duplicate takes no lease from the running daemon, because only a
-    /// higher incarnation ends leases.
+    /// incarnations end. Only a higher incarnation ends leases, so a delayed duplicate of this
+    /// entry does not affect the running daemon.
     Started {
         node: NodeId,
         incarnation: u64,
@@ -124,7 +125,8 @@ pub enum Command {
         #[serde(default)]
         word: Option<Override>,
     },
-    /// Remove a member. Its certificate is refused, and its leases are reassigned once expired.
+    /// Remove a member. Its certificate is refused, and its leases are reassigned after they
+    /// expire.
     Remove {
         node: NodeId,
     },
@@ -147,8 +149,8 @@ pub enum Command {
         to: Box<Timing>,
         choice: TimingSource,
     },
-    /// Every holder has stopped using the longer ttl that the change at `index` replaced. Since
-    /// format 5.
+    /// The timing change at `index` shortened the ttl, and every holder has stopped using the old
+    /// ttl. Since format 5.
     Shortened {
         index: u64,
     },

@@ -1,8 +1,8 @@
 //! Replicates a revision as a list of changes, split over as many log entries as needed.
 //!
 //! Each entry applies its changes to a draft, so no entry takes long to send or apply. The last
-//! entry makes the draft the current configuration. There is at most one draft, and it is dropped
-//! when its leader's term ends.
+//! entry makes the draft the current configuration. There is at most one draft. An unfinished draft
+//! is dropped when the leader's term ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::{Command, Note, Outcome, State};
 /// The part of a revision that one log entry carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// The revision that the changes apply to. It must still be the current one.
+    /// The revision that the changes apply to. It must still be the current revision.
     pub base: Revision,
     /// The log index of the previous part. Absent in the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,13 +33,14 @@ pub enum NextStep {
     /// This is the last part: the draft becomes the current configuration.
     Commit {
         note: Note,
-        /// The cost of keeping the base revision in the history: the JSON length of what it does
-        /// not share with the new document. The proposer computes it, as for [`Note::bytes`].
+        /// The cost of keeping the base revision in the history: the JSON length of the items that
+        /// the base does not share with the new document. The proposer computes this length, like
+        /// [`Note::bytes`].
         unshared_bytes: u64,
     },
 }
 
-/// The current configuration with the parts received so far applied to it.
+/// The current configuration, with the changes of all parts received so far.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
     /// The log index of the latest part.
@@ -72,14 +73,15 @@ impl State {
         }
     }
 
-    /// Splits the change to `next` into parts of about `limit` bytes. A part is larger only if a
-    /// single item is. Sets `note.bytes`; the proposer must set [`Part::follows`].
+    /// Splits the change to `next` into parts of about `limit` bytes. A part exceeds the limit only
+    /// if it holds a single larger item. Sets `note.bytes`; the proposer must set
+    /// [`Part::follows`].
     #[must_use]
     pub fn parts(&self, next: &Config, mut note: Note, limit: u64) -> Vec<Part> {
         let changed =
             next.virtual_servers.since(&self.config.virtual_servers).map(|change| change.key);
-        // JSON omits an empty list. For the lengths to add up, an excerpt must include a virtual
-        // server whenever its document has one.
+        // JSON omits an empty list. So if a document has any virtual server, its excerpt must have
+        // one too, or the lengths would not add up.
         let any = next.virtual_servers.iter().next().map(|server| server.key());
         let old = self.config.virtual_servers.iter().next().map(|server| server.key());
         let keys: BTreeSet<_> = changed.chain(any).chain(old).collect();
@@ -119,7 +121,7 @@ impl Command {
     }
 }
 
-/// Whether `config` fits in one disk page, so that logging only its changes would save nothing.
+/// Whether `config` fits in one disk page. If so, logging only the changes would save nothing.
 #[must_use]
 pub fn is_small(config: &Config) -> bool {
     serde_json::to_writer(&mut [0; 4096][..], config).is_ok()

@@ -62,7 +62,8 @@ pub enum EventKind {
         node: String,
         repair: String,
     },
-    /// `count` real server changes and repairs came too fast to be recorded.
+    /// `count` events were not recorded, because they came too fast. They were real server changes
+    /// or repairs.
     Omitted {
         node: String,
         count: u64,
@@ -84,7 +85,7 @@ pub enum EventKind {
     },
 }
 
-/// The instances that one log entry moved between the same two holders for the same cause.
+/// The instances that one log entry moved. All have the same old holder, new holder and cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Move {
     /// Sorted, and never empty.
@@ -110,8 +111,8 @@ pub struct MoveDetails {
     /// A detailed reason for the move of the first instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// The outage: from the old holder's release (or, without one, its last renewal) to the new
-    /// holder's first renewal.
+    /// The length of the outage. It starts at the old holder's release, or at the last renewal if
+    /// there was no release. It ends at the new holder's first renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
 }
@@ -176,8 +177,8 @@ pub enum JournalRecord {
 }
 
 impl JournalRecord {
-    /// Whether this reports a member as unreachable or back. `status` on followers depends on these
-    /// records, so they are written even while a disk is full.
+    /// Whether this record reports that a member is unreachable or has returned. `status` on
+    /// followers depends on these records, so they are written even while a disk is full.
     #[must_use]
     pub fn is_presence(&self) -> bool {
         matches!(

@@ -93,8 +93,8 @@ fn format_of(config: &Config) -> u8 {
         return 3;
     }
     let mut seen = BTreeSet::new();
-    // The first release would treat an address on two links as one address, and open it for either
-    // lease.
+    // The first release does not distinguish the same address on two links. It would open the
+    // address under the lease of either link.
     let is_first = |instance: &Instance| {
         instance.track_gateway.is_empty() && instance.vips().all(|vip| seen.insert(vip.address))
     };
@@ -105,7 +105,7 @@ fn has_shared(config: &Config) -> bool {
     config.instances.values().any(|instance| instance.shared)
 }
 
-/// Whether an earlier version could not decode `config`, or would refuse every edit of it.
+/// Whether an earlier version would fail to decode `config`, or would refuse every edit of it.
 fn breaks_earlier_rules(config: &Config) -> bool {
     let is_new = |instance: &Instance| {
         let is_free = |vip: &Vip| {
@@ -130,8 +130,8 @@ fn breaks_earlier_rules(config: &Config) -> bool {
         || destinations.max(config.files.len()) > 65_536
 }
 
-/// Whether `config` has an instance or VIP on `lo`, which earlier versions refuse, or runs
-/// `leasehold bfd`, which would always fail there.
+/// Whether `config` uses `lo` or `leasehold bfd`. Earlier versions refuse an instance or VIP on
+/// `lo`, and `leasehold bfd` always fails on those versions.
 fn uses_routing(config: &Config) -> bool {
     let is_on_lo = |instance: &Instance| {
         let own = instance.directors.values().filter_map(|own| own.interface.as_ref());

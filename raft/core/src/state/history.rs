@@ -1,8 +1,9 @@
 //! The configuration history: earlier revisions and their authors.
 //!
-//! Whole documents are kept, so that any of them can be restored without the log. Each shares its
-//! unchanged virtual servers with the next revision, and only the unshared bytes count towards the
-//! size limit. Trimming depends only on the log entries, so every member keeps the same revisions.
+//! Whole documents are kept, so that any revision can be restored without the log. Each document
+//! shares its unchanged virtual servers with the next revision. Only the unshared bytes count
+//! towards the size limit. Trimming depends only on the log entries, so every member keeps the same
+//! revisions.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,8 +18,8 @@ use super::State;
 pub const REVISIONS_KEPT: usize = 100;
 
 /// The limit on the total size of past revisions, in bytes of JSON. The history is part of every
-/// snapshot, which is written every 2,000 entries and sent to members that lag far behind. So it
-/// should cross a slow link in seconds.
+/// snapshot. A snapshot is written every 2,000 entries and sent to members that lag far behind, so
+/// it should cross a slow link in seconds.
 pub const BYTES_KEPT: u64 = 16 << 20;
 
 /// The longest message of a change, in bytes.
@@ -31,8 +32,8 @@ pub struct Note {
     pub author: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Length of the document as JSON. The proposer counts it: different versions may serialize a
-    /// document differently, and would then drop different revisions.
+    /// The length of the document as JSON, counted by the proposer. If each member counted,
+    /// different versions could get different lengths and drop different revisions.
     pub bytes: u64,
 }
 
@@ -59,8 +60,8 @@ struct PastRevision {
     unshared_bytes: Option<u64>,
 }
 
-/// The revisions that are kept. The history stays empty until a change has a note, and is omitted
-/// from snapshots while empty, so that older versions can read them.
+/// The revisions that are kept. The history stays empty until a change has a note. Snapshots omit
+/// an empty history, so that older versions can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The origin of the current revision.
@@ -129,7 +130,7 @@ impl History {
         self.past.iter_mut().map(|past| &mut Arc::make_mut(past).config)
     }
 
-    /// Whether any past document is counted only by the bytes it does not share with the next.
+    /// Whether the size of any past document counts only its unshared bytes.
     pub(super) fn is_shared(&self) -> bool {
         self.past.iter().any(|past| past.unshared_bytes.is_some())
     }
@@ -138,15 +139,15 @@ impl History {
         *self == Self::default()
     }
 
-    /// Records the replaced document. `origin` describes the new one.
+    /// Records the replaced document. `origin` describes the new document.
     fn push(
         &mut self,
         (revision, config): (Revision, Arc<Config>),
         origin: Option<Origin>,
         unshared_bytes: Option<u64>,
     ) {
-        // Members' snapshots may hold different revisions from before the first note. Keep only the
-        // last such document, so that the history is the same on every member.
+        // Before the first change with a note, the members' snapshots may hold different revisions.
+        // Keep only the last document from that time, so that every member has the same history.
         let noted = self.latest.is_some() || !self.past.is_empty();
         if !noted && origin.is_none() {
             return;
@@ -171,8 +172,8 @@ impl History {
         self.trim();
     }
 
-    /// Drops the newest past document that has no note, and all older documents. The size of a
-    /// document without a note is unknown, so at most one is kept.
+    /// Drops the newest past document that has no note, and all older documents. Documents without
+    /// a note have an unknown size, so the history keeps at most one of them.
     fn drop_through_unsized(&mut self) {
         let Some(at) = self.past.iter().rposition(|past| past.origin.is_none()) else { return };
         self.dropped = self.past[at].revision;
@@ -193,7 +194,8 @@ impl History {
 }
 
 impl State {
-    /// Makes `config` the current configuration, which it must differ from.
+    /// Makes `config` the current configuration. `config` must differ from the one that it
+    /// replaces.
     pub(super) fn revise(
         &mut self,
         index: u64,

@@ -67,7 +67,7 @@ pub struct Silence {
     pub message: String,
 }
 
-/// What must be saved from the state before an entry is applied, to build the entry's events
+/// Values saved from the state before an entry is applied. The entry's events are built from them
 /// afterwards.
 pub(super) struct EventContext {
     /// The previous holder of each group that the entry may move.

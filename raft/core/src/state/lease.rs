@@ -3,8 +3,8 @@
 use leasehold_model::{Cause, Epoch, GroupId, NodeId, Zoned};
 use serde::{Deserialize, Serialize};
 
-/// Which node may hold a group. Whether that node is answering right now depends on its own
-/// deadline, which is not in the log.
+/// Which node may hold a group. The log does not show whether that node is answering right now:
+/// that depends on the node's own deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// `None` if the group is free.
@@ -20,11 +20,11 @@ pub struct Lease {
     pub handover: Option<NodeId>,
 }
 
-/// An address that left a group while a holder may still have been answering for it.
+/// An address that left a group while a holder may still have been answering for the address.
 ///
 /// No other node opens the address until a [`Retired`](super::Command::Retired) entry is applied.
-/// That entry is proposed once the old holder has reported applying `index`, or its epoch has
-/// ended.
+/// That entry is proposed once the old holder reports that it has applied `index`, or once the old
+/// holder's epoch has ended.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Retiring {
     /// The zone is derived from the interface name in the configuration.

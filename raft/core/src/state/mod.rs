@@ -51,8 +51,8 @@ pub struct State {
     pub cluster: String,
     pub members: BTreeMap<NodeId, Member>,
     pub revision: Revision,
-    /// In an `Arc`, because it is most of the state, and the state is copied for every batch of
-    /// entries.
+    /// In an `Arc`, because the configuration is most of the state, and the state is copied for
+    /// every batch of entries.
     pub config: Arc<Config>,
     /// Absent in snapshots of older versions. Omitted while empty, so that those versions can read
     /// this version's snapshots.
@@ -61,8 +61,8 @@ pub struct State {
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Draft>,
-    /// The group of each instance in `config` that is not shared. The instances of a sync group
-    /// have the same group.
+    /// The group of each unshared instance in `config`. The instances of a sync group have the same
+    /// group.
     pub groups: Arc<BTreeMap<String, GroupId>>,
     /// The groups of each shared instance in `config`, one for each director.
     #[serde(default, skip_serializing_if = "has_no_shares")]

@@ -1,9 +1,9 @@
 //! The compact form of the state in a snapshot.
 //!
 //! In memory, past documents and the draft share most of their items with the current
-//! configuration. Written out whole, they would be a hundred times its size, and would share
-//! nothing when read back. So format 3 stores each document as its changes from the previous one,
-//! in the order of `documents_mut`.
+//! configuration. Written out whole, they would be a hundred times as large as the configuration,
+//! and would share nothing when read back. So format 3 stores only each document's changes from the
+//! previous document, in the order of `documents_mut`.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use leasehold_model::{Change, Config};
 use super::{CHANGES, State};
 
 impl State {
-    /// Empties each past document and the draft, and yields the changes that restore it. Does
-    /// nothing to a state of a format before 3.
+    /// Empties each past document and the draft. For each, yields the changes that restore it. Does
+    /// nothing if the state's format is below 3.
     pub fn pack(&mut self) -> impl Iterator<Item = Vec<Change>> {
         let is_packed = self.format() >= CHANGES;
         let mut previous = self.config.clone();

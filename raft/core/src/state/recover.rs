@@ -1,4 +1,4 @@
-//! Builds a new cluster's state from a survivor of a cluster that lost its quorum permanently.
+//! Recovery after a permanent loss of quorum: builds a new cluster's state from a surviving member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,26 +7,26 @@ use leasehold_model::{Epoch, NodeId};
 
 use super::{Lease, State};
 
-/// How far the log index jumps in a recovery. Epochs are log indices, so the jump must exceed the
-/// number of entries that the lost cluster can have written without the survivor. 2^32 is fifty
-/// days at a thousand entries a second, and still allows four billion recoveries.
+/// How far the log index jumps in a recovery. Epochs are log indices, so the jump must pass every
+/// entry that the lost cluster may have written without the survivor. 2^32 is fifty days at a
+/// thousand entries a second, and still allows four billion recoveries.
 pub const RECOVERY_GAP: u64 = 1 << 32;
 
 /// A placeholder for any holder in the lost cluster. No real node has this id.
 pub(super) const LOST: NodeId = NodeId(0);
 
 impl State {
-    /// The initial state of the new cluster `cluster`, with `survivor` as node 1 and only member.
+    /// The initial state of the new cluster `cluster`. `survivor` becomes node 1, the only member.
     /// Returns `None` if `survivor` is not a member.
     ///
     /// The configuration and its revision are kept. Join tokens are dropped, because they name the
     /// lost cluster's CA.
     ///
-    /// Every lease gets the placeholder holder `LOST`, so the first leader waits for it to expire:
-    /// the old holder's kernel may answer until then.
+    /// Every lease gets the placeholder holder `LOST`, so the first leader waits for each lease to
+    /// expire. The old holder's kernel may answer until then.
     ///
-    /// Log indices, and therefore epochs, jump by [`RECOVERY_GAP`]. So every fencing token of the
-    /// lost cluster, even one unknown to this member, is lower than any new token.
+    /// Log indices, and therefore epochs, jump by [`RECOVERY_GAP`]. So every new fencing token is
+    /// higher than all tokens of the lost cluster, including tokens that the survivor never saw.
     #[must_use]
     pub fn recovered(mut self, survivor: NodeId, cluster: &str) -> Option<Self> {
         let mut member = self.members.remove(&survivor)?;

@@ -21,7 +21,7 @@ impl State {
         all(&self.groups, &self.shares)
     }
 
-    /// For each instance, the group under whose lease `node` would serve it.
+    /// For each instance, the group that `node` must hold in order to serve the instance.
     #[must_use]
     pub fn groups_at(&self, node: NodeId) -> Arc<BTreeMap<String, GroupId>> {
         let mut groups = self.groups.clone();

@@ -13,8 +13,8 @@ pub struct HeldInstance<'a> {
     pub epoch: Epoch,
     pub name: &'a str,
     pub instance: &'a Instance,
-    /// The instance's VIPs, except those that a previous holder on another node may still answer
-    /// for.
+    /// The instance's VIPs. A VIP is left out while another node, its previous holder, may still
+    /// answer for it.
     pub vips: Vec<&'a Vip>,
     pub handover: Option<NodeId>,
 }
@@ -51,8 +51,8 @@ impl State {
         })
     }
 
-    /// The instances that each lease covers, with the group and the lease. The shares of one
-    /// instance are consecutive.
+    /// For each lease: the instances that it covers, its group, and the lease itself. The shares of
+    /// one instance are consecutive.
     pub fn units(&self) -> impl Iterator<Item = (Unit<'_>, GroupId, &Lease)> {
         let exclusive = self.config.units().into_iter().filter_map(|unit| {
             let group = *self.groups.get(unit.members.first()?.0)?;

@@ -208,7 +208,8 @@ async fn a_voter_reports_older_leaders_only_after_it_has_seen_the_new_term() {
     assert!(cluster.raft(2).last_acknowledged(b"nonsense").is_err());
 }
 
-/// Nodes 3 and 4, a majority of the later voters, need not intersect the earlier leader's quorum.
+/// Nodes 3 and 4 are a majority of the later voters, but need not intersect the earlier leader's
+/// quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
     let mut cluster = Cluster::of(3).await;

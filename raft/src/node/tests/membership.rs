@@ -96,7 +96,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
     })
     .await;
     promoting.abort();
-    // Keep node 3 isolated, so that no node can be elected without the entry in node 1's log.
+    // Keep node 3 isolated, so that only a node with node 1's new entry can win an election.
     cluster.wires.heal();
     alone(3);
     within(async {

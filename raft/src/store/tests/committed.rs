@@ -1,5 +1,5 @@
-//! Tests that the commit index is written with the next batch, or soon after when idle, and never
-//! before the entries that it covers.
+//! Tests when the commit index is written: with the next batch, or after a short delay if the log
+//! is idle. It is never written before the entries that it covers.
 
 use std::io;
 use std::time::Duration;

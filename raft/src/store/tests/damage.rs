@@ -93,7 +93,10 @@ fn a_log_that_lost_its_beginning_is_damage() {
 fn a_log_that_ends_before_what_was_committed_is_damage() {
     in_a_directory(async |dir| {
         let text = tamper(dir, &[Op::TruncateFrom(30)]).await;
-        assert!(text.contains("the log ends at entry 29 of term 1, but was committed"), "{text}");
+        assert!(
+            text.contains("the log ends at entry 29 of term 1, but the last committed entry is"),
+            "{text}"
+        );
     });
 }
 

@@ -12,7 +12,8 @@ use crate::store::mark::Mark;
 #[tokio::test]
 async fn after_a_failed_write_every_write_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    // The third batch fails. The engine must not be called after that: the counter would underflow.
+    // The third batch fails. Any later call of the engine makes the counter underflow and fails the
+    // test.
     let mut batches_left = 3_u32;
     let engine = Writing(move |_: &[Op]| {
         batches_left -= 1;

@@ -82,7 +82,8 @@ fn an_earlier_term_of_its_own_counts_among_the_predecessors() {
     approve(&mut grantor, 12_000);
     grantor.handle_deposed(at(12_100));
     grantor.handle_elected(5, at(12_200));
-    // The node acknowledged itself in its earlier term, even if no voter that it asks did.
+    // The node acknowledged itself in its earlier term. That counts, even if the other voters
+    // report an earlier time.
     grantor.handle_takeover_bound(5, at(9_000));
     assert_eq!(grantor.over_at(G, Epoch(7)), Some(at(13_030)));
 }

@@ -56,7 +56,8 @@ fn each_lease_change_in_a_batch_has_its_own_outcome() {
     assert_eq!((log.holder(WEB), log.holder(MAIL)), ((Some(A), epoch), (Some(b), epoch)));
 }
 
-/// This happens in a rolling upgrade, because the first release omits the format from the log.
+/// A daemon announces its format again during a rolling upgrade, because the first release omits
+/// the format from the log.
 #[test]
 fn announcing_a_format_again_ends_no_lease() {
     let (mut log, _) = log();

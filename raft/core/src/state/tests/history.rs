@@ -170,7 +170,7 @@ fn entries_and_snapshots_are_written_as_they_always_were() {
     assert_eq!(serde_json::from_str::<State>(&snapshot).unwrap(), log.state);
 }
 
-/// The document that was current before the first change with a note can be restored.
+/// The first change with a note replaces a document that has none. That document can be restored.
 #[test]
 fn the_last_document_from_before_there_were_notes_is_kept() {
     let mut log = empty();
@@ -201,9 +201,9 @@ fn at_most_one_past_document_without_a_note_is_kept() {
 }
 
 proptest! {
-    /// A member restored from a snapshot at any point has the same history as a member that applied
-    /// every entry. This holds for any document sizes, with or without notes, and for a snapshot
-    /// from a version without a history.
+    /// A member restored from any snapshot has the same history as a member that applied every
+    /// entry. The test varies the document sizes and whether changes have notes. It also covers
+    /// snapshots from a version without a history.
     #[test]
     fn every_member_keeps_the_same_history(
         before in 0..4usize,
