@@ -1,7 +1,7 @@
 //! `leasehold`: the daemon, its guard and every command, in one binary.
 //!
 //! The modules are listed by rank, highest first, with an empty line between two ranks. A module
-//! uses only modules of lower rank. `tests/tests/tidy` checks that rule here, and in every module
+//! uses only modules of lower rank. `tests/tests/tidy.rs` checks that rule here, and in every module
 //! whose comment refers to this file.
 
 mod cli;
