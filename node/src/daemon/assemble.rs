@@ -263,7 +263,7 @@ impl Daemon {
             clearance: channels.clearance.writer(),
             orders: self.orders.clone(),
         };
-        thread::spawn("reach", move || connectivity::run(inputs)).map(drop)
+        thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)
     }
 
     /// Starts the threads that check real servers and report the failed servers to the leader.
@@ -276,7 +276,7 @@ impl Daemon {
             down: channels.down.writer(),
             eligibility: channels.eligibility.writer(),
         };
-        thread::spawn("sight", move || summary::run(inputs))?;
+        thread::spawn("health-summary", move || summary::run(inputs))?;
         let inputs = health::Inputs {
             node: self.settings.node,
             sources: self.dialer.sources.clone(),

@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts a thread that polls the disk space, so that a stalled disk blocks no other work.
 pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
     let reserve = DiskReserve::open(store)?;
-    thread::spawn("room", move || async move {
+    thread::spawn("disk-reserve", move || async move {
         loop {
             let full = reserve.top_up().unwrap_or_else(|error| {
                 Some(format!("cannot reserve space for the Raft log: {error}"))
