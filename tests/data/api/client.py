@@ -122,8 +122,8 @@ priority = %d
 
 
 NOTHING = (
-    "the document configures no instance, and would take every VIP away: "
-    "if that is meant, set allow_empty"
+    "the configuration has no instances, so it would remove every VIP; "
+    "set allow_empty to confirm"
 )
 
 
