@@ -50,7 +50,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "The leader does not hear {{ $labels.member }}."
+          summary: "The leader cannot reach {{ $labels.member }}."
 
       - alert: LeaseholdFailover
         expr: |

@@ -57,7 +57,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: { member: ds2, severity: warning }
-            exp_annotations: { summary: "The leader does not hear ds2." }
+            exp_annotations: { summary: "The leader cannot reach ds2." }
       - { alertname: LeaseholdFailover, eval_time: 9m }
       - { alertname: LeaseholdFailover, eval_time: 23m }
       - alertname: LeaseholdFailover
