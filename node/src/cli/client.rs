@@ -132,9 +132,7 @@ impl Target {
     }
 }
 
-/// The message for a failed call: the daemon's reason, whether anything changed, and the remedy.
-/// Older daemons include some of these parts in their own message, and such parts are not added
-/// again.
+/// The message for a failed call: the daemon's reason, and a remedy unless the reason has one.
 fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
     let verify = |command: &str| format!("check with `leasehold {command}` before you try again");
     // A status with a source is a transport error. Report the source, because the status's own
@@ -150,12 +148,7 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
     let mut message = status.message().to_owned();
     let mentions = |parts: &[&str]| parts.iter().any(|part| status.message().contains(part));
     let has_remedy = mentions(&["`leasehold ", "try again", "retry"]);
-    // A stopping daemon also replies `Unavailable`, possibly after it has committed the change.
-    // Only the lack of a leader proves that nothing changed.
     if status.code() == Code::Unavailable && mentions(&["lead", "quorum", "majority"]) {
-        if verify_with.is_some() && !mentions(&["nothing"]) {
-            message += "; nothing was changed";
-        }
         if !has_remedy {
             message += "; check with `leasehold status` that a majority of the voters is up";
         }
@@ -177,15 +170,15 @@ fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error 
 mod tests {
     use super::*;
 
-    const NO_LEADER: &str = "no leader accepted the change within 2s";
+    const NO_LEADER: &str = "no leader accepted the change within 2s; the change was not made";
     const REMEDY: &str = "check with `leasehold status` that a majority of the voters is up";
 
     #[test]
     fn a_refusal_has_its_reason_effect_and_remedy_once() {
         let status = tonic::Status::unavailable(NO_LEADER);
-        let full = format!("{NO_LEADER}; nothing was changed; {REMEDY}");
+        let full = format!("{NO_LEADER}; {REMEDY}");
         assert_eq!(with_advice(&status, Some("history")), full);
-        assert_eq!(with_advice(&status, None), format!("{NO_LEADER}; {REMEDY}"));
+        assert_eq!(with_advice(&status, None), full);
         assert_eq!(with_advice(&tonic::Status::unavailable(&full), Some("history")), full);
     }
 

@@ -23,9 +23,14 @@ pub(crate) fn check_proposal(
             | Outcome::Admitted { .. }
             | Outcome::Each(_) => Ok(proposed),
         },
-        Err(error) if error.is_definite() => Err(Status::unavailable(error.to_string())),
+        Err(error) if error.is_definite() => Err(not_made(error)),
         Err(error) => Err(Status::deadline_exceeded(error.to_string())),
     }
+}
+
+/// The error for a change that certainly did not take effect, and may be retried.
+pub(super) fn not_made(why: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("{why}; the change was not made"))
 }
 
 /// An `INVALID_ARGUMENT` error with one line per fault, cut off at about 4 kB. The message is sent

@@ -19,6 +19,7 @@ use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
 use super::{parse, validate};
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::not_made;
 
 /// The pauses between attempts. Their sum must outlast an election on a LAN, because a leader that
 /// is stepping down fails each attempt at once.
@@ -73,5 +74,5 @@ pub(crate) async fn retry<F: Future<Output = Attempt>>(
         let Some(pause) = pauses.next() else { break };
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    Err(Status::unavailable("no leader kept its majority long enough to commit the change"))
+    Err(not_made("no leader kept its majority long enough"))
 }

@@ -45,22 +45,24 @@ impl ControlService {
         base: &State,
     ) -> Result<ApplyRequest, Status> {
         let leadership = self.raft.leadership().borrow().clone();
-        let mut parcel = None;
+        let mut upload_id = None;
         if let Some((node, address)) = leadership.leader.zip(leadership.leader_address)
             && !is_small(config)
         {
             let changes = config.changes_since(&base.config);
             let upload = json(&Upload { base: base.revision, changes })?;
-            parcel = self.raft.upload(node, &address, upload).await.map_err(|status| {
+            upload_id = self.raft.upload(node, &address, upload).await.map_err(|status| {
                 let why = status.message();
-                Status::unavailable(format!("the upload to the leader failed ({why})"))
+                crate::api::grpc::errors::not_made(format!(
+                    "the upload to the leader failed ({why})"
+                ))
             })?;
         }
         // After an upload, `config` is the JSON `null` rather than empty. An older leader that does
         // not support uploads rejects `null`, but would read an empty field as an empty
         // configuration.
-        let config = json(&parcel.is_none().then_some(config))?;
-        Ok(ApplyRequest { config, parcel, ..request.clone() })
+        let config = json(&upload_id.is_none().then_some(config))?;
+        Ok(ApplyRequest { config, upload_id, ..request.clone() })
     }
 
     /// Takes the configuration out of a request, or rebuilds it from the upload that the request
@@ -69,12 +71,12 @@ impl ControlService {
         let invalid =
             |error| Status::invalid_argument(format!("cannot parse the configuration: {error}"));
         let json = std::mem::take(&mut request.config);
-        let Some(parcel) = request.parcel.take() else {
+        let Some(upload_id) = request.upload_id.take() else {
             let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
             config.virtual_servers.normalize();
             return Ok(config);
         };
-        let json = self.raft.collect(parcel).await?;
+        let json = self.raft.collect(upload_id).await?;
         let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
         let config = match base {
             Revision(0) => Config::default().with(&changes),

@@ -168,6 +168,6 @@ mod tests {
         let none = why("10.0.0.8:80", Word::Unspecified, 0);
         assert_eq!(none, "no action given; specify enable, drain, disable or weight");
         let nearest = why("10.0.0.7:80", Word::Drain, 0);
-        assert!(nearest.contains("the nearest is 10.0.0."), "{nearest}");
+        assert!(nearest.contains("the closest match is 10.0.0."), "{nearest}");
     }
 }
