@@ -1,5 +1,6 @@
 //! `history`, `diff` and `rollback`: commands for earlier revisions of the configuration.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -54,8 +55,8 @@ pub(super) struct Diff {
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
-    /// The revision to return to, as `history` lists it. The default is the previous revision, so a
-    /// second rollback undoes the first rollback.
+    /// The revision to return to, as `history` lists it. On a terminal or with --if-revision, the
+    /// default is the previous revision.
     revision: Option<u64>,
     /// The reason for the rollback, at most 1024 bytes. The default is "rollback to revision N".
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
@@ -155,6 +156,10 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     let Rollback { dry_run, allow_empty, .. } = *args;
     let (revision, if_revision) = match args.revision {
         Some(revision) => (revision, args.if_revision),
+        // In a script, a missing number is more likely an empty variable.
+        None if !dry_run && args.if_revision.is_none() && !std::io::stdin().is_terminal() => {
+            bail!("rollback needs a revision or --if-revision when it is not run from a terminal")
+        }
         None => {
             let request = HistoryRequest { local: false, limit: 2 };
             let history = target.call(async |mut client| client.history(request).await)?;

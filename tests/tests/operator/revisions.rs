@@ -190,7 +190,11 @@ fn empty(session: &Session, before: u64) -> Result<()> {
     session.cluster.cli(0, &["apply", &file, "--allow-empty"])?;
     let all = entries(&session.history(0, &[])?);
     let empty = all[0].0.to_string();
-    session.cluster.cli(0, &["rollback", &before.to_string()])?;
+    // Without a number, a script must say which revision it undoes.
+    let why = session.refused(0, &["rollback"]);
+    assert!(why.starts_with("rollback needs a revision or --if-revision"), "{why}");
+    session.cluster.cli(0, &["rollback", "--if-revision", &empty])?;
+    assert_eq!(entries(&session.history(0, &[])?)[0].2, format!("rollback to revision {before}"));
     let why = session.refused(0, &["rollback", &empty]);
     let what = "has no instances, so it would remove every VIP; use --allow-empty to confirm";
     assert_eq!(why, format!("revision {empty} {what}"));
