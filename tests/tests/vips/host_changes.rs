@@ -171,7 +171,7 @@ fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let rule = "table ip t { chain c { type filter hook input priority 0; ip saddr 192.168.1.100 drop; }; }";
     cluster.nodes()[1].host.feed("nft", &["-f", "-"], rule)?;
     let output = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
-    assert!(output.contains("ds2 at 192.168.1.2:7400: TLS handshake in"), "{output}");
+    assert!(output.contains("ds2 at 192.168.1.2:7400 completes TLS handshakes in"), "{output}");
     // The guard must not connect from the VIP either.
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
     cluster.daemon(1)?.wait_for_line("a guard reported a dead daemon", AT_ONCE).map(drop)

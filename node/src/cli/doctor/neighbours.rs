@@ -40,7 +40,10 @@ pub(super) async fn probe_peers(
         found.push(match tried.await {
             Ok(()) => {
                 let took = begun.elapsed().as_millis();
-                Finding::ok("peers", format!("{name} at {address}: TLS handshake in {took} ms"))
+                Finding::ok(
+                    "peers",
+                    format!("{name} at {address} completes TLS handshakes in {took} ms"),
+                )
             }
             Err(why) => Finding::failure("peers", format!("{name} at {address}: {why}")),
         });

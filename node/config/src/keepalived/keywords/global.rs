@@ -131,7 +131,11 @@ const IDENTITY_AND_SCRIPTS: &[Row] = &[
         NotYet,
         "use ExecStartPre= and ExecStopPost= in the systemd unit",
     ),
-    ("script_user", Supported, "a user and a group; see [Scripts](#scripts) for the default"),
+    (
+        "script_user",
+        Supported,
+        "a user and a group; see [Scripts](importing.md#scripts) for the default",
+    ),
     (
         "enable_script_security",
         Supported,

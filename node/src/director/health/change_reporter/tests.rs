@@ -124,12 +124,12 @@ fn line_of(name: &str, word: &str, epoch: u64, cause: &str) -> (String, u64, Str
 #[tokio::test]
 async fn an_event_has_the_epoch_of_the_serving_lease() {
     let mut world = World::new(false);
-    let quorum = "the weight of the real servers that are up changed";
-    assert_eq!(world.events().await, [line_of(VS, "UP", 0, "this director began")]);
+    let quorum = "the total weight of the healthy real servers changed";
+    assert_eq!(world.events().await, [line_of(VS, "UP", 0, "initial state on this director")]);
     // The lease of another instance does not serve this virtual server.
     assert!(world.hold(&[(2, 9)], 1));
     world.set_verdict(Verdict::Down);
-    let failed = "a check of it fails";
+    let failed = "a health check failed";
     let down = |epoch| [line_of(RS, "DOWN", epoch, failed), line_of(VS, "DOWN", epoch, quorum)];
     assert_eq!(world.events().await, down(0));
     assert!(world.hold(&[(1, 11), (2, 9)], 1));
@@ -149,10 +149,10 @@ async fn a_released_or_removed_server_keeps_its_last_epoch() {
     let mut world = World::new(true);
     assert!(world.events().await.is_empty(), "it is not served here");
     world.hold(&[(1, 11)], 1);
-    assert_eq!(world.events().await, [line_of(VS, "UP", 11, "this director began")]);
+    assert_eq!(world.events().await, [line_of(VS, "UP", 11, "initial state on this director")]);
     world.hold(&[], 2);
     let all = |epoch, cause| [line_of(RS, "DOWN", epoch, cause), line_of(VS, "DOWN", epoch, cause)];
-    assert_eq!(world.events().await, all(11, "it is served here no more"));
+    assert_eq!(world.events().await, all(11, "this director stopped serving it"));
     world.hold(&[(1, 14)], 3);
     assert_eq!(world.events().await.len(), 2);
     let mut without = world.config.clone();
@@ -160,7 +160,7 @@ async fn a_released_or_removed_server_keeps_its_last_epoch() {
     without.virtual_servers.remove(&name);
     world.reporter.handle_removed(&[name].into());
     world.configure(without);
-    assert_eq!(world.events().await, all(14, "it left the configuration"));
+    assert_eq!(world.events().await, all(14, "it was removed from the configuration"));
     assert!(world.reporter.serving_groups.is_empty());
 }
 
@@ -175,7 +175,7 @@ async fn a_server_whose_vip_is_moved_or_removed_keeps_its_last_epoch() {
     moved.instances.get_mut("VI_1").unwrap().virtual_ipaddress.clear();
     moved.instances.get_mut("VI_2").unwrap().virtual_ipaddress = vips;
     world.configure(moved);
-    let cause = "it is served here no more";
+    let cause = "this director stopped serving it";
     let down = |epoch| [line_of(RS, "DOWN", epoch, cause), line_of(VS, "DOWN", epoch, cause)];
     assert_eq!(world.events().await, down(11));
     world.hold(&[(1, 11), (2, 14)], 1);
@@ -202,7 +202,7 @@ async fn a_new_epoch_is_reported_as_a_loss_and_a_takeover() {
     world.hold(&[(1, 11)], 1);
     world.events().await;
     world.hold(&[(1, 14), (2, 15)], 2);
-    let (over, quorum) = ("it is served here no more", "its checks pass");
+    let (over, quorum) = ("this director stopped serving it", "its checks pass");
     let events = world.events().await;
     assert_eq!(events[..2], [line_of(RS, "DOWN", 11, over), line_of(VS, "DOWN", 11, over)]);
     assert_eq!(events.len(), 4, "{events:?}");
@@ -218,7 +218,7 @@ async fn a_failure_includes_the_reason_from_the_check() {
     let name = RealName { service, protocol, address: real() };
     world.reasons.insert(name, "connection refused".to_owned());
     world.set_verdict(Verdict::Down);
-    assert_eq!(world.events().await[0].2, "a check of it fails: connection refused");
+    assert_eq!(world.events().await[0].2, "a health check failed: connection refused");
     world.set_verdict(Verdict::Up);
     assert_eq!(world.events().await[0].2, "its checks pass", "the reason is an old one");
 }
