@@ -62,7 +62,7 @@ impl ControlService {
         // not support uploads rejects `null`, but would read an empty field as an empty
         // configuration.
         let config = json(&upload_id.is_none().then_some(config))?;
-        Ok(ApplyRequest { config, upload_id, ..request.clone() })
+        Ok(ApplyRequest { config, parcel: upload_id, ..request.clone() })
     }
 
     /// Takes the configuration out of a request, or rebuilds it from the upload that the request
@@ -71,7 +71,7 @@ impl ControlService {
         let invalid =
             |error| Status::invalid_argument(format!("cannot parse the configuration: {error}"));
         let json = std::mem::take(&mut request.config);
-        let Some(upload_id) = request.upload_id.take() else {
+        let Some(upload_id) = request.parcel.take() else {
             let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
             config.virtual_servers.normalize();
             return Ok(config);
