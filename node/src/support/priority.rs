@@ -97,8 +97,8 @@ pub(crate) fn make_real_time(rank: Rank) {
     }
 }
 
-/// Raises the priority of a new thread of Raft's runtime. A thread that was started by a real-time
-/// thread has nice value 0.
+/// Raises the priority of a new thread of Raft's runtime. This is needed because a thread that a
+/// real-time thread starts begins with nice value 0.
 pub(crate) fn raise_thread() {
     if is_raised() {
         // The same call succeeded on the main thread, so it can't fail here.

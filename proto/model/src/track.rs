@@ -115,10 +115,10 @@ pub struct TrackProcess {
     /// The most matching processes that count as healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_max: Option<u32>,
-    /// How long a rise in the number of processes must last to take effect, in milliseconds.
+    /// The delay in milliseconds before a higher process count changes the tracked state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fork_delay_ms: u32,
-    /// How long a fall in the number of processes must last to take effect, in milliseconds.
+    /// The delay in milliseconds before a lower process count changes the tracked state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub terminate_delay_ms: u32,
 }

@@ -58,7 +58,10 @@ fn a_member_that_was_down_or_joins_later_gets_the_timing() -> Result<()> {
     let (mut cluster, _) = serving()?;
     cluster.stop(2)?;
     let refusal = cluster.cli(0, &["timing", "fast"]).unwrap_err().to_string();
-    assert!(refusal.contains("stays relaxed (ttl 1000 ms): ds3 did not answer"), "{refusal}");
+    assert!(
+        refusal.contains("not changed from relaxed (ttl 1000 ms): ds3 did not answer"),
+        "{refusal}"
+    );
     cluster.cli(0, &["timing", "lifetime"])?;
     cluster.run(2)?;
     cluster.add("ds4", "director", "lifetime")?;

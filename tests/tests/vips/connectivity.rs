@@ -63,7 +63,7 @@ fn an_unreachable_gateway_counts_only_if_another_director_reaches_it() -> Result
     let cut_router_from = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
     // No director can reach the router, so moving the VIP would not help.
     cut_router_from(&directors)?;
-    // Sleep for longer than a director needs to give up a VIP when its gateway is unreachable.
+    // Sleeps for longer than a director needs to give up a VIP when its gateway is unreachable.
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(site.cluster.wait_for_holder("web")?, 0);
     site.lan.heal_all()?;

@@ -70,7 +70,7 @@ fn after_a_program_ahead_of_the_fence_and_a_kill_of_daemon_and_guard() -> Result
         // Without tcx, only the kill is tested.
         let attach = || AcceptingProgram::attach_first(&cluster.nodes()[holder].host, "eth0");
         let program = AcceptingProgram::is_supported().then(attach).transpose()?;
-        // Give the daemon the allowed time to move its fence back to first position.
+        // Sleeps for the time that the daemon may take to put its fence first again.
         std::thread::sleep(FENCE_RESTORED_WITHIN);
         cluster.daemon(holder)?.kill_tree()?;
         Ok(program)

@@ -307,11 +307,11 @@ async fn a_file_counts_whichever_way_it_is_written() {
     // that both files were read.
     fs::write(&path, "99999999999").unwrap();
     fs::write(world.path("fault"), "1").unwrap();
-    world.expect(32, Some("file fault has 1, not 0")).await;
+    world.expect(32, Some("file fault contains 1 instead of 0")).await;
     fs::remove_file(world.path("fault")).unwrap();
     world.expect(32, None).await;
     fs::write(&path, "-127").unwrap();
-    world.expect(0, Some("file load has -127, which times 2 is -254")).await;
+    world.expect(0, Some("file load contains -127, which at weight 2 gives -254")).await;
     fs::remove_file(&path).unwrap();
     world.expect(0, None).await;
 }

@@ -71,7 +71,7 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
         }
     })
     .await;
-    // Long enough for several attempts to send the snapshot to fail.
+    // Sleeps long enough for several attempts to send the snapshot to fail.
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(!was_read());
     cluster.wires.heal();

@@ -33,7 +33,9 @@ impl Disk {
     pub(super) fn open(&self) -> Opened {
         let (opened, writer) =
             store::open_on(Box::new(self.clone()), self.directory.path()).unwrap();
-        std::thread::spawn(|| futures::executor::block_on(writer));
+        // A stalled write blocks its thread.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        std::thread::spawn(move || runtime.block_on(writer));
         opened
     }
 

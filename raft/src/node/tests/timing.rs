@@ -20,7 +20,7 @@ async fn retime(voters: u64) {
     within(first.propose(Command::Retime { from, to: Box::new(to), choice })).await.unwrap();
     within(async {
         while cluster.nodes.values().any(|node| node.raft.timing() != to) {
-            // Poll, because there is no notification of a new engine.
+            // Sleeps between polls, because there is no notification of a new engine.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })

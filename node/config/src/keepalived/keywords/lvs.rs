@@ -80,8 +80,9 @@ const VIRTUAL_SERVER: &[Row] = &[
     (
         "omega",
         Supported,
-        "only the serving director runs scripts, writes to FIFOs and sends mail; it reports \
-         everything as down whenever it stops serving, not only at shutdown",
+        "only the serving director runs scripts, writes to FIFOs and sends mail. A director \
+         reports all real servers and quorums as down whenever it stops serving, not only at \
+         shutdown",
     ),
     ("quorum", Supported, "the default is 1"),
     ("hysteresis", Supported, "reduced to less than the quorum if necessary, as in keepalived"),

@@ -207,7 +207,7 @@ const VIRTUAL_ROUTE: &[Row] = &[
         "to inet inet6 via gw dev oif src table metric priority preference scope type mtu onlink unicast blackhole \
          unreachable prohibit",
         Supported,
-        "as in `ip route`; a table is a number, or main, local or default",
+        "as in `ip route`; a table is a number or one of the names `main`, `local` and `default`",
     ),
     (
         "or from as nexthop nhid encap vrf tos dsfield local broadcast multicast throw nat anycast xresolve \
@@ -228,7 +228,7 @@ const VIRTUAL_RULE: &[Row] = &[
     (
         "inet inet6 from to iif dev oif fwmark priority order preference pref table lookup",
         Supported,
-        "as in `ip rule`; a table is a number, or main, local or default",
+        "as in `ip rule`; a table is a number or one of the names `main`, `local` and `default`",
     ),
     (
         "not tos dsfield goto nop type realms suppress_prefixlength suppress_ifgroup tunnel-id \

@@ -77,7 +77,8 @@ impl Merge<'_> {
                 self.report.error(
                     member.router.at,
                     format!(
-                        "vrrp_instance {} is called {} at {first}: both have virtual_router_id {}",
+                        "the same instance has two names, {} here and {} at {first}: both have \
+                         virtual_router_id {}",
                         member.router.name, twin.router.name, vrid.value
                     ),
                     "use the same name in every file",

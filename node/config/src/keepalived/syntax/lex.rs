@@ -222,8 +222,8 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
     let escaped = escaped.then(|| written.iter().map(|ch| ch.c).collect());
     let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
     if !quoted && chars[0].c == '\'' {
-        let message = "this ' does not start a quote: Leasehold and keepalived both read it as a \
-                       part of the word";
+        let message = "a single quote has no special meaning here: Leasehold and keepalived both read it \
+             as a part of the word";
         report.warn(at, message, "to quote the value, write \" instead");
     }
     (Word { text, at, escaped, quoted }, index)

@@ -115,8 +115,8 @@ impl Writer<'_> {
         self.flag("no_email_faults", *no_email_faults);
         let mut script_user = script_user.as_deref();
         if script_user.is_none() && self.needs_user {
-            let why = "the user `nobody` is written, because keepalived's default may be root; if \
-                 the user keepalived_script exists, use it instead";
+            let why = "the export sets script_user to `nobody`, so that keepalived does not run \
+                 scripts as root; use the user keepalived_script instead if it exists";
             self.leave_out("script_user", why);
             script_user = Some("nobody");
         }
