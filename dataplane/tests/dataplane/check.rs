@@ -96,7 +96,7 @@ async fn the_timeout_applies_to_each_page() {
     thread::spawn(move || {
         for _ in 0..3 {
             let (mut stream, _) = listener.accept().expect("a connection");
-            // Simulate a slow page that is still within its timeout.
+            // Sleeps like a slow page that is still within its timeout.
             thread::sleep(limit.mul_f64(0.4));
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("a reader");
             let _ = stream.read(&mut [0; 1024]);

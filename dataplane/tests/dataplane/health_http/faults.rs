@@ -89,7 +89,7 @@ fn a_slow_accept_within_the_timeout_passes() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
-        // Simulate a busy server that is slow to accept.
+        // Sleeps like a busy server that is slow to accept.
         thread::sleep(SHORT);
         let (mut stream, _) = listener.accept().expect("a connection");
         request(&mut stream);
