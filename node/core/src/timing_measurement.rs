@@ -113,7 +113,7 @@ impl TimingMeasurement {
 }
 
 /// Chooses the timing automatically. It lengthens the ttl as soon as one measurement requires that,
-/// and shortens it only after [`STABLE_MEASUREMENTS`] measurements allow it.
+/// and shortens it only after `STABLE_MEASUREMENTS` measurements allow it.
 #[derive(Debug, Default)]
 pub struct Tuner {
     /// The profiles that the latest complete measurements recommended.

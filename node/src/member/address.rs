@@ -65,7 +65,7 @@ impl Handle {
         lock(&self.directory).identity()
     }
 
-    /// See [`Directory::take_certificate`].
+    /// See [`Directory::install_certificate`].
     pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
         with_directory(&self.directory, move |directory| directory.install_certificate(&pem)).await
     }

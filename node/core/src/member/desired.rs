@@ -24,7 +24,7 @@ pub struct Desired {
     pub owned: Arc<BTreeSet<Zoned>>,
     /// The groups whose leases are open, with their epochs.
     pub open: BTreeMap<GroupId, Epoch>,
-    /// The replicated state, [as this node sees it](State::seen_by), with the virtual servers.
+    /// The replicated state, [as this node sees it](State::view_for), with the virtual servers.
     pub state: Arc<State>,
     /// The serial of the latest change that unbinds a VIP removed from the configuration. The
     /// kernel thread must not skip the reconcile pass for this serial.

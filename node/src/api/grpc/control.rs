@@ -42,7 +42,7 @@ pub(crate) struct ControlService {
     /// The profiles that this node can't run with, and why.
     pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watchers,
-    /// The lock that each configuration change takes; see [`super::config::commit`].
+    /// The lock that each configuration change takes; see `config/commit.rs`.
     pub(crate) writers: Arc<RwLock<()>>,
 }
 

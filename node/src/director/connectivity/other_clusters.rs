@@ -1,5 +1,5 @@
 //! Detects other clusters, by passing the frames that this thread receives to the
-//! [`Census`](leasehold_node_core::other_clusters::Census).
+//! [`ConflictDetector`](leasehold_node_core::other_clusters::ConflictDetector).
 
 use std::collections::BTreeMap;
 
