@@ -139,14 +139,15 @@ async fn a_member_that_nobody_reaches_learns_who_leads() {
     let follows = leadership.wait_for(|now| now.leader == Some(NodeId(3)));
     let (_, follows) = within(async { tokio::join!(moved, follows) }).await;
     let term = follows.unwrap().term;
+    // Node 1 can learn of the new leader before that leader's first heartbeat has reached node 2.
+    let has_heartbeat = || cluster.raft(2).leader_sent_within(term, Duration::from_secs(60));
     within(async {
-        while !firewalled.has_leader() {
+        while !(firewalled.has_leader() && has_heartbeat()) {
             tokio::task::yield_now().await;
         }
     })
     .await;
     assert!(!firewalled.leader_sent_within(term, Duration::from_secs(60)));
-    assert!(cluster.raft(2).leader_sent_within(term, Duration::from_secs(60)));
     assert!(!cluster.raft(3).reaches(NodeId(1), Duration::from_secs(60)));
 }
 
