@@ -31,8 +31,8 @@ pub(crate) fn check(pattern: &str) -> Result<(), PatternError> {
 
 fn hint(problem: &str) -> &'static str {
     if problem.starts_with("look-around") {
-        "to exclude text without look-around, add a second url with no_match (regex_no_match in \
-         keepalived.conf)"
+        "look-around is not supported; to exclude text, add a second url with no_match \
+         (regex_no_match in keepalived.conf)"
     } else if problem.starts_with("backreferences") {
         "instead of a backreference, write out the text that must occur twice"
     } else {

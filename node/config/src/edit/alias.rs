@@ -80,8 +80,8 @@ pub(super) fn other_command_hint(noun: Noun, word: &str) -> Option<&'static str>
             Some("this is a setting of the virtual server; use `leasehold vs set VS ...`")
         }
         (Noun::Instance, "state") => Some(
-            "Leasehold has no initial state; the director with the highest priority becomes the \
-             first holder",
+            "Leasehold has no setting for the initial state; the director with the highest \
+             priority becomes the first holder",
         ),
         (Noun::Instance, "mcast_src_ip" | "unicast_src_ip") => {
             Some("this is set per director; use director.NAME.src_ip=ADDRESS")

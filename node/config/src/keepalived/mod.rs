@@ -122,8 +122,8 @@ fn warn_of_shared_includes<'a>(
     let place = Place { file: (*name).clone(), line: 1, column: 1 };
     let message = format!("{first} and {node} both include {name}{more} from this machine");
     let hint = format!(
-        "if {node} has its own version of the file, copy that version to this machine and \
-             include the copy"
+        "if {node} has a different version of the file, copy it to this machine and include that \
+         copy"
     );
     report.push(Diagnostic::warning(Some(place), message).hint(hint));
 }

@@ -221,10 +221,10 @@ fn exponential_definitions_are_refused() {
 #[test]
 fn oversized_input_is_refused_with_a_position() {
     let cases = [
-        ("~SEQ(A,1,60000) ~SEQ(B,1,60000) $C=1\n".to_owned(), "expands without end"),
+        ("~SEQ(A,1,60000) ~SEQ(B,1,60000) $C=1\n".to_owned(), "expansion never ends"),
         ("~SEQ(A,1,60000) ~SEQ(B,1,60000) x ${A}${B}\n".to_owned(), "more than 6291456 char"),
         ("a ".repeat(1_600_000), "more than 1572864 words"),
-        ("\n".repeat(3_000_000), "expands without end"),
+        ("\n".repeat(3_000_000), "expansion never ends"),
         (format!("{}{}", "a".repeat(500_000), "\0".repeat(500_000)), "a NUL byte"),
         (format!("{}\n", "${".repeat(200_000)), "unknown keyword"),
         ("~SEQ(A,1,5000) vrrp_instance V${A} x\n".to_owned(), "has no { }"),

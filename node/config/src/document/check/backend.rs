@@ -159,9 +159,10 @@ impl Check {
         }
         self.at("persistence_timeout", |check| {
             check.warn(
-                "with nftables, persistence ignores the timeout: a client's address is hashed, \
-                 so the client keeps its real server until the set of real servers changes",
-                "the virtual server behaves as with lb_algo sh",
+                "with nftables, persistence ignores the timeout: a client keeps its real server \
+                 until the set of real servers changes",
+                "nftables chooses the real server by a hash of the client's address, like \
+                 lb_algo sh",
             );
         });
     }

@@ -152,7 +152,8 @@ impl Check {
                 Sni::Off => {}
                 Sni::Virtualhost => {
                     if urls.iter().any(|url| url.virtualhost.is_none()) && host.is_none() {
-                        let message = "no TLS server name is sent for a url without a virtualhost";
+                        let message = "a url has no virtualhost, so the check sends no TLS server \
+                             name for it";
                         let own = check
                             .by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
                         let hint =

@@ -32,8 +32,8 @@ impl Check {
             self.at("priority", |check| {
                 check.error(
                     "the priority of an instance must be 1 to 254",
-                    "to get spares, omit this setting: a director without a priority is a \
-                     spare; 255 can only be set for a single director",
+                    "set 255 only as one director's own priority; instead of 0, omit this \
+                     setting, and each director without its own priority is a spare",
                 );
             });
         }
@@ -206,8 +206,8 @@ impl Check {
         } else if is_broadcast(vip) {
             self.warn(
                 format!("{address} is the broadcast address of its /{} network", vip.prefix),
-                "clients can't connect to it; choose another address, or write /32 if it is \
-                 routed to the directors",
+                "clients can't connect to a broadcast address; choose another VIP, or write /32 \
+                 if the VIP is routed to the directors",
             );
         }
         let longest = if address.is_ipv4() { 32 } else { 128 };
@@ -246,8 +246,8 @@ impl Check {
         } else if *prefix != longest {
             self.error(
                 format!(
-                    "{address}/{prefix} on lo would make every address of that network local to \
-                     the holder"
+                    "{address}/{prefix} on lo would make the holder accept packets for every \
+                     address of that network"
                 ),
                 &format!(
                     "write /{longest} for a routed VIP, or use the interface that faces the \

@@ -70,7 +70,8 @@ impl Check {
                 check.error(
                     "lvs_notify_fifo is the same FIFO as vrrp_notify_fifo, which already has a \
                      script",
-                    "remove one script; two readers of a FIFO would each get only some lines",
+                    "remove one script; if two scripts read one FIFO, each gets only some of the \
+                     lines",
                 );
             });
         }

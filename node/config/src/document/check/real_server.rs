@@ -93,8 +93,8 @@ impl Check {
         if matches.iter().any(is_own) {
             self.warn(
                 format!(
-                    "{address} is the virtual server's address, so the holder itself replies to \
-                     these clients"
+                    "{address} is the virtual server's address, so the holder does not forward \
+                     to this real server but replies itself"
                 ),
                 "use the real server's own address, unless this is intended",
             );
@@ -177,8 +177,8 @@ impl Check {
             self.at("lthreshold", |check| {
                 check.error(
                     format!("lthreshold {lower} is above uthreshold {upper}"),
-                    "reduce lthreshold; the real server gets new connections again when it has \
-                     fewer than lthreshold",
+                    "reduce lthreshold; a full real server is used again when its connection \
+                     count falls below lthreshold",
                 );
             });
         }

@@ -121,7 +121,8 @@ impl Check {
                         );
                     } else {
                         let message = format!("{first} has a route to the same destination");
-                        let hint = "a director that holds both instances sets up only one route";
+                        let hint = "if one director holds both instances, it sets up only one of \
+                             the two routes";
                         check.warn(message, hint);
                     }
                 });

@@ -221,8 +221,8 @@ impl Check {
         });
         let instance = self.instance_text(&addresses.collect());
         let hint = format!(
-            "add the following, with the interface that faces the clients and an unused \
-             VRID:\n{instance}"
+            "add an instance like this one; use a free VRID, and the interface that faces the \
+             clients:\n{instance}"
         );
         self.at_path(&["0", field(first)], |check| {
             let noun = check.by_syntax("instance", "vrrp_instance");
@@ -315,7 +315,7 @@ impl Check {
             (Some(name), Some(first)) => check.warn(
                 format!(
                     "{} of any instance: the holder of {name} serves this virtual server, but \
-                     sends no ARP replies for such an address",
+                     answers ARP only for VIPs",
                     not_vips_text(*first, unowned.len())
                 ),
                 "add the address to virtual_ipaddress, unless it is routed to the directors",
@@ -323,14 +323,14 @@ impl Check {
             (None, Some(first)) => check.error(
                 format!("{} of any instance", not_vips_text(*first, unowned.len())),
                 check.by_syntax(
-                    "add the address to virtual_ipaddress, or choose the instance that serves it: \
-                     instance = \"NAME\"",
+                    "add the address to virtual_ipaddress, or name the instance of this virtual \
+                     server: instance = \"NAME\"",
                     "add the address to virtual_ipaddress",
                 ),
             ),
             (None, None) if !has_address && !matches.is_empty() => check.error(
-                "it is unclear which instance the virtual server belongs to: it has a firewall \
-                 mark but no address",
+                "the virtual server has a firewall mark but no address, so Leasehold can't find \
+                 its instance",
                 "set instance = \"NAME\"; the holder of that instance then serves the virtual \
                  server",
             ),

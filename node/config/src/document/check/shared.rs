@@ -57,8 +57,8 @@ impl Check {
         {
             self.warn(
                 format!("{name} is shared, so priorities and tracking weights have no effect"),
-                "every eligible director serves a shared instance; use weight 0 to take a \
-                 director out when a tracked item fails",
+                "every eligible director serves a shared instance; with weight 0, a director \
+                 stops serving when the tracked item fails",
             );
         }
     }
@@ -103,7 +103,7 @@ impl Check {
         } else if !server.flags.flag_1 {
             self.at("lb_algo", |check| {
                 check.warn(
-                    "mh drops the clients of a drained real server",
+                    "lb_algo mh drops the clients of a drained real server",
                     "set flags = [\"mh-fallback\"] to send them to another real server",
                 );
             });

@@ -57,7 +57,10 @@ impl Check {
         if config.instances.contains_key(name) && !grouped.contains(name) {
             let message =
                 format!("the name {name} is also used by an instance that is not in a sync group");
-            self.error(message, "rename one of them; both would have a lease with this name");
+            self.error(
+                message,
+                "rename the sync group or the instance; their leases need different names",
+            );
         }
     }
 

@@ -102,8 +102,11 @@ impl Check {
                     "the instance uses VRRPv3"
                 };
                 check.warn(
-                    format!("authentication has no effect: {why}, which does not support it"),
-                    "remove it; the lease, not the advert, decides who holds the VIP",
+                    format!(
+                        "authentication has no effect: {why}, and VRRPv3 has no authentication"
+                    ),
+                    "remove authentication; in Leasehold, adverts do not decide which director \
+                     holds the VIP",
                 );
             }
             check.at("auth_pass", |check| {
@@ -213,7 +216,7 @@ impl Check {
                             "{source} is not in unicast_peer, so the other directors send it no \
                              adverts"
                         ),
-                        "list the src_ip of every director; a director skips its own entry",
+                        "list the src_ip of every director; a director sends no adverts to itself",
                     );
                 }
             });
@@ -268,8 +271,8 @@ impl Check {
                 self.at_path(&[name, "virtual_router_id"], |check| {
                     check.error(
                         format!("{first} has virtual_router_id {vrid} on {wire} already"),
-                        "choose another virtual_router_id; it must be unique per interface and \
-                         address family, unless adverts go to different multicast groups",
+                        "choose another virtual_router_id; two instances can share one only if \
+                         they differ in interface, address family or multicast group",
                     );
                 });
             }

@@ -56,8 +56,8 @@ const INVALID_COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "instance set VI_1 state=MASTER",
-        "state=MASTER: Leasehold has no initial state; the director with the highest priority \
-         becomes the first holder",
+        "state=MASTER: Leasehold has no setting for the initial state; the director with the \
+         highest priority becomes the first holder",
     ),
     ("global set ds1", "unexpected argument ds1; expected KEY=VALUE"),
 ];

@@ -49,29 +49,33 @@ const ROOT: &[Row] = &[
     ("static_ipaddress", NotYet, "add the addresses to the system's network configuration"),
     ("static_routes", NotYet, "add the routes to the system's network configuration"),
     ("static_rules", NotYet, "add the rules to the system's network configuration"),
-    ("track_group", NotYet, "static addresses, routes and rules are not tracked"),
+    ("track_group", NotYet, "Leasehold does not track static addresses, routes or rules"),
     ("garp_group", NotYet, "announcement intervals can't be set per group; use vrrp_garp_interval"),
     (
         "SSL",
         NotYet,
-        "SSL_GET sends no client certificate, and accepts any server certificate, as keepalived \
-         does",
+        "Leasehold's SSL_GET sends no client certificate; like keepalived, it accepts any server \
+         certificate",
     ),
     ("net_namespace net_namespace_ipvs", NotYet, "start the daemon inside the namespace"),
-    ("interface_up_down_delays", NotYet, "a link state change takes effect immediately"),
+    ("interface_up_down_delays", NotYet, "Leasehold reacts at once when a link goes up or down"),
     (
         "linkbeat_use_polling linkbeat_interfaces",
         NotApplicable,
-        "the kernel reports every link change",
+        "Leasehold does not poll links, because the kernel reports every change",
     ),
-    ("namespace_with_ipsets", NotApplicable, "no ipsets are used"),
+    ("namespace_with_ipsets", NotApplicable, "Leasehold uses no ipsets"),
     (
         "use_pid_dir",
         NotApplicable,
         "each daemon has its own data directory, and there are no pid files",
     ),
-    ("instance", NotApplicable, "daemons are distinguished by their data directories"),
-    ("child_wait_time", NotApplicable, "there are no child processes to wait for"),
+    (
+        "instance",
+        NotApplicable,
+        "to run several Leasehold daemons, give each its own data directory",
+    ),
+    ("child_wait_time", NotApplicable, "Leasehold has no VRRP or checker process to wait for"),
 ];
 
 const GARP_GROUP: &[Row] = &[(
@@ -81,14 +85,14 @@ const GARP_GROUP: &[Row] = &[(
 )];
 
 const TRACK_GROUP: &[Row] =
-    &[("group", NotYet, "static addresses, routes and rules are not tracked")];
+    &[("group", NotYet, "Leasehold does not track static addresses, routes or rules")];
 
 const SSL: &[Row] = &[
     (
         "ca",
         NotApplicable,
-        "even with this setting, keepalived accepts any certificate; to verify certificates, \
-         set tls.trust in TOML",
+        "keepalived accepts any certificate even with this setting; to make Leasehold verify \
+         certificates, set tls.trust in the TOML document",
     ),
     ("password certificate key", NotYet, "SSL_GET sends no client certificate"),
 ];
@@ -165,7 +169,8 @@ const IDENTITY_AND_SCRIPTS: &[Row] = &[
     (
         "fifo_write_vrrp_states_on_reload",
         NotApplicable,
-        "a configuration change restarts nothing, so states need not be written again",
+        "Leasehold does not restart when the configuration changes, so it does not write the \
+         states again",
     ),
     (
         "process_names process_name vrrp_process_name checker_process_name lvs_process_name \
@@ -195,18 +200,19 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "vrrp_garp_extra_if vrrp_vmac_garp_intvl",
         NotYet,
-        "announcements are sent only on the VIP's interface",
+        "Leasehold announces a VIP only on the VIP's interface",
     ),
     ("vrrp_garp_interval vrrp_gna_interval", Supported, "0 to 1 second; 0 means no pause"),
     (
         "vrrp_down_timer_adverts",
         NotApplicable,
-        "a holder is replaced when its lease expires, not after missed adverts",
+        "Leasehold moves a VIP when the lease expires, and does not count missed adverts",
     ),
     (
         "vrrp_lower_prio_no_advert vrrp_higher_prio_send_advert vrrp_owner_ignore_adverts",
         NotApplicable,
-        "adverts are only informational; the lease decides who holds the VIP",
+        "in Leasehold, the lease decides which director holds the VIP; adverts only announce the \
+         holder",
     ),
     (
         "vrrp_strict",
@@ -217,7 +223,8 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "vrrp_skip_check_adv_addr",
         NotApplicable,
-        "an advert with different addresses is always accepted, and is counted as address_list",
+        "Leasehold always accepts an advert that lists different addresses, and counts it under \
+         address_list",
     ),
     (
         "vrrp_check_unicast_src",
@@ -230,14 +237,18 @@ const VRRP_DEFAULTS: &[Row] = &[
         NotYet,
         "a director can hold VIPs as soon as it has joined the cluster",
     ),
-    ("log_unknown_vrids", NotYet, "adverts of other routers are not logged"),
+    ("log_unknown_vrids", NotYet, "Leasehold does not log the adverts of other routers"),
     (
         "default_interface",
         NotApplicable,
         "every address uses its own dev or the interface of its instance",
     ),
     ("dynamic_interfaces", NotApplicable, "interfaces can always be added and removed at run time"),
-    ("disable_local_igmp", NotApplicable, "no system-wide setting is changed"),
+    (
+        "disable_local_igmp",
+        NotApplicable,
+        "Leasehold does not change the IGMP settings of the system",
+    ),
     ("vmac_prefix vmac_addr_prefix", NotYet, "set the name with use_vmac NAME"),
     (
         "lvs_sync_daemon",
@@ -257,12 +268,13 @@ const DAEMON_SETTINGS: &[Row] = &[
     (
         "nftables nftables_priority nftables_counters nftables_ifindex vrrp_iptables vrrp_ipsets",
         NotApplicable,
-        "the fence is a BPF program; no packet filter rules are created",
+        "Leasehold blocks a VIP's traffic with a BPF program, and needs no firewall rules for \
+         that",
     ),
     (
         "nftables_ipvs nftables_ipvs_priority nftables_ipvs_start_fwmark",
         NotYet,
-        "each address of a group becomes a separate service",
+        "Leasehold creates a separate service for each address of a group",
     ),
     ("vrrp_priority checker_priority bfd_priority", NotApplicable, "use Nice= in the systemd unit"),
     (
@@ -295,23 +307,23 @@ const DAEMON_SETTINGS: &[Row] = &[
          process_monitor_rcv_bufs process_monitor_rcv_bufs_force vrrp_rx_bufs_policy \
          vrrp_rx_bufs_multiplier",
         NotApplicable,
-        "after a buffer overrun the kernel's state is read again, so the buffer size does not \
-         matter",
+        "the buffer size does not matter, because Leasehold reads the kernel's state again after \
+         an overrun",
     ),
     (
         "snmp_socket enable_snmp_vrrp enable_snmp_keepalived enable_snmp_checker \
          enable_snmp_rfc enable_snmp_rfcv2 enable_snmp_rfcv3 enable_traps \
          snmp_vs_stats_update_interval snmp_rs_stats_update_interval",
         NotApplicable,
-        "there is no SNMP agent",
+        "Leasehold has no SNMP agent",
     ),
     (
         "enable_dbus dbus_service_name dbus_no_interface_name",
         NotApplicable,
-        "there is no D-Bus interface; use gRPC or the command line",
+        "Leasehold has no D-Bus interface; use gRPC or the command line",
     ),
     ("umask", NotApplicable, "use UMask= in the systemd unit"),
-    ("random_seed", NotApplicable, "a configuration with random values is refused"),
+    ("random_seed", NotApplicable, "Leasehold refuses a configuration with random values"),
     (
         "reload_check_config reload_time_file reload_repeat reload_file",
         NotApplicable,
@@ -327,7 +339,11 @@ const DAEMON_SETTINGS: &[Row] = &[
         "data_use_instance json_version state_dump_file stats_dump_file json_dump_file \
          state_dump_file_location stats_dump_file_location json_dump_file_location",
         NotApplicable,
-        "no dump files are written; use `leasehold status --json`",
+        "Leasehold writes no dump files; use `leasehold status --json`",
     ),
-    ("iproute_usr_dir iproute_etc_dir", NotApplicable, "names of routing tables are not used"),
+    (
+        "iproute_usr_dir iproute_etc_dir",
+        NotApplicable,
+        "Leasehold does not look up the names of routing tables",
+    ),
 ];

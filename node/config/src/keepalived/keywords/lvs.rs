@@ -104,7 +104,7 @@ const VIRTUAL_SERVER: &[Row] = &[
         Supported,
         "defaults to the global smtp_alert_checker or smtp_alert, or else off",
     ),
-    ("snmp_name", NotApplicable, "there is no SNMP agent"),
+    ("snmp_name", NotApplicable, "Leasehold has no SNMP agent"),
     ("hashed", NotApplicable, "keepalived ignores it too"),
     (
         "real_server",
@@ -127,7 +127,7 @@ const REAL_SERVER: &[Row] = &[
         Supported,
         "defaults to the global smtp_alert_checker or smtp_alert, or else on",
     ),
-    ("snmp_name", NotApplicable, "there is no SNMP agent"),
+    ("snmp_name", NotApplicable, "Leasehold has no SNMP agent"),
     (
         "TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK DNS_CHECK MISC_CHECK PING_CHECK UDP_CHECK FILE_CHECK",
         Supported,
@@ -181,11 +181,15 @@ const HTTP: &[Row] = &[
         Supported,
         "only in SSL_GET; sni_name without a value means enable_sni, as in keepalived",
     ),
-    ("tls_compliant", NotApplicable, "how the connection is closed does not affect the result"),
+    (
+        "tls_compliant",
+        NotApplicable,
+        "the result of a check does not depend on how its connection is closed",
+    ),
     (
         "fast_recovery",
         NotApplicable,
-        "every url is requested in each check, without a delay between urls",
+        "Leasehold requests every url in each check, without a delay between them",
     ),
 ];
 
@@ -214,7 +218,11 @@ const URL: &[Row] = &[
     ),
     ("regex_min_offset", Supported, "a match must begin at this byte or later"),
     ("regex_max_offset", Supported, "a match must begin at this byte or earlier"),
-    ("tls_compliant", NotApplicable, "how the connection is closed does not affect the result"),
+    (
+        "tls_compliant",
+        NotApplicable,
+        "the result of a check does not depend on how its connection is closed",
+    ),
     ("regex_stack", NotApplicable, "it applies only to PCRE2, which Leasehold does not use"),
 ];
 
@@ -272,6 +280,6 @@ const BFD: &[Row] = &[
     (
         "min_rx min_tx idle_tx multiplier passive ttl hoplimit max_hops multihop",
         NotApplicable,
-        "set it in BIRD or FRR, which runs the session",
+        "BIRD or FRR runs the BFD session, so configure this there",
     ),
 ];

@@ -74,7 +74,7 @@ const INSTANCE: &[Row] = &[
     (
         "down_timer_adverts",
         NotApplicable,
-        "a holder is replaced when its lease expires, not after missed adverts",
+        "Leasehold moves a VIP when the lease expires, and does not count missed adverts",
     ),
     (
         "mcast_src_ip unicast_src_ip",
@@ -112,12 +112,13 @@ const INSTANCE: &[Row] = &[
     (
         "auth_hmac",
         NotYet,
-        "adverts are not signed; the lease, not the advert, decides who holds the VIP",
+        "Leasehold does not sign adverts, because they do not decide which director holds the VIP",
     ),
     (
         "skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert owner_ignore_adverts",
         NotApplicable,
-        "adverts are only informational; the lease decides who holds the VIP",
+        "in Leasehold, the lease decides which director holds the VIP; adverts only announce the \
+         holder",
     ),
     (
         "strict_mode",
@@ -141,7 +142,11 @@ const INSTANCE: &[Row] = &[
         Supported,
         "up to 1000; the default comes from global_defs",
     ),
-    ("garp_extra_if vmac_garp_intvl", NotYet, "announcements are sent only on the VIP's interface"),
+    (
+        "garp_extra_if vmac_garp_intvl",
+        NotYet,
+        "Leasehold announces a VIP only on the VIP's interface",
+    ),
     (
         "timer_expired_backup thread_timer_expired",
         NotApplicable,
@@ -157,7 +162,11 @@ const INSTANCE: &[Row] = &[
     ("notify_priority_changes", Supported, "also sends notifications when the priority changes"),
     ("smtp_alert", Supported, "the default comes from global_defs"),
     ("lvs_sync_daemon_interface", NotYet, "write lvs_sync_daemon in global_defs"),
-    ("linkbeat_use_polling", NotApplicable, "the kernel reports every link change"),
+    (
+        "linkbeat_use_polling",
+        NotApplicable,
+        "Leasehold does not poll links, because the kernel reports every change",
+    ),
     ("kernel_rx_buf_size", NotApplicable, "buffers are sized by the kernel"),
     ("debug", NotApplicable, "keepalived ignores it too"),
 ];
@@ -174,8 +183,12 @@ const INSTANCE_TRACKING: &[Row] = &[
         "NAME [weight -254 to 254 [reverse]]; the weight defaults to the one in the definition",
     ),
     ("track_bfd", Supported, "becomes a tracked script that queries BIRD or FRR"),
-    ("dont_track_primary", Supported, "it is not a fault if the instance's own interface is down"),
-    ("track_src_ip", NotYet, "the source address of adverts is not tracked"),
+    (
+        "dont_track_primary",
+        Supported,
+        "the instance does not enter the FAULT state when its own interface is down",
+    ),
+    ("track_src_ip", NotYet, "Leasehold does not track the source address of adverts"),
 ];
 
 const AUTHENTICATION: &[Row] = &[
@@ -186,32 +199,33 @@ const AUTHENTICATION: &[Row] = &[
 const AUTH_HMAC: &[Row] = &[(
     "key active_key time_window anti_replay mode",
     NotYet,
-    "adverts are not signed; the lease, not the advert, decides who holds the VIP",
+    "Leasehold does not sign adverts, because they do not decide which director holds the VIP",
 )];
 
 const VIRTUAL_ADDRESS: &[Row] = &[
     ("brd dev label scope", Supported, "as in `ip address add`"),
     ("use_vmac", NotYet, "the VIP has the MAC address of the holder's interface"),
-    ("peer", NotYet, "no point-to-point address is set up"),
+    ("peer", NotYet, "Leasehold adds the VIP without a peer address"),
     (
         "home -nodad mngtmpaddr noprefixroute autojoin",
         NotYet,
-        "the flag is not set; IPv6 VIPs are always added without duplicate address detection",
+        "Leasehold ignores this flag, and always adds IPv6 VIPs without duplicate address \
+         detection",
     ),
-    ("preferred_lft", NotYet, "address lifetimes are derived from the lease"),
+    ("preferred_lft", NotYet, "Leasehold derives the lifetime of an address from the lease"),
     ("no_track track_group", NotYet, "the VIP's interface is always tracked"),
 ];
 
 const VIRTUAL_ROUTE: &[Row] = &[
     (
-        "to inet inet6 via gw dev oif src table metric priority preference scope type mtu onlink unicast blackhole \
-         unreachable prohibit",
+        "to inet inet6 via gw dev oif src table metric priority preference scope type mtu onlink \
+             unicast blackhole unreachable prohibit",
         Supported,
         "as in `ip route`; a table is a number or one of the names `main`, `local` and `default`",
     ),
     (
-        "or from as nexthop nhid encap vrf tos dsfield local broadcast multicast throw nat anycast xresolve \
-         prefix",
+        "or from as nexthop nhid encap vrf tos dsfield local broadcast multicast throw nat \
+             anycast xresolve prefix",
         NotYet,
         "the whole route is ignored",
     ),

@@ -115,7 +115,8 @@ impl Lower<'_> {
             self.report.warn(
                 at,
                 message,
-                "remove the bfd_instance; its track_bfd lines are ignored too",
+                "remove the bfd_instance and the track_bfd lines that name it; Leasehold ignores \
+                 them",
             );
             return None;
         }

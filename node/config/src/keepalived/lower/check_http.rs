@@ -181,7 +181,8 @@ impl Lower<'_> {
             return None;
         };
         if pcre::is_possessive(&regex.value) {
-            let message = "a possessive quantifier is treated as an ordinary greedy quantifier";
+            let message =
+                "Leasehold treats a possessive quantifier, such as ++, as an ordinary greedy one";
             let hint = "check the pattern; it may match more text in Leasehold than in keepalived";
             self.report.warn(regex.at, message, hint);
         }

@@ -49,8 +49,8 @@ impl Lower<'_> {
             let connect = lines.connection.connect(target);
             hosts.insert(0, SmtpHost { connect, source: lines.connection.source.clone() });
         } else if let Some(timeout) = lines.times.connect_timeout_ms.filter(|_| !hosts.is_empty()) {
-            let message = "Leasehold checks only the host blocks; keepalived would also check \
-                           the real server, because connect_timeout is set here";
+            let message = "Leasehold checks only the host blocks; with connect_timeout here, \
+                 keepalived would also check the real server";
             self.report.warn(
                 timeout.at,
                 message,

@@ -264,8 +264,8 @@ impl Lower<'_> {
             Some(VrrpVersion::V3) => {}
             None => self.report.warn(
                 every.at,
-                "a fractional advert_int selects VRRPv3; keepalived would use VRRPv2 and round \
-                 the interval",
+                "advert_int has a fraction, so Leasehold uses VRRPv3; keepalived would use \
+                 VRRPv2 and round the interval",
                 "write whole seconds to stay with VRRPv2",
             ),
         }
@@ -310,7 +310,7 @@ impl Lower<'_> {
                 self.report.warn(
                     option.at,
                     message,
-                    "remove it; the cluster verifies its members itself",
+                    "remove the option; Leasehold authenticates its members without adverts",
                 );
             }
             router.peers.push(At { value: peer, at: line.keyword.at });

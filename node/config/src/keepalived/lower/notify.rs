@@ -33,8 +33,8 @@ impl Lower<'_> {
             "notify_fault" => notify.notify_fault = self.notify_script(line),
             "notify_stop" => notify.notify_stop = self.notify_script(line),
             "notify_deleted" if line.arguments.is_empty() => {
-                let message =
-                    "notify_deleted without a script is ignored: a removal is reported as FAULT";
+                let message = "notify_deleted without a script is ignored: Leasehold reports a \
+                     removed instance as FAULT";
                 self.report.warn(
                     line.keyword.at,
                     message,
@@ -133,7 +133,8 @@ impl Lower<'_> {
             if path.is_some() && path == all {
                 (*path, *script) = (None, None);
                 let message = format!("{name} has the same path as notify_fifo, and is ignored");
-                let hint = "remove it; notify_fifo gets all changes, and keepalived ignores it too";
+                let hint =
+                    "remove this line, which keepalived ignores too; notify_fifo gets all changes";
                 self.report.warn(place(name), message, hint);
             }
         }
@@ -141,7 +142,8 @@ impl Lower<'_> {
             *lvs_script = None;
             let message = "lvs_notify_fifo_script is ignored: vrrp_notify_fifo_script already \
                            reads the same FIFO";
-            let hint = "remove one script; two readers of a FIFO would each get only some lines";
+            let hint = "remove one script; if two scripts read one FIFO, each gets only some of \
+                 the lines";
             self.report.warn(place("lvs_notify_fifo_script"), message, hint);
         }
     }
@@ -168,7 +170,9 @@ impl Lower<'_> {
         }
         let local = Some(format!("{text}@localhost")).filter(|local| mail::is_address(local));
         let message = match &local {
-            Some(local) => format!("{text} has no domain: {local} is used"),
+            Some(local) => {
+                format!("the mail address {text} has no domain, so Leasehold uses {local}")
+            }
             None => format!("{text:?} is not a valid mail address, and is ignored"),
         };
         self.report.warn(word.at, message, "write a complete address, such as ops@example.org");

@@ -46,7 +46,8 @@ impl Lower<'_> {
         {
             self.no_block(line);
             let message = format!(
-                "Leasehold runs the script as user {}; keepalived would ignore this word",
+                "Leasehold runs the script as user {}; keepalived would ignore a user name after \
+                 the command",
                 user.text
             );
             let hint = "put the user in a `user` line, and arguments inside the quotes";
@@ -71,8 +72,8 @@ impl Lower<'_> {
             }
             Some(extra) => {
                 let message = format!(
-                    "Leasehold passes these arguments to {command}; keepalived would pass them \
-                     only if the whole command line were in quotes"
+                    "Leasehold passes these arguments to {command}; keepalived passes arguments \
+                     only if they are inside the quotes with the command"
                 );
                 self.report.warn(extra.at, message, QUOTES);
                 command =

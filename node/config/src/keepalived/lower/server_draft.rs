@@ -155,7 +155,7 @@ impl Lower<'_> {
         if hysteresis.value >= value.quorum {
             value.hysteresis = value.quorum - 1;
             let message = format!(
-                "hysteresis {} is not below the quorum: {} is used, as in keepalived",
+                "hysteresis {} is not below the quorum: hysteresis {} is used, as in keepalived",
                 hysteresis.value, value.hysteresis
             );
             self.report.warn(hysteresis.at, message, "set hysteresis below the quorum");
@@ -193,10 +193,10 @@ impl Lower<'_> {
             ),
             _ => (
                 format!(
-                    "port {own} differs from the virtual server's port: {service} is used, as in \
-                     keepalived"
+                    "port {own} differs from the virtual server's port: port {service} is used, \
+                     as in keepalived"
                 ),
-                "only NAT can change the port; health checks still use the port as written",
+                "only NAT can change the port; health checks still use the real server's port",
             ),
         };
         self.report.warn(at, message, hint);

@@ -72,8 +72,8 @@ impl Lower<'_> {
                     "Leasehold applies the tracking weights of the members of {name}, but \
                      keepalived ignores them"
                 );
-                let hint = "add sync_group_tracking_weight to confirm the weights, or use weight \
-                            0 so that a failure causes the FAULT state";
+                let hint = "to keep the weights, add sync_group_tracking_weight; to enter the \
+                     FAULT state on a failure, use weight 0";
                 self.report.warn(*at, message, hint);
             }
         }

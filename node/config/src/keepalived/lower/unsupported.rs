@@ -40,7 +40,11 @@ impl Lower<'_> {
         for (name, places) in groups {
             if self.report.diagnostics.is_full_of_warnings() {
                 // The report is full: one more warning marks it as truncated.
-                return self.report.warn(places[0], "further keywords have no effect", "");
+                return self.report.warn(
+                    places[0],
+                    "more keywords are ignored, but are not listed",
+                    "",
+                );
             }
             let (message, hint) = match keywords::find(block, name) {
                 Some(known) if known.status == Status::Supported => continue,

@@ -44,7 +44,8 @@ pub(super) fn without_own_addresses(
     report.warn(
         at,
         message,
-        "use bind_if, or fwmark with a routing rule; these can be the same on every node",
+        "instead of bindto, use bind_if, or fwmark with a routing rule; their values can be the \
+         same on every node",
     );
     values
 }

@@ -16,7 +16,7 @@ impl Merge<'_> {
         let Some(node) = member.node else {
             if priority == 255 {
                 let message = "priority 255 is allowed for only one director, but this file \
-                               applies to all directors: 254 is used";
+                     applies to all directors, so Leasehold uses 254";
                 self.report.warn(
                     at,
                     message,
@@ -80,9 +80,11 @@ impl Merge<'_> {
             let (first, name) = (self.report.place(top.preemption_at()), &top.name);
             self.report.warn(
                 other.preemption_at(),
-                format!("{name} has different preemption settings at {first}, and those are used"),
-                "the settings of the node with the highest priority apply, because that node \
-                 would preempt",
+                format!(
+                    "{name} has different preemption settings at {first}; Leasehold uses those \
+                     and ignores these"
+                ),
+                "Leasehold takes the preemption settings from the node with the highest priority",
             );
         }
     }
@@ -96,8 +98,8 @@ impl Merge<'_> {
                 && let Some(source) = &router.source
             {
                 let message = format!(
-                    "the source address {} is ignored: it belongs to one node, but this file \
-                     applies to all",
+                    "the source address {} is ignored: it belongs to one node, but this file is \
+                     imported for all nodes",
                     source.value
                 );
                 let hint = "to keep it, import one file per node: leasehold import NODE=FILE ...";

@@ -62,7 +62,8 @@ impl Merge<'_> {
                 None => self.report.warn(
                     id.at,
                     format!(
-                        "router_id {} is ignored: it names one node, but this file applies to all",
+                        "router_id {} is ignored: it names one node, but this file is imported \
+                         for all nodes",
                         id.value
                     ),
                     "to keep it, import one file per node: leasehold import NODE=FILE ...",

@@ -77,7 +77,7 @@ impl Merge<'_> {
                 self.report.error(
                     member.router.at,
                     format!(
-                        "the same instance has two names, {} here and {} at {first}: both have \
+                        "the same instance has two names: {} here and {} at {first} both have \
                          virtual_router_id {}",
                         member.router.name, twin.router.name, vrid.value
                     ),

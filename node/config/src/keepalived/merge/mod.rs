@@ -167,7 +167,8 @@ impl Merge<'_> {
     fn warn_first_is_used(&mut self, what: &str, first: Pos, other: Pos) {
         let place = self.report.place(first);
         let message = format!(
-            "{what} differs from the value in {}, which is used for every director",
+            "{what} differs from the value in {}; Leasehold uses that file's value for every \
+             director",
             place.file
         );
         self.report.warn(

@@ -49,21 +49,21 @@ impl Merge<'_> {
             // Writing the user into the configuration would disable scripts on a director without
             // that user.
             let message = format!(
-                "script_user is not set: scripts run as {DEFAULT_USER}, or as nobody if that user \
-                 does not exist"
+                "script_user is not set: Leasehold runs scripts as the user {DEFAULT_USER} if it \
+                 exists, and otherwise as the user nobody"
             );
             self.report.warn(
                 at,
                 message,
-                "keepalived would not run the scripts if that user does not exist",
+                "without the user keepalived_script, keepalived would not run the scripts at all",
             );
             return None;
         }
         let (user, hint) = if machine.has_user(DEFAULT_USER) {
             (
                 DEFAULT_USER,
-                "create that user on every director; a director without the user does not run \
-                 the scripts",
+                "create that user on every director; where the user is missing, the scripts do \
+                 not run",
             )
         } else {
             (

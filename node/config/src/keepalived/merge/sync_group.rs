@@ -52,8 +52,8 @@ pub(super) fn keep_own_scripts(files: &mut Files<'_>, report: &mut Report) {
                 continue;
             };
             let message = format!(
-                "{key} of sync group {name} differs between the files: it is moved to the \
-                 instance {member}, where each director keeps its own script"
+                "{key} of sync group {name} differs between the files; Leasehold moves the \
+                 setting to instance {member}, so that each director keeps its own script"
             );
             report.warn(other.places.find(key).unwrap_or(other.at), message, "");
             for (&(file, group), router) in copies.iter().zip(indices) {

@@ -56,7 +56,7 @@ impl Merge<'_> {
                 let service = &first.value.service;
                 let message = format!("virtual_server {service} is not in the file of {node}");
                 let hint = format!(
-                    "{node} will still serve this virtual server while {node} holds the VIP"
+                    "{node} will serve this virtual server anyway whenever it holds the VIP"
                 );
                 self.report.warn(first.at, message, &hint);
             }
@@ -106,8 +106,8 @@ impl Merge<'_> {
         let Some(name) = taken.map(str::to_owned) else { return };
         let service = &server.service;
         let message = format!(
-            "the instance of {service} is unclear, so {name} is chosen: its holder will serve \
-             this virtual server"
+            "the instance of {service} is unclear, so Leasehold chooses {name}: the holder of \
+             {name} will serve this virtual server"
         );
         server.instance = Some(name);
         let hint = "to choose another instance, set instance = \"NAME\" in the TOML document";

@@ -216,7 +216,7 @@ impl Expander<'_> {
     fn work(&mut self, at: Pos, characters: usize) -> bool {
         self.work = self.work.saturating_add(characters);
         if self.work > MAX_WORK {
-            self.stop(at, "the configuration is too long, or expands without end");
+            self.stop(at, "the configuration is too long, or its expansion never ends");
         }
         !self.full
     }
@@ -287,8 +287,7 @@ impl Expander<'_> {
             return None;
         };
         if !self.nodes.contains(wanted) {
-            let counts =
-                if negative { "applies to all of them" } else { "applies to none of them" };
+            let counts = if negative { "applies to every node" } else { "applies to no node" };
             let nodes: Vec<&str> = self.nodes.iter().copied().collect();
             self.report.warn(
                 line[0].at,

@@ -85,7 +85,7 @@ pub(super) fn files(
                     report.warn(
                         at,
                         message,
-                        "check the path; keepalived would silently ignore a path without a match",
+                        "check the path; keepalived would ignore this line without a warning",
                     );
                 } else {
                     report.error(at, message, "correct the path, or remove the line");

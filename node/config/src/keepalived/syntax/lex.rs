@@ -94,8 +94,7 @@ fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Cha
             '#' | '!' if escaped && !quoted => {
                 kept.pop();
                 let message = format!(
-                    "`\\{}` is read as `{}`, but keepalived 2.2 treats it as the start of a \
-                     comment",
+                    "Leasehold reads `\\{}` as `{}`, but for keepalived 2.2 it starts a comment",
                     ch.c, ch.c
                 );
                 report.warn(
@@ -222,8 +221,8 @@ fn word(chars: &[Char], single_quotes: bool, report: &mut Report) -> (Word, usiz
     let escaped = escaped.then(|| written.iter().map(|ch| ch.c).collect());
     let quoted = chars[0].c == '"' || (single_quotes && chars[0].c == '\'');
     if !quoted && chars[0].c == '\'' {
-        let message = "a single quote has no special meaning here: Leasehold and keepalived both read it \
-             as a part of the word";
+        let message = "a single quote has no special meaning here: Leasehold and keepalived both \
+             read it as a part of the word";
         report.warn(at, message, "to quote the value, write \" instead");
     }
     (Word { text, at, escaped, quoted }, index)
@@ -293,7 +292,7 @@ mod tests {
         assert_eq!(words(r"a\#b").0, ["a#b"]);
         assert_eq!(
             words(r"a\#b").1,
-            [r"`\#` is read as `#`, but keepalived 2.2 treats it as the start of a comment"]
+            [r"Leasehold reads `\#` as `#`, but for keepalived 2.2 it starts a comment"]
         );
         assert_eq!(words("a\0b").1, ["the file contains a NUL byte"]);
         assert_eq!(words("gr\u{fffd}\u{fffd}n").1, ["the text is not valid UTF-8"]);

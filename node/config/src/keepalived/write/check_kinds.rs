@@ -72,7 +72,8 @@ impl Writer<'_> {
         if timeout != every {
             let whole = timeout.div_ceil(1000).min(MAX_SECONDS);
             if whole * 1000 != timeout {
-                let why = format!("keepalived supports only whole seconds, so {whole} is written");
+                let why =
+                    format!("keepalived supports only whole seconds, so the export uses {whole}");
                 self.leave_out("timeout_ms", why);
             }
             self.line(&format!("misc_timeout {whole}"));

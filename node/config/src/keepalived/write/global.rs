@@ -70,8 +70,8 @@ impl Writer<'_> {
             }
         }
         if drain_timeout_ms.is_some() {
-            let why = "keepalived does not drain a removed real server; kernel settings decide \
-                       whether its connections are dropped at once or kept";
+            let why = "keepalived does not drain a removed real server; the kernel's settings \
+                 decide whether the server's connections survive";
             self.leave_out("drain_timeout_ms", why);
         }
     }
@@ -116,7 +116,8 @@ impl Writer<'_> {
         let mut script_user = script_user.as_deref();
         if script_user.is_none() && self.needs_user {
             let why = "the export sets script_user to `nobody`, so that keepalived does not run \
-                 scripts as root; use the user keepalived_script instead if it exists";
+                 scripts as root; if the user keepalived_script exists, change script_user to \
+                 that user";
             self.leave_out("script_user", why);
             script_user = Some("nobody");
         }

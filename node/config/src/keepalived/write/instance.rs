@@ -50,7 +50,10 @@ impl Writer<'_> {
         let own = |written: &str| own(instance, self.director, written);
         self.tracking(&instance.tracking, own);
         if instance.shared {
-            self.leave_out("shared", "keepalived gives a VIP to one director at a time");
+            self.leave_out(
+                "shared",
+                "keepalived can't share a VIP: only one director holds it at a time",
+            );
         }
         if !instance.track_gateway.is_empty() {
             self.leave_out(
@@ -76,8 +79,10 @@ impl Writer<'_> {
     fn priority(&mut self, instance: &Instance) {
         let priority = match instance.priority_of(self.director) {
             0 => {
-                let (director, why) =
-                    (self.director, "keepalived has no spare directors, so priority 1 is written");
+                let (director, why) = (
+                    self.director,
+                    "keepalived has no spare directors, so the export uses priority 1",
+                );
                 self.at_named("director", director, |writer| writer.leave_out("priority", why));
                 SPARE
             }
@@ -148,7 +153,8 @@ impl Writer<'_> {
             ForeignMaster::Yield => {
                 self.leave_out(
                     "foreign_master",
-                    "keepalived has no such setting, and always yields",
+                    "keepalived has no such setting; it always yields to a master with a higher \
+                     priority",
                 );
             }
         }
@@ -167,8 +173,8 @@ impl Writer<'_> {
         }
         if let Some(source) = source.filter(|source| !all.contains(source)) {
             let why = format!(
-                "the list lacks this director's src_ip {source}, so Leasehold sends no adverts \
-                 to this director"
+                "this director's src_ip {source} is not in the list, so the other directors send \
+                 it no adverts"
             );
             self.leave_out("unicast_peer", why);
         }

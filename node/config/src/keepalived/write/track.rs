@@ -210,8 +210,8 @@ impl Writer<'_> {
         }
         if setting.weight.is_none() && kind != Tracked::Interface {
             let why = format!(
-                "keepalived accepts reverse only together with a weight, so weight {otherwise} is \
-                 written"
+                "keepalived accepts reverse only together with a weight, so the export uses \
+                 weight {otherwise}"
             );
             self.leave_out(name, why);
         }

@@ -57,7 +57,7 @@ impl Writer<'_> {
             Service::Fwmark(_) if server.ha_suspend => {
                 self.leave_out(
                     "ha_suspend",
-                    "keepalived supports it only for addresses, not for firewall marks",
+                    "keepalived does not support this setting with a firewall mark",
                 );
             }
             Service::Fwmark(_) | Service::Address(_) | Service::Group(_) => {
@@ -76,7 +76,8 @@ impl Writer<'_> {
         if server.damping.is_some() {
             self.leave_out(
                 "damping",
-                "keepalived has no damping, and uses a real server again as soon as it is up",
+                "keepalived has no such delay: it uses a real server again as soon as its checks \
+                 pass",
             );
         }
         self.sorry_server(server);
