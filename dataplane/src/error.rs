@@ -15,6 +15,11 @@ pub enum DataplaneError {
     #[error("cannot open a socket to the kernel: {0}; run as root with CAP_NET_ADMIN")]
     Netlink(#[source] io::Error),
 
+    #[error(
+        "cannot open a socket for ARP or neighbour discovery: {0}; run as root with CAP_NET_RAW"
+    )]
+    PacketSocket(#[source] io::Error),
+
     #[error("there is no interface {name}; create it, or configure another interface for the VIP")]
     NoInterface { name: String },
 

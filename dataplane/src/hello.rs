@@ -59,7 +59,7 @@ impl HelloSocket {
     /// # Errors
     /// If the packet socket cannot be opened.
     pub fn open() -> Result<Self, DataplaneError> {
-        let socket = open(libc::ETH_P_ARP, HELLOS).map_err(DataplaneError::Netlink)?;
+        let socket = open(libc::ETH_P_ARP, HELLOS).map_err(DataplaneError::PacketSocket)?;
         Ok(Self { socket, reply_sockets: [None, None], link_addresses: BTreeMap::new() })
     }
 
@@ -94,7 +94,7 @@ impl HelloSocket {
             IpAddr::V6(_) => (&mut self.reply_sockets[1], libc::ETH_P_IPV6, ADVERTISEMENTS),
         };
         if answers.is_none() {
-            *answers = Some(open(protocol, filter).map_err(DataplaneError::Netlink)?);
+            *answers = Some(open(protocol, filter).map_err(DataplaneError::PacketSocket)?);
         }
         self.send(interface, link, |mac| match target {
             IpAddr::V4(target) => Arp::request(Ipv4Addr::UNSPECIFIED, mac, target).frame(),
