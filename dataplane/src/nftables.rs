@@ -20,7 +20,8 @@ const TABLE: &str = "leasehold";
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
     #[error(
-        "this kernel has no IPVS, and the program nft is missing; run `apt-get install nftables`"
+        "load balancing uses nftables here, but the program nft is missing; run `apt-get install \
+         nftables`"
     )]
     Missing,
     #[error("cannot run nft: {0}")]
