@@ -83,7 +83,10 @@ impl Check {
                 if !(1000..=MAX_ADVERT_INT_V2_MS).contains(&every) {
                     self.error(
                         format!("{given} is out of range for VRRPv2"),
-                        "expected 1000 to 255000, in whole seconds",
+                        self.by_syntax(
+                            "expected a multiple of 1000, from 1000 to 255000",
+                            "expected 1 to 255 seconds",
+                        ),
                     );
                 }
             }
