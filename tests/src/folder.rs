@@ -59,7 +59,7 @@ impl Deref for Folder {
 
 /// Waits for the next line.
 pub fn next(receiver: &Receiver<String>) -> String {
-    receiver.recv_timeout(SOON).expect("nothing was told")
+    receiver.recv_timeout(SOON).expect("no line arrived")
 }
 
 fn make_pipe(path: PathBuf, mode: &str) -> (PathBuf, Receiver<String>) {

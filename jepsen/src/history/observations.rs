@@ -74,7 +74,7 @@ impl Observations {
             }
         }
         for report in &self.reports {
-            push(&mut out, &Line::Told(report.clone()));
+            push(&mut out, &Line::Report(report.clone()));
         }
         out
     }
@@ -128,7 +128,7 @@ impl Observations {
                 });
                 self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
-            Line::Told(report) => self.reports.push(report),
+            Line::Report(report) => self.reports.push(report),
         }
     }
 
@@ -191,7 +191,8 @@ enum Line {
         carried: Carried,
         times_ns: Vec<[Nanos; 2]>,
     },
-    Told(LeaseReport),
+    #[serde(rename = "told")]
+    Report(LeaseReport),
 }
 
 #[derive(Serialize, Deserialize)]

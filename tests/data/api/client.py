@@ -96,9 +96,9 @@ def standard(channel):
         "grpc.reflection.v1.ServerReflection",
         CONTROL,
     ], names
-    told = described(channel, CONTROL).FindServiceByName(CONTROL)
+    reflected = described(channel, CONTROL).FindServiceByName(CONTROL)
     ours = control_pb2.DESCRIPTOR.services_by_name["Control"]
-    assert [one.name for one in told.methods] == [one.name for one in ours.methods]
+    assert [one.name for one in reflected.methods] == [one.name for one in ours.methods]
     health = Health(channel)
     health.wait(CONTROL, "SERVING")
     assert health.check("") == "SERVING"

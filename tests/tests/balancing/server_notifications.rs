@@ -26,7 +26,7 @@ fn script(folder: &Folder, sink: &Path) -> String {
          $LEASEHOLD_STATE $LEASEHOLD_NODE $LEASEHOLD_EPOCH $(id -un) $LEASEHOLD_CAUSE\" > {}\n",
         sink.display()
     );
-    folder.program("told", &text).display().to_string()
+    folder.program("notify", &text).display().to_string()
 }
 
 /// Receives `number` lines. If some are missing, panics with the lines that did arrive.
@@ -34,7 +34,7 @@ fn several(receiver: &Receiver<String>, number: usize) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     while all.len() < number {
         let line = receiver.recv_timeout(SOON);
-        all.push(line.unwrap_or_else(|_| panic!("no more was told than {all:#?}")));
+        all.push(line.unwrap_or_else(|_| panic!("only these lines arrived: {all:#?}")));
     }
     all
 }

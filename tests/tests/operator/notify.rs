@@ -16,7 +16,7 @@ fn every_change_is_notified_with_its_epoch_and_a_hung_script_delays_no_lease() -
     let (sink, scripts) = folder.pipe("sink");
     let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
     let program = folder.program(
-        "told",
+        "notify",
         &format!(
             "#!/bin/sh\necho \"$LEASEHOLD_NODE $* $LEASEHOLD_EPOCH $LEASEHOLD_VIPS\" > {}\n",
             sink.display()
@@ -79,7 +79,7 @@ fn a_stop_is_notified_after_the_lease_is_released() -> Result<()> {
         "#!/bin/sh\necho \"$3 $(ip addr show | grep -c 192.168.1.100)\" > {}\n",
         sink.display()
     );
-    let program = folder.program("told", &text);
+    let program = folder.program("notify", &text);
     let vip = "192.168.1.100".parse().expect("an address");
     cluster.apply(
         "toml",

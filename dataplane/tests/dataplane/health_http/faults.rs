@@ -124,7 +124,7 @@ fn an_error_status_fails_without_waiting_for_the_body() {
     let address = serve(|mut stream| {
         request(&mut stream);
         stream.write_all(b"HTTP/1.1 500 No\r\nContent-Length: 9\r\n\r\n").expect("a reader");
-        assert!(closes_within(&mut stream, super::PATIENT), "it was told enough");
+        assert!(closes_within(&mut stream, super::PATIENT), "the status line is enough");
     });
     assert!(matches!(fault(ask(with_body(), address)), HttpFault::Status(500)));
 }

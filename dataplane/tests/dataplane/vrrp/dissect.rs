@@ -29,7 +29,7 @@ fn write_pcap(path: &Path, frames: &[Vec<u8>]) {
         bytes.extend([second, 0, length, length].iter().flat_map(|word| word.to_be_bytes()));
         bytes.extend(frame);
     }
-    fs::write(path, bytes).expect("room for a capture");
+    fs::write(path, bytes).expect("disk space for a capture");
 }
 
 /// Sends each kind of advert through real sockets, and returns the captured frames.

@@ -416,10 +416,10 @@ mod tests {
     #[test]
     fn a_power_cut_loses_only_unsynced_data() {
         let (mut image, file) = with_file();
-        image.write(file, 0, b"synced").expect("room");
+        image.write(file, 0, b"synced").expect("disk space");
         image.sync(file).expect("the file");
-        image.write(file, 3, b"not this").expect("room");
-        image.set_length(file, 40).expect("room");
+        image.write(file, 3, b"not this").expect("disk space");
+        image.set_length(file, 40).expect("disk space");
         assert_eq!((seen(&image, file).len(), image.pending()), (40, 8));
         image.cut(Unsynced::Lost);
         assert_eq!(seen(&image, file), b"synced");
@@ -429,10 +429,10 @@ mod tests {
     #[test]
     fn a_name_is_kept_once_its_directory_was_synced() {
         let (mut image, file) = with_file();
-        image.write(file, 0, b"old").expect("room");
+        image.write(file, 0, b"old").expect("disk space");
         image.sync(file).expect("the file");
         let new = image.make(ROOT, name("log.new"), FILE, (0, 0)).expect("a new name");
-        image.write(new, 0, b"new").expect("room");
+        image.write(new, 0, b"new").expect("disk space");
         image.sync(new).expect("the file");
         image.rename((ROOT, name("log.new")), (ROOT, name("log"))).expect("a rename");
         let mut synced = image.clone();
@@ -451,9 +451,9 @@ mod tests {
         let mut ends = BTreeSet::new();
         for seed in 0..200 {
             let (mut image, file) = with_file();
-            image.write(file, 0, &[1; 4096]).expect("room");
+            image.write(file, 0, &[1; 4096]).expect("disk space");
             image.sync(file).expect("the file");
-            image.write(file, 1024, &[2; 2048]).expect("room");
+            image.write(file, 1024, &[2; 2048]).expect("disk space");
             image.cut(Unsynced::Torn(seed));
             let left = seen(&image, file);
             let end = left[1024..].iter().position(|byte| *byte == 1).expect("what was synced");
@@ -467,9 +467,9 @@ mod tests {
     #[test]
     fn data_dropped_by_a_failed_sync_stays_visible_but_never_becomes_durable() {
         let (mut image, file) = with_file();
-        image.write(file, 0, b"a").expect("room");
+        image.write(file, 0, b"a").expect("disk space");
         image.drop_pending(file).expect("the file");
-        image.write(file, 1, b"b").expect("room");
+        image.write(file, 1, b"b").expect("disk space");
         image.sync(file).expect("the file");
         assert_eq!(seen(&image, file), b"ab");
         image.cut(Unsynced::Lost);
@@ -480,9 +480,9 @@ mod tests {
     fn a_full_disk_rejects_writes_and_an_unlinked_file_frees_its_space_on_close() {
         let mut image = Image::new(100);
         let file = image.make(ROOT, name("a"), FILE, (0, 0)).expect("a new name");
-        image.write(file, 0, &[0; 100]).expect("room");
+        image.write(file, 0, &[0; 100]).expect("disk space");
         assert_eq!(image.write(file, 100, b"x"), Err(Errno::ENOSPC));
-        image.write(file, 0, b"x").expect("no more room is needed");
+        image.write(file, 0, b"x").expect("no more space is needed");
         image.open(file).expect("the file");
         image.remove(ROOT, name("a"), false).expect("it is there");
         assert_eq!(image.used(), 100);

@@ -21,7 +21,7 @@ fn disk() -> (PathBuf, Disk) {
 
 fn written(path: &Path, text: &[u8]) -> File {
     let mut file = File::create(path).expect("a new file");
-    file.write_all(text).expect("room");
+    file.write_all(text).expect("disk space");
     file
 }
 
@@ -38,7 +38,7 @@ fn a_power_cut_loses_only_unsynced_data_and_names() {
     let mut file = written(&path, b"synced");
     file.sync_data().expect("a sync");
     File::open(&at).expect("the root").sync_all().expect("a sync of the names");
-    file.write_all(b", and not").expect("room");
+    file.write_all(b", and not").expect("disk space");
     drop(written(&at.join("unnamed"), b"x"));
     assert_eq!(fs::read(&path).expect("the file"), b"synced, and not");
     drop(file);
@@ -83,7 +83,7 @@ fn a_blocked_sync_does_not_block_reads_and_fails_on_a_power_cut() {
     let (sender, receiver) = sync_channel(1);
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            file.write_all(b" at stake").expect("room");
+            file.write_all(b" at stake").expect("disk space");
             sender.send(file.sync_all()).expect("somebody waits");
         });
         disk.catch_a_sync().expect("a sync");
@@ -110,11 +110,11 @@ fn sockets_locks_and_directories_work_and_a_full_disk_returns_enospc() {
     lock.try_lock().expect("nobody has it");
     assert!(File::open(inside.join("lock")).expect("the file").try_lock().is_err());
     disk.fill().expect("a layer");
-    let mut file = File::create(inside.join("more")).expect("a name needs no room");
-    let error = file.write_all(b"x").expect_err("no room");
+    let mut file = File::create(inside.join("more")).expect("a name needs no disk space");
+    let error = file.write_all(b"x").expect_err("a full disk");
     assert_eq!(error.raw_os_error(), Some(nix::libc::ENOSPC));
     disk.free().expect("a layer");
-    file.write_all(b"x").expect("room");
+    file.write_all(b"x").expect("disk space");
     drop((listener, client, server, lock, file));
     fs::remove_dir_all(&inside).expect("all of it goes");
     unmount_and_remove(&at, disk);

@@ -93,14 +93,14 @@ fn a_disk_is_full_until_it_is_freed_and_stalls_until_it_thaws() -> Result<()> {
     let disk = Disk::make(Make::Ext4, directory.clone(), 16)?;
     let file = directory.join("file");
     let write = || std::fs::write(&file, vec![1_u8; 8192]);
-    write().expect("there is room");
+    write().expect("there is disk space");
     disk.fill()?;
     std::fs::remove_file(&file).expect("it was written");
-    std::fs::write(directory.join("last"), vec![1_u8; 8192]).expect("the room that it had");
+    std::fs::write(directory.join("last"), vec![1_u8; 8192]).expect("the space that the file had");
     let full = write().and_then(|()| std::fs::write(directory.join("more"), vec![1_u8; 65_536]));
     assert_eq!(full.expect_err("it is full").kind(), std::io::ErrorKind::StorageFull);
     disk.free()?;
-    write().expect("there is room again");
+    write().expect("there is disk space again");
     disk.stall()?;
     assert!(disk.is_stalled());
     let (sender, done) = std::sync::mpsc::sync_channel(1);

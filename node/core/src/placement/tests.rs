@@ -87,7 +87,7 @@ fn hears(world: &mut World, node: u64, priority: u8) {
 fn all_directors_yield_to_a_foreign_master_that_one_reports() {
     let mut world = World::of(&[100, 90]);
     hears(&mut world, 2, 150);
-    assert_eq!(world.decisions(), grant(1, Cause::Created), "not where it is only told of");
+    assert_eq!(world.decisions(), grant(1, Cause::Created), "by default it is only reported");
     world.groups[0].instance.adverts.foreign_master = ForeignMaster::Yield;
     quiet(&mut world, 1);
     assert_eq!(world.decisions(), vec![]);

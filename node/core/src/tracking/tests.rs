@@ -452,8 +452,8 @@ fn invalid_file_content_is_a_remark_on_the_instance() {
     };
     assert_eq!(remark(Tracking::default()), None, "it does not follow the file");
     let files = single("load", Weight::default());
-    let told = remark(Tracking { files, ..Tracking::default() });
-    assert_eq!(told.as_deref(), Some("tracked file load: no number"));
+    let reported = remark(Tracking { files, ..Tracking::default() });
+    assert_eq!(reported.as_deref(), Some("tracked file load: no number"));
 }
 
 #[test]

@@ -213,7 +213,7 @@ fn omega_reports_down_when_serving_stops_and_up_when_it_resumes() {
     let lines: Vec<_> = events.iter().map(ToString::to_string).collect();
     assert_eq!(lines, [rs(2, "DOWN"), vs("DOWN")]);
     harness.world.up(0);
-    assert_eq!(harness.lines(), [""; 0], "nor is it told of while it is not served");
+    assert_eq!(harness.lines(), [""; 0], "no event while it is not served");
     let World { config, health, overrides, .. } = &harness.world;
     let facts = Facts { config, health, overrides, served: &harness.served };
     let server = &config.virtual_servers[0];

@@ -425,7 +425,7 @@ mod tests {
 
     fn only(listener: TcpListener) -> mpsc::Receiver<TcpListener> {
         let (more, listeners) = mpsc::channel(1);
-        more.try_send(listener).expect("room");
+        more.try_send(listener).expect("a free slot");
         listeners
     }
 

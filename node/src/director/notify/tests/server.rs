@@ -276,7 +276,7 @@ fn each_subject_has_its_own_key() {
     let key = |number: u16| change(number, false).notification("c1", "ds1", &Alerts::default()).key;
     assert_eq!(key(1), change(1, true).notification("c1", "ds1", &Alerts::default()).key);
     assert_ne!(key(1), key(2));
-    assert!(key(1) > Key::Group("z".to_owned()), "instances are told of first");
+    assert!(key(1) > Key::Group("z".to_owned()), "instances are notified first");
 }
 
 #[tokio::test]

@@ -159,7 +159,7 @@ async fn a_lost_lease_is_notified_once_its_addresses_are_unbound() {
     daemon.bound.send_replace(BTreeSet::from([GroupId(1)]));
     daemon.open.send_replace(OpenLeases::new());
     let early = timeout(Duration::from_millis(200), next(&mut lines)).await;
-    assert!(early.is_err(), "told with the address still here: {early:?}");
+    assert!(early.is_err(), "notified while the address is bound: {early:?}");
     daemon.lower_adverts.send("web".to_owned()).await.unwrap();
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" MASTER_RX_LOWER_PRI 100");
     daemon.bound.send_replace(BTreeSet::new());
@@ -236,7 +236,7 @@ async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
     daemon.eligibility.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.server_changes.push(change(1, true));
-    assert_eq!(next(&mut lines).await, real.replace("DOWN", "UP"), "after the stop was told");
+    assert_eq!(next(&mut lines).await, real.replace("DOWN", "UP"), "after the stop notice");
     let Daemon { open, task, server_changes, .. } = daemon;
     server_changes.push(change(1, false));
     drop((open, server_changes));
