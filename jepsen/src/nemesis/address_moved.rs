@@ -56,7 +56,7 @@ impl Moved {
         let order = world.cut(&paths).map_err(|error| error.to_string()).and_then(|()| {
             let orders = world.orders.as_ref();
             let order = orders.and_then(|all| all.push(Change::Wander { to: Some(self.to) }));
-            order.ok_or_else(|| "too many changes wait already".to_owned())
+            order.ok_or_else(|| "the queue of configuration changes is full".to_owned())
         });
         Phase::CutOff { paths, order }
     }
@@ -69,10 +69,12 @@ impl Injector for Moved {
     }
 
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
-        let Some(orders) = &world.orders else { return Err(Skipped::because("nobody changes it")) };
+        let Some(orders) = &world.orders else {
+            return Err(Skipped::because("this run does not change the configuration"));
+        };
         match orders.push(Change::Wander { to: Some(self.from) }) {
             Some(order) => self.phase = Phase::Ordered(order),
-            None => return Err(Skipped::because("too many changes wait already")),
+            None => return Err(Skipped::because("the queue of configuration changes is full")),
         }
         Ok(InjectionResult::installed(Vec::new(), Effect::default()))
     }
@@ -103,13 +105,13 @@ impl Injector for Moved {
                 world.restore_paths(&paths)?;
                 match order {
                     Ok(order) if order.is_done() => return Ok(Outcome::Installed),
-                    Ok(_) => "the address did not move meanwhile".to_owned(),
+                    Ok(_) => "the address did not move during the fault".to_owned(),
                     Err(why) => why,
                 }
             }
             Phase::Failed(why) => why,
             Phase::Begun | Phase::Ordered(_) | Phase::Served(_) => {
-                "the address did not come to be served in time".to_owned()
+                "the address was not served in time".to_owned()
             }
         };
         Ok(Outcome::Indeterminate { reason })

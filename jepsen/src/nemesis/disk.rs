@@ -127,7 +127,7 @@ impl Injector for FaultyDisk {
         world.restart_if_down(member)?;
         Ok(match self.fault {
             DiskFault::FailingSyncs(_) if failed == self.failed => {
-                Outcome::Indeterminate { reason: "nothing was synced meanwhile".to_owned() }
+                Outcome::Indeterminate { reason: "nothing was synced during the fault".to_owned() }
             }
             DiskFault::FailingSyncs(_)
             | DiskFault::Full
@@ -162,7 +162,7 @@ impl Injector for PowerCut {
         let member = world.resolve(self.target)?;
         disk(world, member, true)?;
         if !world.cluster.is_up(member) {
-            return Err(Skipped::because("nothing of it runs"));
+            return Err(Skipped::because("no targeted process is running"));
         }
         world.hold(member);
         self.member = Some(member);
@@ -194,10 +194,10 @@ fn disk(world: &World, member: usize, layer: bool) -> Result<&Disk, Skipped> {
     let disk =
         disk.ok_or_else(|| Skipped::because("data directories have no disk of their own"))?;
     if layer && !disk.is_layer() {
-        return Err(Skipped::because("ext4 does not fail on demand: --disk layer"));
+        return Err(Skipped::because("ext4 cannot inject errors; use --disk layer"));
     }
     if disk.is_stalled() {
-        return Err(Skipped::because("it stands still already"));
+        return Err(Skipped::because("the disk is already stalled"));
     }
     Ok(disk)
 }

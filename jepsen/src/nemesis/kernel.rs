@@ -56,14 +56,16 @@ impl Injector for FenceDetached {
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         let Ok(pins) = world.cluster.pin_dir(member) else {
-            return Err(Skipped::because("it has no data directory"));
+            return Err(Skipped::because("the member has no data directory"));
         };
         if world.cluster.status(member).is_none() {
-            return Err(Skipped::because("its daemon does not answer"));
+            return Err(Skipped::because("the member's daemon does not answer"));
         }
         let links = links(&pins);
         if links.is_empty() {
-            return Err(Skipped::because("no link is pinned: a kernel without tcx, or a witness"));
+            return Err(Skipped::because(
+                "no link is pinned: the kernel has no tcx, or the member is a witness",
+            ));
         }
         let names = vec![world.name(member)];
         for link in links {

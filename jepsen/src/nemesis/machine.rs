@@ -85,7 +85,7 @@ impl Injector for ResourceLimit {
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         let member = world.resolve(self.target)?;
         let Ok(daemon) = world.cluster.daemon(member) else {
-            return Err(Skipped::because("nothing of it runs"));
+            return Err(Skipped::because("no targeted process is running"));
         };
         let name = format!("leasehold-jepsen-{}-{}", std::process::id(), daemon.pid());
         let cgroup = Cgroup::make(self.resource, &name)?;
@@ -188,12 +188,14 @@ impl Injector for ClockJump {
         let by = if self.backwards { -by } else { by };
         for member in &members {
             let Some(clock) = world.cluster.nodes()[*member].wall_clock() else {
-                return Err(Skipped::because("nobody has a time of day of its own"));
+                return Err(Skipped::because("the member has no separate wall clock"));
             };
             let daemon = world.cluster.daemon(*member).ok().map(Process::pid);
             // A daemon that is down gets the shifted clock when it starts.
             if daemon.is_some_and(|pid| world.cluster.is_up(*member) && !clock.is_loaded_by(pid)) {
-                return Err(Skipped::because("a daemon does not load the library of its clock"));
+                return Err(Skipped::because(
+                    "a daemon has not loaded the library that shifts its clock",
+                ));
             }
         }
         let mut done = Ok(());

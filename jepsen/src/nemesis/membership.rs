@@ -36,7 +36,7 @@ impl Injector for Member {
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         if let Err(error) = world.cluster.wait_for_voters() {
             let why = error.to_string();
-            return Err(Skipped::because(format!("not all are well: {}", first_line(&why))));
+            return Err(Skipped::because(format!("not all voters are up: {}", first_line(&why))));
         }
         let member = world.resolve(self.target)?;
         let others = world.others(member);

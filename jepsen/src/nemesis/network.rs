@@ -276,7 +276,7 @@ impl Injector for Slow {
             world.cluster.lan.bypass(relay)?;
         }
         Ok(if passed == 0 {
-            Outcome::Indeterminate { reason: "no frame passed meanwhile".to_owned() }
+            Outcome::Indeterminate { reason: "no frame passed during the fault".to_owned() }
         } else {
             Outcome::Installed
         })

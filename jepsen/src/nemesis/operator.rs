@@ -73,8 +73,8 @@ fn outcome(errand: Option<BackgroundCommand>) -> Outcome {
     let reason = match errand.map(|errand| errand.result(Duration::ZERO)) {
         Some(Some(Ok(_))) => return Outcome::Installed,
         Some(Some(Err(error))) => error.to_string(),
-        Some(None) => "not answered in time".to_owned(),
-        None => "not asked".to_owned(),
+        Some(None) => "the command did not finish in time".to_owned(),
+        None => "the command was not started".to_owned(),
     };
     Outcome::Indeterminate { reason }
 }
@@ -169,10 +169,12 @@ impl Injector for Churn {
     }
 
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
-        let Some(orders) = &world.orders else { return Err(Skipped::because("nobody changes it")) };
+        let Some(orders) = &world.orders else {
+            return Err(Skipped::because("this run does not change the configuration"));
+        };
         match orders.push(self.first.clone()) {
             Some(order) => self.orders.push(order),
-            None => return Err(Skipped::because("too many changes wait already")),
+            None => return Err(Skipped::because("the queue of configuration changes is full")),
         }
         Ok(InjectionResult::installed(Vec::new(), Effect::default()))
     }
@@ -186,7 +188,7 @@ impl Injector for Churn {
         Ok(if done {
             Outcome::Installed
         } else {
-            Outcome::Indeterminate { reason: "no change went through meanwhile".to_owned() }
+            Outcome::Indeterminate { reason: "no change was applied during the fault".to_owned() }
         })
     }
 }

@@ -114,7 +114,7 @@ impl Injector for Kill {
             }
         }
         if killed.is_empty() {
-            return Err(Skipped::because("nothing of it runs"));
+            return Err(Skipped::because("no targeted process is running"));
         }
         if self.part.has_daemon() {
             for member in &killed {
@@ -171,7 +171,7 @@ impl Injector for Stop {
         }
         match doubt {
             Some(error) => Ok(InjectionResult::in_doubt(names, &error)),
-            None if names.is_empty() => Err(Skipped::because("nothing of it runs")),
+            None if names.is_empty() => Err(Skipped::because("no targeted process is running")),
             None if self.part.has_daemon() => {
                 Ok(InjectionResult::installed(names.clone(), down(&names)))
             }
@@ -218,7 +218,7 @@ impl Injector for Restart {
             }
         }
         if self.down.is_empty() {
-            return Err(Skipped::because("nothing of it runs"));
+            return Err(Skipped::because("no targeted process is running"));
         }
         // The shutdown takes an unknown time, so no effect is certain.
         Ok(InjectionResult::installed(world.names(&self.down), Effect::default()))

@@ -32,11 +32,11 @@ impl Injector for ProgramAhead {
 
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
         if !AcceptingProgram::is_supported() {
-            return Err(Skipped::because("a kernel without tcx"));
+            return Err(Skipped::because("the kernel has no tcx"));
         }
         let member = world.resolve(self.target)?;
         if world.cluster.status(member).is_none() {
-            return Err(Skipped::because("its daemon does not answer"));
+            return Err(Skipped::because("the member's daemon does not answer"));
         }
         let names = vec![world.name(member)];
         Ok(match AcceptingProgram::attach_first(world.host(member), "eth0") {

@@ -140,15 +140,15 @@ impl World {
             let place = name.and_then(|name| nodes.iter().position(|node| node.name == name));
             place.ok_or_else(|| format!("{what} is known"))
         };
-        let silent = || "no member answers".to_owned();
+        let no_answer = || "no member answers".to_owned();
         match target {
             Target::Member(member) => Ok(member),
             Target::Leader => {
-                let status = self.status().ok_or_else(silent)?;
+                let status = self.status().ok_or_else(no_answer)?;
                 named(status["cluster"]["leader"].as_str(), "no leader")
             }
             Target::Holder(nth) => {
-                let status = self.status().ok_or_else(silent)?;
+                let status = self.status().ok_or_else(no_answer)?;
                 let name = &self.subjects[nth].name;
                 let all = status["instances"].as_array();
                 let instance = all.and_then(|all| all.iter().find(|entry| entry["name"] == **name));
