@@ -15,6 +15,7 @@ pub mod health;
 pub mod hello;
 pub mod ipvs;
 mod kernel;
+pub mod link_socket;
 pub mod links;
 pub mod macvlan;
 mod netlink;

@@ -23,7 +23,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has no quorum, and holds no VIP."
+          summary: "{{ $labels.instance }} has no quorum, so its VIPs are down or cannot move."
 
       - alert: LeaseholdVirtualServerDown
         expr: |

@@ -15,7 +15,7 @@ use leasehold_jepsen::report;
 use leasehold_jepsen::run::Row;
 use leasehold_lab::sweep;
 use leasehold_lab::vm::Job;
-use leasehold_model_checker::{self as model, Scope};
+use leasehold_model_checker::{self as model, Limits, Scope};
 
 #[derive(Parser)]
 #[command(
@@ -31,15 +31,17 @@ struct Cli {
 enum Case {
     /// Model-check the lease protocol's state machines in every order of events, within bounds
     Model {
-        /// Check only this scope: silence, election, elections, crashes, restarts, handover, moves
-        /// or returns
+        /// Check only this scope, such as revocation or voters; docs/jepsen.md lists them
         #[arg(long)]
         scope: Option<Scope>,
         /// Number of time steps to explore; the run time grows steeply with it
         #[arg(long)]
         horizon: Option<u64>,
+        /// Number of further entries to try at every position of the scope's logs
+        #[arg(long)]
+        entries: Option<usize>,
         /// Remove one protocol rule at a time, and print the length of the shortest counterexample
-        #[arg(long, conflicts_with_all = ["scope", "horizon"])]
+        #[arg(long, conflicts_with_all = ["scope", "horizon", "entries"])]
         planted: bool,
     },
     /// Inject random faults into a cluster of real processes, and check what its clients saw.
@@ -100,7 +102,9 @@ fn main() -> ExitCode {
             }
         },
         Case::Model { planted: true, .. } => Ok(check_planted_rules()),
-        Case::Model { scope, horizon, planted: false } => Ok(explore(scope, horizon)),
+        Case::Model { scope, horizon, entries, planted: false } => {
+            Ok(explore(scope, Limits { horizon, entries }))
+        }
         Case::Run(asked) => {
             sweep();
             match chaos::run(asked) {
@@ -146,18 +150,17 @@ fn print_comparison(folders: Vec<PathBuf>) -> Result<(), FolderError> {
 fn check_planted_rules() -> bool {
     println!("{}", model::Found::HEAD);
     let mut good = true;
-    for removed in model::REMOVED {
-        let found = model::find_counterexample(removed);
+    for found in model::find_planted_bugs() {
         println!("{found}");
         good &= found.steps().is_some();
     }
     good
 }
 
-fn explore(scope: Option<Scope>, horizon: Option<u64>) -> bool {
+fn explore(scope: Option<Scope>, limits: Limits) -> bool {
     let mut good = true;
-    for scope in scope.map_or_else(|| Scope::ALL.to_vec(), |chosen| vec![chosen]) {
-        let report = model::check(scope, horizon.unwrap_or(scope.horizon()));
+    for scope in scope.map_or_else(|| Scope::all().collect(), |chosen| vec![chosen]) {
+        let report = scope.check(limits);
         print!("{report}");
         good &= report.is_good();
     }

@@ -3,6 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use leasehold_model::BootNanos;
+
+use crate::clock::boot_now;
+
 /// The time from a proposal on the leader until it is committed and applied there.
 pub static COMMIT: Latency = Latency::new();
 
@@ -35,5 +39,40 @@ impl Latency {
     pub fn read(&self) -> ([u64; BOUNDS_US.len() + 1], Duration) {
         let counts = self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
         (counts, Duration::from_micros(self.sum_us.load(Ordering::Relaxed)))
+    }
+}
+
+/// How long this member's disk takes for a write of the log.
+pub static LOG_SYNC: LastSync = LastSync { begun: AtomicU64::new(0), took: AtomicU64::new(0) };
+
+/// The duration of the latest write. Members' disks are usually alike, so timeouts that wait for
+/// another member's disk grow with it.
+#[derive(Debug)]
+pub struct LastSync {
+    /// When the current write began, in nanoseconds since boot. 0 between writes.
+    begun: AtomicU64,
+    took: AtomicU64,
+}
+
+impl LastSync {
+    /// A longer write was a stall, and says nothing about the next write.
+    const LONGEST: Duration = Duration::from_secs(2);
+
+    pub(crate) fn measure<T>(&self, write: impl FnOnce() -> T) -> T {
+        let begun = boot_now().0;
+        self.begun.store(begun, Ordering::Relaxed);
+        let result = write();
+        self.took.store(boot_now().0.saturating_sub(begun), Ordering::Relaxed);
+        self.begun.store(0, Ordering::Relaxed);
+        result
+    }
+
+    /// The duration of the last write, up to two seconds, or of the current write if that is longer.
+    pub fn recent(&self) -> Duration {
+        let took = Duration::from_nanos(self.took.load(Ordering::Relaxed)).min(Self::LONGEST);
+        match self.begun.load(Ordering::Relaxed) {
+            0 => took,
+            begun => took.max(boot_now().since(BootNanos(begun))),
+        }
     }
 }

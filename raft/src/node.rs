@@ -4,6 +4,7 @@
 //! transfers leadership on request. It does not decide who may hold a lease.
 
 mod acknowledged;
+mod campaign;
 mod compact;
 mod disks;
 mod election;
@@ -114,11 +115,13 @@ struct Inner {
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,
+    /// See [`RaftNode::record_cleared`].
+    cleared: watch::Sender<u64>,
     discovery: Arc<LeaderDiscovery>,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
-    /// The task that replaces the engine when the timing changes.
-    replacing: OnceLock<AbortHandle>,
+    /// The tasks that outlive an engine: its replacement, and the start of elections.
+    tasks: OnceLock<[AbortHandle; 2]>,
 }
 
 impl Drop for Inner {
@@ -129,7 +132,7 @@ impl Drop for Inner {
 
 impl Inner {
     fn end_tasks(&self) {
-        self.replacing.get().into_iter().for_each(AbortHandle::abort);
+        self.tasks.get().into_iter().flatten().for_each(AbortHandle::abort);
         self.engines.borrow().end_tasks();
     }
 }
@@ -164,6 +167,7 @@ impl RaftNode {
             discovery: Arc::default(),
         };
         let node = settings.node;
+        let settings = RaftSettings { timing: settings.timing.for_control(), ..settings };
         let (engine, returned) = context.start(settings, state_machine).await?;
         let engines = watch::Sender::new(engine);
         let inner = Arc::new(Inner {
@@ -172,13 +176,15 @@ impl RaftNode {
             state,
             leadership: context.leadership.subscribe(),
             removed: context.removed.subscribe(),
+            cleared: watch::Sender::default(),
             discovery: Arc::clone(&context.discovery),
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
-            replacing: OnceLock::new(),
+            tasks: OnceLock::new(),
         });
         let replace = context.follow_timing(Arc::downgrade(&inner), engines, returned);
-        inner.replacing.get_or_init(|| tokio::spawn(replace).abort_handle());
+        let tasks = [tokio::spawn(replace), tokio::spawn(campaign::run(Arc::downgrade(&inner)))];
+        inner.tasks.get_or_init(|| tasks.map(|task| task.abort_handle()));
         Ok(Self { inner })
     }
 
@@ -233,8 +239,8 @@ impl RaftNode {
         self.inner.node
     }
 
-    /// The timing that Raft is running with. A timing change in the log takes effect here after a
-    /// short delay, but never while this node remains the leader.
+    /// The [control timing](Timing::for_control) that Raft is running with. A timing change in the
+    /// log takes effect here after a short delay, but never while this node remains the leader.
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.inner.engines.borrow().settings.timing
@@ -242,6 +248,14 @@ impl RaftNode {
 
     fn engine(&self) -> Arc<Engine> {
         self.inner.engines.borrow().clone()
+    }
+
+    /// How long a member may leave the leader's messages unanswered before it counts as unreachable.
+    /// A member replies to nothing while it stores an entry.
+    #[must_use]
+    pub fn reply_limit(&self) -> Duration {
+        let settings = &self.engine().settings;
+        settings.timing.ttl + settings.time_for_syncs(3)
     }
 
     /// How long a connection between members may go without a response before it is closed.

@@ -1,10 +1,12 @@
 //! openraft's type parameters.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use leasehold_model::NodeId;
 use leasehold_raft_core::state;
-use openraft::RaftTypeConfig;
+use openraft::{Membership, RaftTypeConfig};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -29,6 +31,11 @@ pub type CommittedLeaderId = openraft::vote::leader_id_std::CommittedLeaderId<u6
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Peer>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Peer>;
+
+pub(crate) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<NodeId>> {
+    let sets = membership.get_joint_config().iter();
+    sets.map(|set| set.iter().copied().map(NodeId).collect()).collect()
+}
 
 /// A log entry's content, shared by all clones. The content is serialised to JSON only once, for
 /// the disk and every peer. A follower keeps the received JSON unchanged.

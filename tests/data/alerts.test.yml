@@ -36,7 +36,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: { instance: ds1, severity: critical }
-            exp_annotations: { summary: "ds1 has no quorum, and holds no VIP." }
+            exp_annotations: { summary: "ds1 has no quorum, so its VIPs are down or cannot move." }
       - { alertname: LeaseholdVirtualServerDown, eval_time: 9m }
       - { alertname: LeaseholdVirtualServerDown, eval_time: 23m }
       - alertname: LeaseholdVirtualServerDown

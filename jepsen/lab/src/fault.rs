@@ -12,6 +12,10 @@ pub enum Traffic {
     All,
     /// TCP from or to this port.
     Tcp(u16),
+    /// UDP from or to this port.
+    Udp(u16),
+    /// Frames of this EtherType.
+    EtherType(u16),
     /// IPv4 or IPv6 packets of this protocol, such as 112 for VRRP.
     Protocol(u8),
     /// ARP.
@@ -63,6 +67,8 @@ fn matches(traffic: Traffic) -> Vec<String> {
     match traffic {
         Traffic::All => vec![String::new()],
         Traffic::Tcp(port) => vec![format!("tcp dport {port}"), format!("tcp sport {port}")],
+        Traffic::Udp(port) => vec![format!("udp dport {port}"), format!("udp sport {port}")],
+        Traffic::EtherType(number) => vec![format!("ether type {number:#x}")],
         Traffic::Protocol(number) => {
             vec![format!("ip protocol {number}"), format!("ip6 nexthdr {number}")]
         }

@@ -7,6 +7,8 @@ use http_body_util::{BodyExt, Full};
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
+use leasehold_raft::state::{FORMAT, VOTER_RENEWALS};
+use prost::bytes::Bytes;
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
@@ -23,12 +25,15 @@ use crate::world::Shared;
 /// How many times a daemon's tasks are scheduled per tick. Remaining work runs in the next tick.
 const TURNS: usize = 6;
 const REQUESTS_MAX: usize = 64;
+const DATAGRAMS_MAX: usize = 256;
 
 /// The settings and state that all hosts share.
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) hosts: usize,
     pub(crate) timing: Timing,
+    /// In this many runs, each daemon claims a version that renews only with the leader.
+    pub(crate) old_runs: u64,
     pub(crate) plant: Option<Plant>,
     pub(crate) world: Shared,
     pub(crate) network: Network,
@@ -38,6 +43,7 @@ pub(crate) struct Site {
 struct Daemon {
     runtime: Runtime,
     requests: mpsc::Sender<OperatorRequest>,
+    datagrams: mpsc::Sender<(usize, Bytes)>,
     services: Arc<Mutex<Option<Services>>>,
     ended: Arc<Mutex<Option<String>>>,
 }
@@ -107,6 +113,8 @@ impl Host {
             hosts: self.site.hosts,
             founds: self.index == 0 && !again,
             timing: self.site.timing,
+            is_patient: self.site.old_runs == 0,
+            format: if self.incarnation > self.site.old_runs { FORMAT } else { VOTER_RENEWALS - 1 },
             plant: self.site.plant,
             disk: self.disk.clone(),
             dir: self.dir.clone(),
@@ -123,8 +131,9 @@ impl Host {
             world.close_all(self.index, "start");
         }
         let (services, ended) = (Arc::clone(&parts.services), Arc::clone(&parts.ended));
-        runtime.spawn(daemon::run(parts, queue));
-        self.daemon = Some(Daemon { runtime, requests: errands, services, ended });
+        let (datagrams, socket) = mpsc::channel(DATAGRAMS_MAX);
+        runtime.spawn(daemon::run(parts, queue, socket));
+        self.daemon = Some(Daemon { runtime, requests: errands, datagrams, services, ended });
     }
 
     /// Kills the daemon immediately, without letting its tasks finish.
@@ -179,10 +188,18 @@ impl Host {
         }
         if self.daemon.is_none() {
             let refused = tonic::Status::unavailable("connection refused").into_http::<()>();
-            let answer = (refused.headers().clone(), prost::bytes::Bytes::new(), None);
+            let answer = (refused.headers().clone(), Bytes::new(), None);
             return self.site.network.answer(self.index, call.from, call.id, answer);
         }
         self.queued_calls.push(call);
+    }
+
+    pub(crate) fn receive_datagram(&self, from: usize, bytes: Bytes) {
+        if let Some(daemon) = &self.daemon {
+            self.activate_clock();
+            // A full socket buffer drops the datagram.
+            let _ = daemon.datagrams.try_send((from, bytes));
+        }
     }
 
     fn serve(&self, daemon: &Daemon, call: Call) {

@@ -94,6 +94,16 @@ pub(crate) enum Fault {
         group: GroupId,
         host: usize,
     },
+    /// The group is granted to the host, whether or not its holder has failed.
+    Revoke {
+        group: GroupId,
+        host: usize,
+    },
+    /// The host gains or loses its vote.
+    Vote {
+        host: usize,
+        votes: bool,
+    },
 }
 
 /// The limits for a run's random faults.
@@ -112,7 +122,7 @@ impl Bounds {
         let any = |random: &mut Random| usize::try_from(random.in_range(0, hosts)).unwrap_or(0);
         let host = any(random);
         let down = random.in_range(200, 4_000);
-        match random.in_range(0, 33) {
+        match random.in_range(0, 39) {
             0 | 1 => Fault::KillDaemon { host, down },
             2 => Fault::KillAll { host, down },
             3 => Fault::CutPower { host, down: down + 1_000 },
@@ -156,10 +166,13 @@ impl Bounds {
                 let nth = usize::try_from(random.in_range(0, 4)).unwrap_or(0);
                 Fault::Retime { host, profile: Profile::ALL[nth] }
             }
-            _ => {
-                let number = u32::try_from(random.in_range(1, 4)).unwrap_or(1);
-                Fault::Pin { group: GroupId(number), host }
-            }
+            32 => Fault::Pin { group: any_group(random), host },
+            33..=35 => Fault::Revoke { group: any_group(random), host },
+            _ => Fault::Vote { host, votes: random.one_in(3) },
         }
     }
+}
+
+fn any_group(random: &mut Random) -> GroupId {
+    GroupId(u32::try_from(random.in_range(1, 4)).unwrap_or(1))
 }

@@ -31,7 +31,7 @@ const SMALL: usize = 600;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
     pub(crate) cut: bool,
-    /// Drops requests but passes replies, like a firewall that blocks incoming connections.
+    /// Drops requests and datagrams but passes replies, like a firewall that blocks incoming connections.
     pub(crate) shut: bool,
     /// Messages of more than [`SMALL`] bytes are lost.
     pub(crate) small_packets: bool,
@@ -74,6 +74,7 @@ pub(crate) type Answer = (http::HeaderMap, Bytes, Option<http::HeaderMap>);
 pub(crate) enum Packet {
     Call(Call),
     Answer { from: usize, to: DaemonRun, id: u64, answer: Answer },
+    Datagram { from: usize, to: usize, bytes: Bytes },
 }
 
 struct Inner {
@@ -137,6 +138,10 @@ impl Network {
         self.lock().send(Packet::Answer { from, to, id, answer });
     }
 
+    pub(crate) fn datagram(&self, from: usize, to: usize, bytes: &[u8]) {
+        self.lock().send(Packet::Datagram { from, to, bytes: Bytes::copy_from_slice(bytes) });
+    }
+
     /// Removes and returns the packets that have arrived by `now`, in order.
     pub(crate) fn arrived(&self, now: u64) -> Vec<Packet> {
         let mut inner = self.lock();
@@ -170,6 +175,7 @@ impl Inner {
         let (ends, bytes) = match &packet {
             Packet::Call(call) => ((call.from.0, call.to), call.body.clone()),
             Packet::Answer { from, to, answer, .. } => ((*from, to.0), answer.1.clone()),
+            Packet::Datagram { from, to, bytes } => ((*from, *to), bytes.clone()),
         };
         let now = {
             let mut world = self.world.lock();
@@ -178,7 +184,7 @@ impl Inner {
             now
         };
         let link = self.links.get(&ends).copied().unwrap_or_default();
-        let shut = link.shut && matches!(packet, Packet::Call(_));
+        let shut = link.shut && !matches!(packet, Packet::Answer { .. });
         let too_large = link.small_packets && bytes.len() > SMALL;
         if link.cut || shut || too_large || self.random.in_range(0, 1_000_000) < link.lost {
             self.next += 1;

@@ -10,8 +10,10 @@ pub enum Plant {
     FenceSkipped,
     /// A holder counts its deadline from the reply's arrival, not from sending the renewal.
     DeadlineFromReceipt,
-    /// A new leader grants leases without waiting for those of earlier leaders to expire.
+    /// In a cluster that renews with the leader, a new leader does not wait for earlier leases.
     NoWaitAfterElection,
+    /// Voters and holders do not see that a lease was revoked, so nobody waits.
+    RevocationIgnored,
     /// The disk reports writes as durable, but loses them in a power cut.
     FsyncDropped,
     /// Clocks drift apart by twelve times the maximum that the lease allows for.

@@ -133,7 +133,12 @@ impl Simulation {
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         let plant = settings.plant;
-        let site = Site { hosts, timing, plant, world, network, ledger };
+        // Every third cluster begins on the previous version, and is upgraded as its daemons restart.
+        let old_runs = match plant {
+            Some(Plant::NoWaitAfterElection) => u64::MAX,
+            Some(_) | None => u64::from(settings.seed.is_multiple_of(3)),
+        };
+        let site = Site { hosts, timing, old_runs, plant, world, network, ledger };
         let pretends = (plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
         let hosts: Vec<Host> = (0..hosts)
             .map(|index| {
@@ -200,6 +205,9 @@ impl Simulation {
                 Packet::Call(call) => {
                     let to = call.to;
                     self.hosts[to].receive(call);
+                }
+                Packet::Datagram { from, to, bytes } => {
+                    self.hosts[to].receive_datagram(from, bytes)
                 }
                 Packet::Answer { to, id, answer, .. } => {
                     if let Some(waiter) = self.site.network.waiter(to, id) {
@@ -376,11 +384,7 @@ impl Simulation {
             }
             Fault::FailDisk { host } => self.hosts[host].disk.fail(),
             Fault::HealDisk { host } => self.hosts[host].disk.heal(),
-            Fault::Transfer => self.hosts.iter().for_each(|host| {
-                if host.is_leader() {
-                    host.submit(OperatorRequest::Transfer);
-                }
-            }),
+            Fault::Transfer => self.ask_leader(OperatorRequest::Transfer),
             Fault::Retime { host, profile } => {
                 self.hosts[host].submit(OperatorRequest::Retime(Some(profile)))
             }
@@ -388,10 +392,16 @@ impl Simulation {
             Fault::Drain { host, drained } => {
                 self.hosts[(host + 1) % hosts].submit(OperatorRequest::Drain(host, drained));
             }
+            Fault::Revoke { group, host } => self.ask_leader(OperatorRequest::Revoke(group, host)),
+            Fault::Vote { host, votes } => self.ask_leader(OperatorRequest::Vote(host, votes)),
             Fault::Pin { group, host } => {
                 self.hosts[(host + 1) % hosts].submit(OperatorRequest::Pin(group, host));
             }
         }
+    }
+
+    fn ask_leader(&self, request: OperatorRequest) {
+        self.hosts.iter().filter(|host| host.is_leader()).for_each(|host| host.submit(request));
     }
 
     fn cut_power(&mut self, host: usize, down: u64) {

@@ -48,9 +48,11 @@ fn five_directors_with_the_fast_profile_cause_no_violation() {
 }
 
 #[test]
-fn the_faults_include_timing_changes() {
-    let run = simulate(&["--seed", "5", "--hours", "0.02", "--trace"]);
-    assert!(run.status.success() && text(&run).contains("(\"retimed\", "), "{}", text(&run));
+fn the_faults_include_revocations_and_changes_of_timing_and_voters() {
+    let run = simulate(&["--seed", "5", "--hours", "0.05", "--trace"]);
+    let has = |event| text(&run).contains(&format!("(\"{event}\", "));
+    let has_all = ["retimed", "revoked", "voters_changed"].into_iter().all(has);
+    assert!(run.status.success() && has_all, "{}", text(&run));
 }
 
 #[test]
@@ -70,4 +72,10 @@ fn a_planted_bug_is_found_identically_in_two_runs() {
         |text: String| text.lines().find(|line| line.starts_with("FAILED")).map(str::to_owned);
     assert_eq!(found(text(&first)), found(text(&again)));
     assert_eq!(hash(&first), hash(&again));
+}
+
+#[test]
+fn an_ignored_revocation_is_found() {
+    let run = simulate(&["--seed", "4", "--hours", "0.3", "--plant", "revocation-ignored"]);
+    assert!(!run.status.success() && text(&run).contains("FAILED at"), "{}", text(&run));
 }

@@ -17,6 +17,7 @@ mod operator;
 mod process;
 mod program_ahead;
 mod schedule;
+mod single_path;
 mod world;
 
 use std::fmt::Debug;
@@ -32,6 +33,7 @@ use self::process::Part;
 pub use active::{Active, FaultRecord};
 pub use firewall::firewall_outage_max;
 pub use schedule::{Generator, Planned, Step};
+pub use single_path::LINK_FRAMES;
 pub use world::{Subject, Target, World};
 
 /// The time limit for a daemon to restore its fence. The daemon checks the fence once a second.
@@ -85,6 +87,7 @@ pub enum Kind {
     Drain,
     Churn,
     AddressMoved,
+    SinglePath,
 }
 
 impl Kind {
@@ -138,6 +141,7 @@ impl Kind {
             | Kind::PartitionBridge
             | Kind::IsolateHolder
             | Kind::IsolateLeader
+            | Kind::SinglePath
             | Kind::Flapping
             | Kind::Loss
             | Kind::LinkFlap
@@ -191,7 +195,7 @@ impl Kind {
             }
             // Allow extra time for two configuration changes.
             Kind::AddressMoved => (ttl * 3 + seconds(1), ttl * 4 + seconds(2)),
-            Kind::Flapping | Kind::LinkFlap => (ttl, ttl * 6),
+            Kind::Flapping | Kind::LinkFlap | Kind::SinglePath => (ttl, ttl * 6),
             Kind::Loss
             | Kind::Delay
             | Kind::Duplication
@@ -239,6 +243,7 @@ impl Kind {
             Kind::IsolateHolder => network::isolate(Target::Holder(random.below(site.instances))),
             Kind::IsolateLeader => network::isolate(Target::Leader),
             Kind::FirewallLeader => firewall::at_leader(),
+            Kind::SinglePath => single_path::blocked(random, site),
             Kind::Flapping => network::flapping(random, site),
             Kind::Loss => network::loss(random, site),
             Kind::Delay => network::slow(0, random, site),

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, grant_log};
 use crate::history::{Director, LeaseReport, Limits, Recorder, Setup, Version};
-use crate::nemesis::{Active, Kind, Site, Subject, World, firewall_outage_max};
+use crate::nemesis::{Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max};
 use crate::workload::document::{Document, Layout, Values};
 use crate::workload::register::{Address, Clients, Shared};
 use crate::workload::status_poller::StatusPoller;
@@ -190,6 +190,10 @@ impl Testbed {
             let web = Web::start(&host)?;
             self._real.push((host, web));
         }
+        // Faults are injected on the clients' network. Renewals over this one would evade them.
+        let directors: Vec<&Host> =
+            cluster.nodes()[..settings.directors].iter().map(|node| &node.host).collect();
+        back.cut(&directors, &directors, LINK_FRAMES)?;
         self._back = Some(back);
         cluster.apply("toml", &configuration(settings.ballast, self.settled_vips()))?;
         for (name, ..) in INSTANCES {

@@ -16,5 +16,6 @@ pub mod other_clusters;
 pub mod placement;
 pub mod plan;
 pub mod real_servers;
+pub mod renewals;
 pub mod timing_measurement;
 pub mod tracking;

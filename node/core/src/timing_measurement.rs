@@ -54,7 +54,7 @@ impl TimingMeasurement {
         .map(|micros| Duration::from_micros(micros.unwrap_or(0)))
     }
 
-    /// The [`Timing::slack`] that is needed for all leases to survive the loss of a leader.
+    /// The [`Timing::slack`] that covers an election and the first entry after it.
     #[must_use]
     pub fn slack_needed(&self) -> Duration {
         let [round_trip, sync, late] = self.worst();
@@ -90,10 +90,15 @@ impl TimingMeasurement {
         })
     }
 
-    /// Why the cluster may not change from `current` to `profile`, or `None` if it may.
+    /// Why the cluster may not change from `current` to `next`, or `None` if it may.
     #[must_use]
-    pub fn refusal(&self, current: &Timing, profile: Profile) -> Option<String> {
-        let is_shorter = Timing::profile(profile).ttl < current.ttl;
+    pub fn refusal(&self, current: &Timing, next: &Timing) -> Option<String> {
+        // Members name their limits by profile. Any other ttl is judged by the next shorter profile.
+        let shorter = Profile::ALL.into_iter().rfind(|profile| {
+            *profile != Profile::Lifetime && Timing::profile(*profile).ttl <= next.ttl
+        });
+        let profile = next.name().or(shorter).unwrap_or(Profile::Fastest);
+        let is_shorter = next.ttl < current.ttl;
         // An unreachable member may lack BPF, which every profile except `Lifetime` needs.
         let leaves_lifetime =
             current.name() == Some(Profile::Lifetime) && profile != Profile::Lifetime;
@@ -129,8 +134,7 @@ impl Tuner {
     ) -> Option<Profile> {
         let ttl = |profile: &Profile| Timing::profile(*profile).ttl;
         let recommended = measurement.recommended();
-        // Change nothing while a disk is stalled. VIPs survive a stalled disk only while the log is
-        // idle, and a timing change would add a log entry.
+        // Change nothing while a disk is stalled: the stall would pass for the disk's usual speed.
         let [_, sync, _] = measurement.worst();
         if sync >= STALLED {
             self.recent.clear();
@@ -196,7 +200,8 @@ mod tests {
         let conditions = measurement.members.get_mut("ds2").unwrap().as_mut().unwrap();
         conditions.unfit.insert(Profile::Fast, "has a slow watchdog".to_owned());
         assert_eq!(measurement.recommended(), Profile::Default);
-        let objection = measurement.refusal(&Timing::profile(Profile::Wan), Profile::Fast);
+        let objection =
+            measurement.refusal(&Timing::profile(Profile::Wan), &Timing::profile(Profile::Fast));
         assert_eq!(objection.as_deref(), Some("ds2 has a slow watchdog"));
     }
 
@@ -204,9 +209,18 @@ mod tests {
     fn without_a_member_the_ttl_may_only_grow() {
         let (measurement, current) =
             (without_ds1(measurement(1, 1, 1)), Timing::profile(Profile::Default));
-        assert_eq!(measurement.refusal(&current, Profile::Relaxed), None);
-        assert!(measurement.refusal(&current, Profile::Fast).unwrap().starts_with("ds1 did not"));
-        assert!(measurement.refusal(&Timing::profile(Profile::Lifetime), Profile::Wan).is_some());
+        assert_eq!(measurement.refusal(&current, &Timing::profile(Profile::Relaxed)), None);
+        assert!(
+            measurement
+                .refusal(&current, &Timing::profile(Profile::Fast))
+                .unwrap()
+                .starts_with("ds1 did not")
+        );
+        assert!(
+            measurement
+                .refusal(&Timing::profile(Profile::Lifetime), &Timing::profile(Profile::Wan))
+                .is_some()
+        );
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(crate) async fn commit(
     }
     let result = propose_in(&raft, term, command, timeout).await;
     let mut definite = result.as_ref().err().is_none_or(ProposeError::is_definite);
-    // Stop when the term ends: a pending proposal blocks its groups only within its own term.
+    // Stop when the term ends, because the leader then forgets its pending proposals.
     while !definite && leads(&raft, term) {
         // Once a later entry of this leader is applied, the proposal can't take effect any more.
         definite = raft.propose_in(term, Command::Retired { items: vec![] }).await.is_ok();

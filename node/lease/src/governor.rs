@@ -11,9 +11,11 @@ use leasehold_node_core::leader::{
     Contact, Leader, LeaderCommand, Leases, Notice, Renewal, Reply, Reports, Settled,
 };
 use leasehold_node_core::placement::Explanation;
+use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::lease::{LastAcknowledged, Timing, takeover};
-use leasehold_raft::node::RaftNode;
+use leasehold_raft::lease::Timing;
+use leasehold_raft::lease::via_leader::{LastAcknowledged, takeover};
+use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -30,6 +32,7 @@ const NEWS: usize = 256;
 
 enum Event {
     Leadership(Option<u64>),
+    Liveness(Liveness),
     Renew(NodeId, Renewal, oneshot::Sender<Reply>),
     Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
     Died(NodeId, Leases),
@@ -52,7 +55,7 @@ struct Takeover {
 
 /// Starts the governor. It idles while this node does not lead.
 #[must_use]
-pub fn spawn(raft: RaftNode) -> Handle {
+pub fn spawn(raft: RaftNode, liveness: watch::Receiver<Liveness>) -> Handle {
     let timing = raft.timing();
     let (events, queue) = mpsc::channel(QUEUE);
     let (published, reports) = watch::channel(Arc::default());
@@ -66,9 +69,10 @@ pub fn spawn(raft: RaftNode) -> Handle {
         news: news.clone(),
         waiting: BTreeMap::new(),
         last_request: 0,
+        challenged_term: 0,
         tasks: JoinSet::new(),
     };
-    tokio::spawn(governor.run(queue));
+    tokio::spawn(governor.run(queue, liveness));
     Handle { events, reports, news, explaining: Arc::default() }
 }
 
@@ -81,12 +85,18 @@ struct Governor {
     /// The reply channel of each pending request.
     waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
+    /// The last term whose leader this node has tried to replace.
+    challenged_term: u64,
     tasks: JoinSet<Event>,
 }
 
 impl Governor {
     /// Runs until the Raft node shuts down.
-    async fn run(mut self, mut queue: mpsc::Receiver<Event>) -> Option<()> {
+    async fn run(
+        mut self,
+        mut queue: mpsc::Receiver<Event>,
+        mut liveness: watch::Receiver<Liveness>,
+    ) -> Option<()> {
         let (mut leadership, mut state) = (self.raft.leadership(), self.raft.state());
         leadership.mark_changed();
         loop {
@@ -97,6 +107,7 @@ impl Governor {
                     changed.ok()?;
                     Event::Leadership(leadership.borrow_and_update().own_term())
                 }
+                Ok(()) = liveness.changed() => Event::Liveness(liveness.borrow_and_update().clone()),
                 Some(done) = self.tasks.join_next() => done.unwrap_or(Event::Wake),
                 event = queue.recv() => event?,
                 changed = state.changed() => changed.ok().map(|()| Event::Wake)?,
@@ -105,6 +116,9 @@ impl Governor {
             let newest = state.borrow_and_update().clone();
             self.recorder.handle_applied(&newest, boot_now());
             self.leader.handle_applied(newest, boot_now());
+            if leadership.borrow().is_leader && !self.raft.is_acknowledged() {
+                self.leader.handle_unacknowledged(boot_now());
+            }
             self.handle(event, boot_now());
             // Send replies and start quorum rounds before placement, which is slow with many
             // groups.
@@ -118,17 +132,27 @@ impl Governor {
 
     fn handle(&mut self, event: Event, now: BootNanos) {
         match event {
+            Event::Liveness(liveness) => {
+                self.raft.record_cleared(liveness.cleared);
+                self.replace_failed_leader(&liveness);
+                self.recorder.handle_liveness(liveness.clone());
+                self.leader.handle_liveness(liveness, now);
+            }
             Event::Leadership(term) => {
+                if let Some(term) = term {
+                    tracing::info!(term, "this node is the leader");
+                }
                 self.recorder.handle_leadership(term, &self.published.borrow(), now, unix_ms());
                 self.leader.handle_inherited(self.raft.status().last_log.unwrap_or(0));
                 self.leader.handle_leadership(term, now);
             }
             Event::Renew(from, renewal, answer) => {
                 let contact = Contact {
-                    answers: self.raft.reaches(from, self.raft.timing().ttl),
+                    answers: self.raft.reaches(from, self.raft.reply_limit()),
                     votes: self.raft.members().voters.contains_key(&from),
                 };
                 let request = self.register_request(from, answer);
+                self.recorder.handle_report(from, &renewal.leases, now);
                 self.leader.handle_renew(request, from, renewal, contact, now);
             }
             Event::Release(from, leases, cause, answer) => {
@@ -153,6 +177,26 @@ impl Governor {
         }
     }
 
+    /// Starts an election if the leader has failed, without waiting for Raft's timeout. The remaining
+    /// voters take turns in the order of their ids, which avoids a split vote.
+    fn replace_failed_leader(&mut self, liveness: &Liveness) {
+        let Leadership { leader, term, since, .. } = *self.raft.leadership().borrow();
+        // A leader that was elected after its last renewal is still starting.
+        let has_failed = leader.and_then(|node| liveness.failed.get(&node)) > Some(&since);
+        let voters = self.raft.members().voters.into_keys();
+        let remaining = voters.filter(|voter| !liveness.failed.contains_key(voter));
+        let turn = remaining.zip(0..).find(|(voter, _)| *voter == self.raft.node());
+        if let Some((_, turn)) = turn.filter(|_| has_failed && self.challenged_term < term) {
+            self.challenged_term = term;
+            let raft = self.raft.clone();
+            tokio::spawn(async move {
+                if raft.is_still_in(term, turn).await {
+                    stand_for_election(raft).await;
+                }
+            });
+        }
+    }
+
     fn publish_events(&mut self) {
         self.recorder.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
         while let Some(news) = self.recorder.poll_news() {
@@ -165,6 +209,20 @@ impl Governor {
         self.last_request += 1;
         self.waiting.insert(self.last_request, (from, answer));
         self.last_request
+    }
+
+    fn answer(&mut self, request: u64, mut reply: Reply) {
+        let Some((from, answer)) = self.waiting.remove(&request) else { return };
+        if let Reply::Confirmed(good) = &reply {
+            if !self.raft.state().borrow().renews_with_voters() {
+                self.recorder.handle_confirmed(from, good, boot_now());
+            } else if !self.raft.is_acknowledged() {
+                // Another node may lead by now, so the report does not count as delivered.
+                reply = Reply::AskAgain;
+            }
+        }
+        // Ignore a closed channel: a member that timed out will retry.
+        let _ = answer.send(reply);
     }
 
     fn drain(&mut self) {
@@ -180,21 +238,12 @@ impl Governor {
                 self.tasks
                     .spawn(async move { Event::Confirmed(round, raft.confirm().await.is_ok()) });
             }
-            LeaderCommand::Answer { request, reply } => {
-                if let Some((from, answer)) = self.waiting.remove(&request) {
-                    if let Reply::Confirmed(good) = &reply {
-                        self.recorder.handle_confirmed(from, good, boot_now());
-                    }
-                    // Ignore a closed channel: a member that timed out will retry.
-                    let _ = answer.send(reply);
-                }
-            }
+            LeaderCommand::Answer { request, reply } => self.answer(request, reply),
             LeaderCommand::Propose { proposal, term, command } => {
                 let settled = commit(raft, term, command, timing.ttl);
                 self.tasks.spawn(async move { Event::Settled(proposal, settled.await) });
             }
-            LeaderCommand::AskVoters { term } => {
-                tracing::info!(term, "this node is the leader");
+            LeaderCommand::AskVoters { .. } => {
                 let bound = takeover_bound(raft, timing);
                 self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
@@ -214,6 +263,13 @@ impl Governor {
                 tracing::warn!(?late, "this node was stalled; restarting the lease expiry timers");
             }
         }
+    }
+}
+
+/// Tries to replace a leader that has failed.
+pub(crate) async fn stand_for_election(raft: RaftNode) {
+    if let Err(error) = raft.stand_for_election().await {
+        tracing::info!(%error, "this node was not elected to replace the dead leader");
     }
 }
 

@@ -3,16 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use leasehold_model::{BootNanos, Cause, Eligibility, GroupId};
 use leasehold_node_core::leader::{Leases, Renewal};
 use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
+use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::node::Leadership;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::ToLeader;
+use crate::to_voters::Incoming;
+use crate::{Datagrams, ToLeader, ToVoters};
+
+/// The most messages that are read before the timers run again, so that a flood can't stop them.
+const BATCH: usize = 64;
 
 /// The interface to the machine that a member runs on. No method may block.
 pub trait Host {
@@ -38,7 +44,7 @@ pub enum Order {
     Stop,
 }
 
-pub struct Inputs {
+pub struct Inputs<D> {
     pub state: watch::Receiver<Arc<State>>,
     pub leadership: watch::Receiver<Leadership>,
     pub eligibility: watch::Receiver<Eligibility>,
@@ -49,77 +55,112 @@ pub struct Inputs {
     /// The serial of the last completed [`KernelCommand::HandOver`].
     pub handed_over: watch::Receiver<u64>,
     pub to_leader: ToLeader,
+    pub to_voters: ToVoters<D>,
+    pub liveness: watch::Sender<Liveness>,
 }
 
 /// Runs until [`Order::Stop`], and returns the serial of the command that unbinds all addresses.
 /// Returns `None` if the Raft node or the kernel thread ended first.
-pub async fn run(member: Member, host: &mut impl Host, mut inputs: Inputs) -> Option<u64> {
+pub async fn run(
+    member: Member,
+    host: &mut impl Host,
+    mut inputs: Inputs<impl Datagrams>,
+) -> Option<u64> {
     inputs.state.mark_changed();
-    let (renewals, releases) = (JoinSet::new(), JoinSet::new());
-    Holding { member, host, inputs, renewals, releases }.run().await
+    inputs.eligibility.mark_changed();
+    let (reports, releases) = (JoinSet::new(), JoinSet::new());
+    Holding { member, host, inputs, reports, releases }.run().await
 }
 
-struct Holding<'a, H> {
+struct Holding<'a, H, D> {
     member: Member,
     host: &'a mut H,
-    inputs: Inputs,
-    /// The renewals in flight. Each returns its send time and the confirmed leases.
-    renewals: JoinSet<(BootNanos, Option<Leases>)>,
+    inputs: Inputs<D>,
+    /// The reports in flight. Each returns its send time and the leader's reply.
+    reports: JoinSet<(BootNanos, Option<Leases>)>,
     releases: JoinSet<()>,
 }
 
-impl<H: Host> Holding<'_, H> {
+impl<H: Host, D: Datagrams> Holding<'_, H, D> {
     async fn run(mut self) -> Option<u64> {
         let mut orders = Vec::new();
         loop {
             let due = self.drain();
             tokio::select! {
-                biased;
-                Some(Ok((sent, good))) = self.renewals.join_next() => {
-                    self.check_clock();
-                    self.member.handle_answer(sent, good, boot_now());
-                }
-                changed = self.inputs.state.changed() => {
-                    changed.ok()?;
-                    let state = self.inputs.state.borrow_and_update().clone();
-                    self.member.handle_applied(state, boot_now());
-                }
-                changed = self.inputs.leadership.changed() => {
-                    changed.ok()?;
-                    self.member.renew_now(boot_now());
-                }
-                changed = self.inputs.eligibility.changed() => {
-                    changed.ok()?;
-                    self.member.renew_now(boot_now());
-                }
-                // Take all queued orders: a link that goes down affects thousands of groups at
-                // once.
-                count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
-                    let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
-                    self.member.handle_surrender(&groups, boot_now());
-                    if count == 0 || groups.len() < count {
-                        let serial = self.member.handle_stop(boot_now());
-                        self.drain();
-                        self.releases.detach_all();
-                        return Some(serial);
-                    }
-                }
-                Some(_) = self.releases.join_next() => {}
-                changed = self.inputs.programmed.changed(), if self.member.binds() => {
-                    changed.ok()?;
-                    let serial = *self.inputs.programmed.borrow_and_update();
-                    self.member.handle_programmed(serial, boot_now());
-                }
-                Ok(()) = self.inputs.handed_over.changed() => {
-                    let serial = *self.inputs.handed_over.borrow_and_update();
-                    self.member.handle_handed_over(serial, boot_now());
-                }
-                () = tokio::time::sleep(due.since(boot_now())) => {
-                    self.host.woke_late(boot_now().since(due));
-                    self.check_clock();
-                    self.member.handle_timeout(boot_now());
+                            biased;
+                            Some(Ok((sent, good))) = self.reports.join_next() => {
+                                self.check_clock();
+                                self.member.handle_answer(sent, good, boot_now());
+                            }
+                            changed = self.inputs.state.changed() => {
+                                changed.ok()?;
+                                let state = self.inputs.state.borrow_and_update().clone();
+                                self.member.handle_applied(state, boot_now());
+                            }
+                            changed = self.inputs.leadership.changed() => {
+                                changed.ok()?;
+                                self.member.report_now(boot_now());
+                            }
+                            changed = self.inputs.eligibility.changed() => {
+                                changed.ok()?;
+                                let report = self.inputs.eligibility.borrow_and_update().clone();
+            self.member.handle_report(report, boot_now());
+                            }
+                            // Take all queued orders: a link that goes down affects thousands of groups at
+                            // once.
+                            count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
+                                let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
+                                self.member.handle_surrender(&groups, boot_now());
+                                if count == 0 || groups.len() < count {
+                                    let serial = self.member.handle_stop(boot_now());
+                                    self.drain();
+                                    self.releases.detach_all();
+                                    return Some(serial);
+                                }
+                            }
+                            Some(_) = self.releases.join_next() => {}
+                            changed = self.inputs.programmed.changed(), if self.member.binds() => {
+                                changed.ok()?;
+                                let serial = *self.inputs.programmed.borrow_and_update();
+                                self.member.handle_programmed(serial, boot_now());
+                            }
+                            Ok(()) = self.inputs.handed_over.changed() => {
+                                let serial = *self.inputs.handed_over.borrow_and_update();
+                                self.member.handle_handed_over(serial, boot_now());
+                            }
+                            first = self.inputs.to_voters.receive() => self.handle_messages(first),
+                            () = tokio::time::sleep(due.since(boot_now())) => {
+                                self.host.woke_late(boot_now().since(due));
+                                self.check_clock();
+                                self.member.handle_timeout(boot_now());
+                            }
+                        }
+        }
+    }
+
+    /// Handles `first` and the messages that are queued behind it. After a late wake-up, no member
+    /// must be suspected whose renewal is still in the queue.
+    fn handle_messages(&mut self, first: Option<Incoming>) {
+        self.check_clock();
+        self.handle_message(first);
+        for _ in 1..BATCH {
+            let Some(next) = self.inputs.to_voters.receive().now_or_never() else { break };
+            self.handle_message(next);
+        }
+        self.member.handle_timeout(boot_now());
+    }
+
+    fn handle_message(&mut self, message: Option<Incoming>) {
+        match message {
+            Some(Incoming::Renewal { from, renewal, reply_to }) => {
+                if let Some(promise) = self.member.handle_renewal(from, &renewal, boot_now()) {
+                    self.inputs.to_voters.reply(reply_to, promise);
                 }
             }
+            Some(Incoming::Promise { from, promise }) => {
+                self.member.handle_promise(from, &promise, boot_now());
+            }
+            None => {}
         }
     }
 
@@ -137,18 +178,28 @@ impl<H: Host> Holding<'_, H> {
         while let Some(command) = self.member.poll_command() {
             match command {
                 MemberCommand::Kernel(command) => self.host.execute(command),
-                MemberCommand::Renew { sent, leases, programmed } => {
-                    let eligibility = Box::new(self.inputs.eligibility.borrow_and_update().clone());
-                    let renewal = Renewal { leases, programmed, eligibility };
+                MemberCommand::Renew { renewal, voters } => {
+                    self.inputs.to_voters.renew(&renewal, &voters);
+                }
+                MemberCommand::Report { sent, leases, programmed } => {
+                    let eligibility = Box::new(self.inputs.eligibility.borrow().clone());
+                    let renewal = Renewal { sent, leases, programmed, eligibility };
                     let answer = self.inputs.to_leader.clone().renew(renewal);
-                    self.renewals.spawn(async move { (sent, answer.await) });
+                    self.reports.spawn(async move { (sent, answer.await) });
                 }
                 MemberCommand::Release { leases, cause } => {
                     self.releases.spawn(self.inputs.to_leader.clone().release(leases, cause));
                 }
             }
         }
-        self.member.poll_timeout().map_or(beat, |due| due.min(beat))
+        let now = boot_now();
+        let liveness = self.member.liveness(now);
+        self.inputs.liveness.send_if_modified(|known| {
+            let differs = *known != liveness;
+            *known = liveness;
+            differs
+        });
+        self.member.poll_timeout(now).map_or(beat, |due| due.min(beat))
     }
 }
 

@@ -1,15 +1,20 @@
 //! The event loops for the `Leader` and `Member` state machines of `node/core`, and the RPCs
 //! between them.
 //!
-//! A renewal goes from [`holding`] through [`ToLeader`] and the leader's [`LeaseService`] to its
-//! [`governor`]. The daemon and the simulation both run this crate. They differ in the
-//! [`Host`](holding::Host), the network and the disk that they give it.
+//! A renewal goes from [`holding`] through [`ToVoters`] to the same loop on each voter. Reports and
+//! releases go through [`ToLeader`] and the leader's [`LeaseService`] to its [`governor`]. The
+//! daemon and the simulation both run this crate. They differ in the [`Host`](holding::Host), the
+//! network and the disk that they give it.
 
 mod commit;
+mod datagram;
 pub mod governor;
 pub mod holding;
 mod service;
 mod to_leader;
+mod to_voters;
+mod wire;
 
 pub use service::{LeaseService, calling_node};
 pub use to_leader::{ToLeader, lease_name};
+pub use to_voters::{Datagrams, ToVoters, VoterCalls};

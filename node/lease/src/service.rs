@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold_model::{Epoch, GroupId, NodeId};
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, Renewal, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
     LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
-    RenewResponse,
+    RenewResponse, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
@@ -16,7 +16,7 @@ use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome};
 use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
 
-use crate::{governor, lease_name};
+use crate::{VoterCalls, governor, lease_name};
 
 /// How long a guard's report of a dead daemon waits for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -24,12 +24,21 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 pub struct LeaseService {
     pub raft: RaftNode,
     pub governor: governor::Handle,
+    pub voter: VoterCalls,
     /// `None` in the simulation, which has no real disks.
     pub disk: Option<Probe>,
 }
 
 #[tonic::async_trait]
 impl Lease for LeaseService {
+    async fn renew_with_voter(
+        &self,
+        request: Request<VoterRenewal>,
+    ) -> Result<Response<VoterReply>, Status> {
+        let from = calling_node(request.extensions())?;
+        Ok(Response::new(self.voter.reply(from, request.into_inner()).await))
+    }
+
     async fn renew(
         &self,
         request: Request<RenewRequest>,
@@ -41,6 +50,7 @@ impl Lease for LeaseService {
         }
         self.raft.record_renewal(from, request.hears.iter().copied().map(NodeId).collect());
         let renewal = Renewal {
+            sent: BootNanos(request.sent),
             leases: request.leases.iter().map(pair).collect(),
             programmed: request.programmed_index,
             eligibility: parse(&request.eligibility)?,
@@ -121,12 +131,7 @@ impl Lease for LeaseService {
             leadership.leader.is_some_and(|leader| leader != from)
         };
         if request.stand_for_election && !died(&leadership.borrow()) {
-            let raft = self.raft.clone();
-            tokio::spawn(async move {
-                if let Err(error) = raft.stand_for_election().await {
-                    tracing::info!(%error, "this node was not elected to replace the dead leader");
-                }
-            });
+            tokio::spawn(governor::stand_for_election(self.raft.clone()));
         }
         let leases = request.released.iter().map(pair).collect();
         let settled = leadership.wait_for(died);

@@ -54,12 +54,13 @@ impl ToLeader {
         if leader.is_leader {
             return self.governor.renew(self.node, renewal).await;
         }
-        let Renewal { leases, programmed, mut eligibility } = renewal;
+        let Renewal { sent, leases, programmed, mut eligibility } = renewal;
         eligibility.silent_peers = self.raft.unreachable_peers();
         eligibility.avoids_leading = self.raft.avoids_leading();
         let hears = self.raft.asked_for_leader(boot_now().before(self.limit()));
         let request = RenewRequest {
             node: self.node.0,
+            sent: sent.0,
             leases: leases.into_iter().map(lease_name).collect(),
             programmed_index: programmed,
             eligibility: serde_json::to_vec(&eligibility).ok()?,
@@ -105,7 +106,7 @@ impl ToLeader {
 /// Like [`tuned`], but sends the first ping later. Detecting a hung connection takes the same total
 /// time. Without this delay, a member that has no leases would send one ping per report in the
 /// default profile.
-fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
+pub(crate) fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
     let (ping_after, answer_within) = (idle * 9 / 8, idle * 5 / 8);
     tuned(endpoint, idle).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
 }

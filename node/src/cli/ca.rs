@@ -27,7 +27,7 @@ pub(super) fn ca(data_dir: &Path, command: &Ca) -> anyhow::Result<()> {
         }
         Ca::Adopt { file } => {
             open()?.adopt_successor(file)?;
-            "this member will use a certificate of the new CA from its next start; once all \
+            "from its next start, this member will use a certificate of the new CA; once all \
              members use the new CA, run `leasehold ca forget` on one member at a time, with \
              its daemon stopped"
                 .to_owned()

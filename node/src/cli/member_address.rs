@@ -8,7 +8,7 @@ use anyhow::bail;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{ChangeMemberRequest, StatusRequest};
-use leasehold_raft::identity::{Directory, Identity, Moved, Token, check_address};
+use leasehold_raft::identity::{Addresses, Directory, Identity, Moved, Token, check_address};
 use leasehold_raft::store;
 
 use super::args::Join;
@@ -44,7 +44,7 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
 }
 
 fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Result<String> {
-    Directory::open(data_dir)?.update(|settings| address.clone_into(&mut settings.listen))?;
+    Directory::open(data_dir)?.update(|settings| settings.set_address(address.to_owned()))?;
     Ok(format!(
         "{node} will listen on {address} from its next start, and will then notify the other \
          members; next: {}",
@@ -58,14 +58,15 @@ fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Resul
 pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
     let same = settings.name == args.name && token.ca() == identity.ca_fingerprint();
-    if !same || settings.listen == args.listen || !is_member(&identity, &args.peer)? {
+    let addresses = Addresses::from(&args.addresses);
+    if !same || settings.address() == addresses.public() || !is_member(&identity, &args.peer)? {
         return Ok(false);
     }
     out::note(&format!(
         "{} is already a member, so only its address is changed; the token remains valid",
         args.name
     ));
-    change(target, &args.name, &args.listen)?;
+    change(target, &args.name, addresses.public())?;
     Ok(true)
 }
 
@@ -85,7 +86,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
     let mut directory = Directory::open(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let state = runtime.block_on(store::last_state(&directory.store()))?;
-    let (own, mut listen) = (directory.settings().node, directory.settings().listen.clone());
+    let (own, mut listen) = (directory.settings().node, directory.settings().address().to_owned());
     let mut moved = Vec::new();
     for (name, address) in addresses {
         check_address(address)?;
@@ -99,7 +100,9 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
             moved.push(Moved { id, from: member.address.clone(), to: address.clone() });
         }
     }
-    if let Some(missing) = own_address::missing_ip(&listen) {
+    if let Some(missing) = own_address::missing_ip(&listen)
+        && directory.settings().advertise.is_none()
+    {
         let name = &directory.settings().name;
         bail!(
             "this machine does not have the address {missing}; add {name}=HOST:PORT with its new \
@@ -107,7 +110,7 @@ pub(super) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
         );
     }
     directory.update(|settings| {
-        settings.listen = listen;
+        settings.set_address(listen);
         settings.moved = moved;
     })?;
     out::data(&format!(

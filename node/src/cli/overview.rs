@@ -36,8 +36,14 @@ fn unserved(sheet: &mut Sheet, status: &Value) {
             Tone::Bad,
             &format!("NO QUORUM since {}: {}", utc(since), str_or_dash(&lost["text"])),
         );
-        let rest =
-            "This node holds no VIP. VIPs are served only if the other voters have a quorum.";
+        let rest = match lost["leases_renewed"] == true {
+            true => {
+                "Renewals still reach a majority. Holders keep their VIPs, but no VIP can move."
+            }
+            false => {
+                "This node holds no VIP. VIPs are served only if the other voters have a quorum."
+            }
+        };
         sheet.line(Tone::Plain, rest);
         return sheet.gap();
     }
@@ -70,10 +76,29 @@ fn notices(sheet: &mut Sheet, status: &Value) {
         }),
     ];
     let warnings = each(&status["cluster"]["warnings"]).map(|line| str_or_dash(line).to_owned());
-    for notice in notices.into_iter().flatten().chain(warnings) {
+    for notice in notices.into_iter().flatten().chain(path_faults(status)).chain(warnings) {
         sheet.line(Tone::Warning, &notice);
         sheet.gap();
     }
+}
+
+/// A line for each path that is down although its voter replies on another path.
+pub(super) fn path_faults(status: &Value) -> Vec<String> {
+    let describe = |path: &Value| {
+        let (voter, path) = (str_or_dash(&path["voter"]), str_or_dash(&path["path"]));
+        let remedy = match path.starts_with("UDP") {
+            true => "check the network, and allow UDP on the members' port",
+            false => "check that the link carries EtherType 0x88b5 between the directors",
+        };
+        let all = each(&status["node"]["paths"]);
+        let spare = all.filter(|other| other["voter"] == voter && other["up"] == true);
+        let spare: Vec<_> = spare.map(|other| str_or_dash(&other["path"])).collect();
+        format!(
+            "renewals do not reach {voter} over {path}, only over {}; {remedy}",
+            spare.join(", ")
+        )
+    };
+    each(&status["node"]["paths"]).filter(|path| path["degraded"] == true).map(describe).collect()
 }
 
 /// The leader's name. If there is no leader, says so and names the last known leader.

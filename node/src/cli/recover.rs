@@ -141,7 +141,7 @@ async fn refuse_if_any_reachable(
         if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
             bail!(
                 "{} is still running at {}; if the old cluster can still reach a majority, \
-                 start it again instead of recovering; otherwise stop the daemon on {} first",
+                 start its other members instead of recovering; otherwise stop the daemon on {} first",
                 member.name,
                 member.address,
                 member.name
@@ -223,10 +223,13 @@ fn rebuild(
         bail!("{} is left over from an earlier attempt; remove it and try again", path.display());
     }
     let Settings { node, name, timing, cluster: old_cluster, .. } = old.settings().clone();
-    let mut founded = found(&path, &name, &listen, timing)?;
+    // A node that has moved keeps none of its other addresses.
+    let known = old.settings().addresses();
+    let addresses = if known.listen == listen { known } else { listen.as_str().into() };
+    let peer = Peer { name: name.clone(), address: addresses.public().to_owned() };
+    let mut founded = found(&path, &name, addresses, timing)?;
     let state = survey.state.clone().recovered(node, &founded.cluster);
     let state = state.context("this node is not a member")?;
-    let peer = Peer { name: name.clone(), address: listen };
     let store = founded.directory.store();
     store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the

@@ -25,8 +25,8 @@ const UNIT_DIRS: [&str; 4] = [
 ];
 
 pub(super) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
-    let timing = serde_json::to_value(Timing::profile(args.profile))?;
-    let founded = found(data_dir, &args.name, &args.listen, timing)?;
+    let timing = crate::member::timing::initial(Timing::profile(args.profile));
+    let founded = found(data_dir, &args.name, &args.addresses, timing)?;
     out::data(&format!(
         "{} is node {} of the new cluster {}; next: {}",
         args.name,
@@ -42,7 +42,7 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
         return Ok(());
     }
     let data_dir = target.data_dir();
-    let pending = prepare_join(data_dir, &args.name, &args.listen, token)?;
+    let pending = prepare_join(data_dir, &args.name, &args.addresses, token)?;
     let endpoint = pending.endpoint(&args.peer)?;
     let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(JOIN_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -14,9 +14,11 @@ use crate::support::out;
 
 pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let named = args.profile.map(|profile| profile.to_string());
-    if let Some(profile) = named.or_else(|| args.auto.then(|| "auto".to_owned())) {
+    let profile = named.or_else(|| args.auto.then(|| "auto".to_owned()));
+    if profile.is_some() || args.ttl.is_some() {
+        let request = SetTimingRequest { profile: profile.unwrap_or_default(), ttl_ms: args.ttl };
         return request_change(target, "changing the timing", args.output, async |mut client| {
-            client.set_timing(SetTimingRequest { profile }).await
+            client.set_timing(request).await
         });
     }
     if args.measure {

@@ -9,7 +9,7 @@ use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
-use leasehold_node_lease::{LeaseService, ToLeader, governor};
+use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, VoterCalls, governor};
 use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::RaftNode;
@@ -37,9 +37,10 @@ use crate::director::services::VirtualServers;
 use crate::director::{
     connectivity, guard, handover, health, kernel, lease, notify, services, tracking, vrrp,
 };
+use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
-use crate::member::{address, disk_space, introduction, membership};
+use crate::member::{address, disk_space, introduction, membership, timing};
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};
@@ -62,7 +63,7 @@ pub(super) struct Parts {
     pub(super) fence: Option<(Fence, Gate)>,
     pub(super) watchdog: Option<PathBuf>,
     pub(super) raft: RaftNode,
-    pub(super) listener: TcpListener,
+    pub(super) listeners: Vec<TcpListener>,
     pub(super) socket: UnixListener,
     pub(super) http: Option<Http>,
 }
@@ -72,13 +73,15 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let settings = directory.settings().clone();
     tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
+    tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
     tokio::spawn(raft.clone().stay_reachable());
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
+    let channels = Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() };
     let daemon = Daemon {
-        governor: governor::spawn(raft.clone()),
+        governor: governor::spawn(raft.clone(), channels.liveness.reader()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
-        channels: Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() },
+        channels,
         state: paced(raft.state()),
         disk: Probe::new(&directory.store()),
         reporter: Reporter::new(settings.name.clone()),
@@ -100,17 +103,19 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         hung_after: guard::hung_after(&timing),
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
-    let (address, listeners) = address::spawn(directory, raft.clone(), dialer, parts.listener)?;
+    let (address, listeners) = address::spawn(directory, raft.clone(), dialer, parts.listeners)?;
     let (fence, gate) = parts.fence.unzip();
-    let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader)?;
+    let (to_voters, voter) = daemon.to_voters(&address);
+    let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
         Role::Director => daemon.start_director(fence)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
     operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
-    tokio::spawn(crate::member::timing::save_changes(address.clone(), daemon.state.clone()));
-    let serving = daemon.serve(control.clone(), ending, listeners, parts.socket, operators);
+    let run = (node, daemon.settings.incarnation);
+    tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
+    let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
@@ -148,12 +153,20 @@ struct Daemon {
 }
 
 impl Daemon {
+    fn to_voters(&self, address: &address::Handle) -> (ToVoters<Sockets>, VoterCalls) {
+        let Self { channels, raft, dialer, .. } = self;
+        let links = (self.settings.role == Role::Director).then(|| channels.links.reader());
+        let sockets = Sockets::new(raft.clone(), dialer.clone(), address.listening(), links);
+        ToVoters::new(raft.clone(), dialer.clone(), sockets, channels.paths.writer())
+    }
+
     fn start_lease(
         &self,
         fencing: Fencing,
         gate: Option<Gate>,
         guard: GuardPipe,
         orders: mpsc::Receiver<Order>,
+        to_voters: ToVoters<Sockets>,
     ) -> anyhow::Result<Thread> {
         let Self { channels, raft, governor, dialer, timing, .. } = self;
         let Settings { node, name, incarnation, .. } = self.settings.clone();
@@ -177,6 +190,8 @@ impl Daemon {
             programmed: channels.programmed.reader(),
             handed_over: channels.handed_over.reader(),
             to_leader: ToLeader::new(governor.clone(), raft, dialer.clone()),
+            to_voters,
+            liveness: channels.liveness.writer(),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
@@ -261,6 +276,7 @@ impl Daemon {
             state: self.state.clone(),
             eligibility: channels.eligibility.writer(),
             clearance: channels.clearance.writer(),
+            links: channels.links.writer(),
             orders: self.orders.clone(),
         };
         thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)
@@ -319,6 +335,7 @@ impl Daemon {
             recorder: self.recorder(),
             governor: self.governor.clone(),
             open: self.channels.open.reader(),
+            paths: self.channels.paths.reader(),
             no_quorum: self.channels.no_quorum.writer(),
         }));
     }
@@ -364,6 +381,8 @@ impl Daemon {
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
             no_quorum: channels.no_quorum.reader(),
+            liveness: channels.liveness.reader(),
+            paths: channels.paths.reader(),
             outbox: self.reporter.outbox(),
             down: channels.down.reader(),
             loads: channels.loads.reader(),
@@ -400,6 +419,7 @@ impl Daemon {
     fn serve(
         &self,
         control: ControlService,
+        voter: VoterCalls,
         ending: watch::Sender<bool>,
         listeners: mpsc::Receiver<TcpListener>,
         socket: UnixListener,
@@ -410,7 +430,12 @@ impl Daemon {
         let identity = dialer.identity.clone();
         let services = Services {
             state: raft.state(),
-            lease: LeaseService { raft: raft.clone(), governor, disk: Some(self.disk.clone()) },
+            lease: LeaseService {
+                raft: raft.clone(),
+                governor,
+                voter,
+                disk: Some(self.disk.clone()),
+            },
             admission: AdmissionService {
                 raft: raft.clone(),
                 identity: identity.clone(),

@@ -10,6 +10,7 @@ use leasehold_model::{Down, Eligibility, GroupId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
+use leasehold_node_core::renewals::{Liveness, PathStatus};
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
@@ -19,6 +20,7 @@ use crate::director::notify::Tallies;
 use crate::director::services::Loads;
 use crate::director::tracking::{Numbers, ScriptResults};
 use crate::director::vrrp::VrrpView;
+use crate::member::datagrams::PathsByPeer;
 
 /// All channels. This struct is dropped once the threads run, so that a channel closes when its
 /// writer exits.
@@ -60,6 +62,12 @@ pub(super) struct Channels {
     pub(super) vrrp: Latest<VrrpView>,
     /// lease → status: how late the lease thread wakes.
     pub(super) lateness: Latest<Lateness>,
+    /// lease → governor, status: which members have failed, and whether this node has a quorum.
+    pub(super) liveness: Latest<Liveness>,
+    /// lease → status, events: which paths to the voters work.
+    pub(super) paths: Latest<Vec<PathStatus>>,
+    /// connectivity → lease: the links that this director shares with the others.
+    pub(super) links: Latest<PathsByPeer>,
     /// events → status: since when this node has had no quorum.
     pub(super) no_quorum: Latest<Option<NoQuorum>>,
     /// notify → metrics: each instance's state and transitions.

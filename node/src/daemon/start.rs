@@ -77,7 +77,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         clear_leftovers(&directory, &timing, settings.fence).await?;
     }
     let store = open_store(&mut directory)?;
-    let listener = listen::bind(&directory.settings().listen)?;
+    let listeners = listen::bind_all(directory.settings())?;
     let socket = directory.listen_for_clients()?;
     // The fence loads after all other checks, and before anything that could take a lease.
     let fencing = match (role, settings.fence) {
@@ -93,8 +93,9 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         RaftSettings {
             node: directory.settings().node,
             name: directory.settings().name.clone(),
-            address: directory.settings().listen.clone(),
+            address: directory.settings().address().to_owned(),
             timing,
+            is_patient: member::timing::is_patient(&directory),
         },
         store,
         dialer.clone(),
@@ -111,7 +112,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         fence,
         watchdog,
         raft,
-        listener,
+        listeners,
         socket,
         http: settings.http,
     };

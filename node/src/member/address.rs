@@ -41,6 +41,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Handle {
     orders: mpsc::Sender<ListenRequest>,
     notice: watch::Receiver<Option<String>>,
+    listening: watch::Receiver<Vec<SocketAddr>>,
     /// The data directory stays locked for this process as long as any clone exists.
     directory: Arc<Mutex<Directory>>,
 }
@@ -57,6 +58,11 @@ impl Handle {
         self.notice.borrow().clone()
     }
 
+    /// The socket addresses that this node listens on, except for those that it has moved away from.
+    pub(crate) fn listening(&self) -> watch::Receiver<Vec<SocketAddr>> {
+        self.listening.clone()
+    }
+
     pub(crate) fn data_dir(&self) -> PathBuf {
         lock(&self.directory).path().to_owned()
     }
@@ -71,7 +77,11 @@ impl Handle {
     }
 
     pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
-        with_directory(&self.directory, |dir| dir.update(|settings| settings.timing = timing)).await
+        let save = |dir: &mut Directory| match dir.settings().timing == timing {
+            true => Ok(()),
+            false => dir.update(|settings| settings.timing = timing),
+        };
+        with_directory(&self.directory, save).await
     }
 
     /// Makes this node listen on `address` too. Returns when it is listening and has saved the
@@ -89,14 +99,19 @@ pub(crate) fn spawn(
     directory: Directory,
     raft: RaftNode,
     dialer: Arc<Dialer>,
-    first: TcpListener,
+    first: Vec<TcpListener>,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
     let (orders, queue) = mpsc::channel(1);
-    let (more, listeners) = mpsc::channel(1);
-    let bound = [first.local_addr()?].into();
-    more.try_send(first).context("passing the listener to the peer service")?;
+    let (more, listeners) = mpsc::channel(first.len());
+    let sockets = first.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
+    let (bound, listening) = (sockets.iter().copied().collect(), watch::Sender::new(sockets));
+    for listener in first {
+        more.try_send(listener).context("passing a listener to the peer service")?;
+    }
     let (say, notice) = watch::channel(None);
-    let Settings { node, name, incarnation, listen: listens, .. } = directory.settings().clone();
+    let Settings { node, name, incarnation, listen, advertise, .. } = directory.settings().clone();
+    let behind_nat = advertise.is_some().then_some(listen);
+    let listens = directory.settings().address().to_owned();
     let identity = directory.identity();
     let agreed = recorded(&raft.state().borrow(), node);
     let directory = Arc::new(Mutex::new(directory));
@@ -105,7 +120,12 @@ pub(crate) fn spawn(
         Arc::clone(&directory),
         paced(raft.state()),
     ));
-    let handle = Handle { orders, notice, directory: Arc::clone(&directory) };
+    let handle = Handle {
+        orders,
+        notice,
+        listening: listening.subscribe(),
+        directory: Arc::clone(&directory),
+    };
     if identity.authority().is_err() {
         tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
     }
@@ -118,7 +138,9 @@ pub(crate) fn spawn(
         name,
         incarnation,
         listens,
+        behind_nat,
         bound,
+        listening,
         agreed,
         notices: say,
     };
@@ -136,6 +158,7 @@ async fn track_peer_addresses(
     let mut noted = lock(&directory).settings().moved.clone();
     loop {
         let now = state.borrow_and_update().clone();
+        identity.update_spare_addresses(now.spare_addresses.clone());
         if !now.members.is_empty() {
             let members = now.members.iter().map(|(id, member)| (*id, member.address.as_str()));
             let moved = identity.update_addresses(&members.collect::<BTreeMap<_, _>>());
@@ -180,9 +203,13 @@ struct Reconciler {
     node: NodeId,
     name: String,
     incarnation: u64,
+    /// The address at which the peers are to reach this node.
     listens: String,
+    /// The address that this node really listens on, if `listens` is only advertised.
+    behind_nat: Option<String>,
     /// Every address that this node listens on. Listeners stay open until the daemon restarts.
     bound: BTreeSet<SocketAddr>,
+    listening: watch::Sender<Vec<SocketAddr>>,
     /// This node's address in the log at the last reconcile pass.
     agreed: Option<String>,
     notices: watch::Sender<Option<String>>,
@@ -220,7 +247,7 @@ impl Reconciler {
             Step::Listen(address) => {
                 // If this machine lacks the recorded address, treat the record as a mistake.
                 self.agreed = Some(recorded);
-                if own_address::missing_ip(&address).is_none() {
+                if self.behind_nat.is_some() || own_address::missing_ip(&address).is_none() {
                     self.listen(address).await?;
                     return Ok(None);
                 }
@@ -248,7 +275,8 @@ impl Reconciler {
     ) -> anyhow::Result<Option<String>> {
         let all = state.config.instances.values().flat_map(Instance::vips);
         let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
-        let (name, listens) = (self.name.clone(), self.listens.clone());
+        let (name, listens) =
+            (self.name.clone(), self.behind_nat.as_ref().unwrap_or(&self.listens).clone());
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
         let check =
             move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
@@ -343,22 +371,38 @@ impl Reconciler {
         if address == self.listens {
             return Ok(());
         }
+        if self.behind_nat.is_some() {
+            return self.save(address).await;
+        }
         own_address::check_here(&address)?;
         // Do not bind twice: `address` may be an address that this node used earlier, or another
         // name for its current address.
-        let mut named = address.to_socket_addrs()?;
-        let more = match named.any(|socket| self.bound.contains(&socket)) {
-            true => None,
-            false => Some(listen::bind(&address)?),
+        let known = address.to_socket_addrs()?.find(|socket| self.bound.contains(socket));
+        let (socket, more) = match known {
+            Some(socket) => (socket, None),
+            None => {
+                let listener = listen::bind(&address)?;
+                (listener.local_addr()?, Some(listener))
+            }
         };
-        let listen = address.clone();
-        with_directory(&self.directory, |dir| dir.update(|settings| settings.listen = listen))
-            .await?;
+        self.save(address).await?;
         if let Some(listener) = more {
-            self.bound.insert(listener.local_addr()?);
+            self.bound.insert(socket);
             self.listeners.send(listener).await.context("the peer service has stopped")?;
         }
-        tracing::info!("{} listens at {address} now", self.name);
+        self.listening.send_modify(|sockets| {
+            sockets.remove(0);
+            sockets.retain(|spare| *spare != socket);
+            sockets.insert(0, socket);
+        });
+        tracing::info!("{} listens at {} now", self.name, self.listens);
+        Ok(())
+    }
+
+    async fn save(&mut self, address: String) -> anyhow::Result<()> {
+        let saved = address.clone();
+        with_directory(&self.directory, |dir| dir.update(|settings| settings.set_address(saved)))
+            .await?;
         self.listens = address;
         Ok(())
     }

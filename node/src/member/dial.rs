@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::address::Addresses;
@@ -37,7 +38,9 @@ impl Dialer {
         address: &str,
         limit: Duration,
     ) -> anyhow::Result<Channel> {
-        open(self.identity.endpoint(node, address)?, self.sources.clone(), limit).await
+        let (endpoint, spares) =
+            (self.identity.endpoint(node, address)?, self.identity.spare_addresses(node));
+        open(endpoint, spares, self.sources.clone(), limit).await
     }
 }
 
@@ -50,13 +53,15 @@ impl Channels for Dialer {
         Channels::peer_address(&*self.identity, node, address)
     }
 
-    fn connect(&self, _: NodeId, endpoint: Endpoint) -> Transport {
+    fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
         // The endpoint's connect timeout is meant for TCP only. With a custom connector, tonic
         // would apply the timeout to the TLS handshake too. The connector therefore enforces the
         // timeout itself.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
-        let sources = self.sources.clone();
-        let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));
+        let (identity, sources) = (self.identity.clone(), self.sources.clone());
+        let connector = service_fn(move |uri| {
+            dial(sources.clone(), uri, identity.spare_addresses(node), limit)
+        });
         into_transport(
             endpoint.connect_timeout(ESTABLISHED_WITHIN).connect_with_connector_lazy(connector),
         )
@@ -67,7 +72,7 @@ impl Channels for Dialer {
 /// by their short address lifetimes.
 pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> {
     let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
-    open(endpoint, read_sources(|address| !address.own).await, limit).await
+    open(endpoint, Vec::new(), read_sources(|address| !address.own).await, limit).await
 }
 
 /// Reads the usable source addresses, for a process other than the daemon. If the addresses cannot
@@ -86,25 +91,46 @@ pub(crate) fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
-async fn open(endpoint: Endpoint, sources: Sources, limit: Duration) -> anyhow::Result<Channel> {
-    let connector = service_fn(move |uri| dial(sources.clone(), uri, limit));
+async fn open(
+    endpoint: Endpoint,
+    spares: Vec<String>,
+    sources: Sources,
+    limit: Duration,
+) -> anyhow::Result<Channel> {
+    let connector = service_fn(move |uri| dial(sources.clone(), uri, spares.clone(), limit));
     endpoint.connect_with_connector(connector).await.map_err(|error| anyhow!(cause(&error)))
 }
 
-/// Tries each address of the host in turn, with a timeout of `limit` for each.
+/// Connects to `uri` or to one of the peer's `spares`. A spare starts after a quarter of `limit`, so
+/// that a dead network costs little time, and a working first address is preferred.
 async fn dial(
     sources: Sources,
     uri: Uri,
+    spares: Vec<String>,
     limit: Duration,
 ) -> io::Result<TokioIo<Gathered<TcpStream>>> {
-    let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
-    let mut failure = io::Error::other(format!("{authority} does not resolve to an address"));
-    for address in lookup_host(authority).await? {
-        match tokio::time::timeout(limit, sources.connect(address)).await {
-            Ok(Ok(stream)) => {
-                stream.set_nodelay(true)?;
-                return Ok(TokioIo::new(Gathered::new(stream)));
+    let first = uri.authority().map(ToString::to_string).unwrap_or_default();
+    let mut attempts = Vec::new();
+    for (host, nth) in [first].into_iter().chain(spares).zip(0..) {
+        let sources = sources.clone();
+        attempts.push(Box::pin(async move {
+            if nth > 0 {
+                tokio::time::sleep(limit / 4 * nth).await;
             }
+            connect(&sources, &host, limit).await
+        }));
+    }
+    let (stream, _) = select_ok(attempts).await?;
+    stream.set_nodelay(true)?;
+    Ok(TokioIo::new(Gathered::new(stream)))
+}
+
+/// Tries each address of `host` in turn, with a timeout of `limit` for each.
+async fn connect(sources: &Sources, host: &str, limit: Duration) -> io::Result<TcpStream> {
+    let mut failure = io::Error::other(format!("{host} does not resolve to an address"));
+    for address in lookup_host(host).await? {
+        match tokio::time::timeout(limit, sources.connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
             Err(late) => failure = late.into(),
         }

@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::events::{Lapses, NoQuorum, Outbox, QuorumWatch, Voters, describe_event};
+use leasehold_node_core::events::{
+    Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Voters, describe_event,
+};
 use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::renewals::PathStatus;
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::RaftNode;
@@ -12,6 +15,11 @@ use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord};
 use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
+
+use super::datagrams;
+
+/// A path must keep its state for this long before that is reported.
+const PATH_SETTLES: Duration = Duration::from_secs(1);
 
 /// The minimum time between two log entries with this member's events.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,6 +46,7 @@ pub(crate) struct Inputs {
     pub(crate) recorder: Recorder,
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
 }
 
@@ -100,7 +109,7 @@ impl Recorder {
 
 /// Collects and commits events for as long as the daemon runs.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { recorder, governor, open, no_quorum } = inputs;
+    let Inputs { recorder, governor, open, paths, no_quorum } = inputs;
     // Subscribe before the task starts, so that no event is missed.
     let news = governor.news();
     async move {
@@ -109,6 +118,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             recorder.run(&governor),
             collect(news, reporter),
             watch_leases(raft, open, reporter),
+            watch_paths(raft, paths, reporter),
             watch_quorum(raft, reporter, &no_quorum),
         );
     }
@@ -143,6 +153,27 @@ async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, re
     }
 }
 
+async fn watch_paths(
+    raft: &RaftNode,
+    mut paths: watch::Receiver<Vec<PathStatus>>,
+    reporter: &Reporter,
+) {
+    let mut watch = PathWatch::default();
+    while paths.changed().await.is_ok() {
+        let first = paths.borrow_and_update().clone();
+        tokio::time::sleep(PATH_SETTLES).await;
+        let second = paths.borrow().clone();
+        for PathStatus { voter, path, is_up } in watch.handle_samples(&first, &second) {
+            let (voter, path) = (raft.state().borrow().name_of(voter), datagrams::describe(path));
+            match is_up {
+                true => tracing::info!("renewals reach {voter} over {path} again"),
+                false => tracing::warn!("renewals do not reach {voter} over {path}"),
+            }
+            reporter.report(|node| EventKind::Path { node, voter, path, up: is_up });
+        }
+    }
+}
+
 /// Reports the loss and return of the quorum. Polls four times per ttl, because no event signals an
 /// unreachable leader.
 async fn watch_quorum(
@@ -162,7 +193,8 @@ async fn watch_quorum(
         let Some(event) = event else { continue };
         match watch.lost() {
             Some(lost) => tracing::error!(
-                "quorum lost: {}; this node holds no VIP until a majority of the voters is back",
+                "quorum lost: {}; no VIP can move until a majority of the voters is back, and this \
+                 node keeps its VIPs only while its renewals reach a majority",
                 lost.voters
             ),
             None => tracing::warn!("quorum is back: {}", describe_event(&event).text),

@@ -1,13 +1,14 @@
-//! Records in the log that this daemon has started, and which log format version the daemon can
-//! read.
+//! Records in the log that this daemon has started, which log format version the daemon can read,
+//! and its spare addresses.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::node::{RaftNode, StartError};
-use leasehold_raft::state::{Command, FORMAT, Outcome};
+use leasehold_raft::state::{Command, FORMAT, Outcome, State};
 
 use crate::support::thread;
 
@@ -20,6 +21,26 @@ pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
     let node = settings.node;
     record_start(&raft, settings, incarnation).await;
     repeat(&raft, Command::Started { node, incarnation, format: FORMAT }).await;
+}
+
+/// Records the spare addresses of `settings`, once every member can read that entry.
+pub(crate) async fn record_spare_addresses(raft: RaftNode, settings: Settings) -> Option<()> {
+    let Settings { node, incarnation, also_listen: addresses, .. } = settings;
+    let mut states = raft.state();
+    loop {
+        let is_ready = |state: &Arc<State>| {
+            let own = state.members.get(&node);
+            state.renews_with_voters() && own.is_some_and(|own| own.incarnation == incarnation)
+        };
+        if states.wait_for(is_ready).await.ok()?.spare_addresses_of(node) == addresses {
+            return Some(());
+        }
+        match raft.propose(Command::SpareAddresses { node, addresses: addresses.clone() }).await {
+            Ok(_) => return Some(()),
+            Err(error) => tracing::debug!(%error, "cannot record this node's spare addresses yet"),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// Founds the cluster if this is its first node, and records this start in the log.
@@ -47,7 +68,7 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             Command::Found {
                 cluster: settings.cluster.clone(),
                 name: settings.name.clone(),
-                address: settings.listen.clone(),
+                address: settings.address().to_owned(),
             }
         };
         match raft.propose(command).await {

@@ -1,4 +1,4 @@
-//! Binds the TCP listener for peers.
+//! Binds the TCP listener and the UDP socket for peers.
 //!
 //! The address need not exist yet: after a power cut, the daemon may start before the network is
 //! up. If a missing address made the daemon exit, this node would be down when its peers come back.
@@ -6,13 +6,20 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::Context;
+use leasehold_raft::identity::Settings;
 use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
-use tokio::net::{TcpListener, TcpSocket};
+use socket2::{Domain, Socket, Type};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 
 use crate::member::own_address::own_addresses;
 
 /// The backlog of `listen(2)`.
 const BACKLOG: u32 = 1024;
+
+/// Listens on every address of this node, the first address first.
+pub(crate) fn bind_all(settings: &Settings) -> anyhow::Result<Vec<TcpListener>> {
+    [&settings.listen].into_iter().chain(&settings.also_listen).map(|listen| bind(listen)).collect()
+}
 
 /// Resolves `listen`, and listens on the first of its addresses that can be bound.
 pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
@@ -45,6 +52,14 @@ fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
     setsockopt(&socket, IpFreebind, &true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
+}
+
+/// Binds a UDP socket on the current runtime.
+pub(crate) fn bind_udp(address: SocketAddr) -> std::io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM.nonblocking(), None)?;
+    setsockopt(&socket, IpFreebind, &true)?;
+    socket.bind(&address.into())?;
+    UdpSocket::from_std(socket.into())
 }
 
 #[cfg(test)]

@@ -20,30 +20,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A blocked step is logged only after this long, because the member may be about to start.
 const LOG_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a new leader waits before changing the membership. The leader must first ask each voter
-/// when that voter last acknowledged an earlier leader. A removed voter could not be asked.
+/// How long a change of the voters may have to wait: for the leases from before the last change, or,
+/// in a cluster that renews with the leader, for a new leader to ask each voter when that voter last
+/// acknowledged an earlier leader. A removed voter could not be asked.
 pub(crate) fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
 pub(crate) async fn reconcile(raft: RaftNode) {
     let mut state = raft.state();
-    let mut leadership = raft.leadership();
+    let (mut leadership, mut cleared) = (raft.leadership(), raft.cleared());
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
         let steps = {
             let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
             let state = state.borrow_and_update();
-            if now.is_leader && boot_now().since(now.since) > settle_time(&timing) {
+            let is_settled =
+                state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
+            if now.is_leader && is_settled {
                 current_view(&raft, timing.ttl).steps(&wanted(&state))
             } else {
                 Steps::default()
             }
         };
         log_blocked(&raft, &steps, &mut waiting);
+        let keeps_voters = |step: &Step| matches!(step, Step::Learn(_) | Step::Settle);
+        let ready =
+            steps.ready.into_iter().filter(|step| keeps_voters(step) || raft.voters_are_settled());
         // Prefer steps that have not failed yet, so that a failing step does not block the rest.
-        let next = steps.ready.into_iter().min_by_key(|step| failed.get(step).copied());
+        let next = ready.min_by_key(|step| failed.get(step).copied());
         let taken = match next {
             Some(step) if take_step(&raft, step).await => {
                 failed.remove(&step);
@@ -61,6 +67,7 @@ pub(crate) async fn reconcile(raft: RaftNode) {
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
+            changed = cleared.changed() => if changed.is_err() { return },
             // Poll, because no event signals that a learner has caught up.
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }

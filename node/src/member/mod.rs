@@ -3,6 +3,7 @@
 
 pub(crate) mod address;
 mod certificate;
+pub(crate) mod datagrams;
 pub(crate) mod dial;
 pub(crate) mod disk_space;
 pub(crate) mod events;

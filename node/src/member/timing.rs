@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use leasehold_model::NodeId;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::state::State;
@@ -20,19 +21,33 @@ struct Stored {
     /// Whether the timing has been changed since the cluster was founded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     changed: bool,
+    /// The cluster renews with the voters, or was founded by a version that does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    patient: bool,
+}
+
+/// The timing of a new cluster, in the format of `node.json`.
+pub(crate) fn initial(timing: Timing) -> Value {
+    json!(Stored { timing, changed: false, patient: true })
+}
+
+/// See [`RaftSettings::is_patient`](leasehold_raft::node::RaftSettings::is_patient).
+pub(crate) fn is_patient(directory: &Directory) -> bool {
+    directory.settings().timing["patient"] == true
 }
 
 /// The timing of `state`, in the format of `node.json`.
 pub(crate) fn stored(state: &State, first: Timing) -> Value {
-    json!(Stored { timing: state.timing(first), changed: state.retimed.is_some() })
+    let (changed, patient) = (state.retimed.is_some(), state.renews_with_voters());
+    json!(Stored { timing: state.timing(first), changed, patient })
 }
 
 /// Reads the timing to start with, and checks it against `expected` from `run --profile`. The check
 /// is skipped once the cluster's timing has been changed. Otherwise every systemd unit with that
 /// flag would fail at its next start.
 pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::Result<Timing> {
-    let Stored { timing, changed } = serde_json::from_value(directory.settings().timing.clone())
-        .with_context(|| {
+    let Stored { timing, changed, .. } =
+        serde_json::from_value(directory.settings().timing.clone()).with_context(|| {
             format!("reading the timing in {}/node.json", directory.path().display())
         })?;
     if let Some(profile) = expected.filter(|_| !changed)
@@ -48,23 +63,35 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
         let list: Vec<_> = unsafe_settings.iter().map(ToString::to_string).collect();
         bail!("the timing settings are unsafe: {}", list.join("; "));
     }
+    // Until the log switches to renewals with the voters, a lease must outlast an election.
+    if !changed && !timing.outlasts_election() {
+        bail!("the ttl in node.json is too short for a first timing; use `leasehold timing --ttl`");
+    }
     Ok(timing)
 }
 
 /// Writes each change of the timing to `node.json`.
-pub(crate) async fn save_changes(directory: address::Handle, mut state: Paced<Arc<State>>) {
+pub(crate) async fn save_changes(
+    directory: address::Handle,
+    mut state: Paced<Arc<State>>,
+    first: Timing,
+    (node, incarnation): (NodeId, u64),
+) {
     let mut written = None;
     loop {
-        let now = state.borrow_and_update().clone();
-        if let Some(timing) =
-            now.retimed.map(|retimed| retimed.timing).filter(|timing| written != Some(*timing))
-        {
-            written = Some(timing);
-            if let Err(error) = directory.save_timing(stored(&now, timing)).await {
+        let timing = {
+            let state = state.borrow_and_update();
+            // An earlier state, as during the replay at a start, must not undo what is stored.
+            let own = state.members.get(&node).filter(|own| own.incarnation == incarnation);
+            let is_changed = state.retimed.is_some() || state.renews_with_voters();
+            own.filter(|_| is_changed).map(|_| stored(&state, first))
+        };
+        if let Some(timing) = timing.filter(|timing| written.as_ref() != Some(timing)) {
+            written = Some(timing.clone());
+            if let Err(error) = directory.save_timing(timing).await {
                 tracing::warn!("{error:#}");
             }
         }
-        drop(now);
         if state.changed().await.is_err() {
             return;
         }

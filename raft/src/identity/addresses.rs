@@ -14,12 +14,13 @@ use super::{Identity, Moved};
 pub(super) struct PeerAddresses {
     /// Each member's address in the applied state.
     members: BTreeMap<NodeId, String>,
+    spares: BTreeMap<NodeId, Vec<String>>,
     moved: Vec<Moved>,
 }
 
 impl PeerAddresses {
     pub(super) fn new(moved: Vec<Moved>) -> Self {
-        Self { members: BTreeMap::new(), moved }
+        Self { moved, ..Self::default() }
     }
 
     /// The address at which to dial `node`. The fallback is `address`, which comes from Raft's
@@ -39,6 +40,17 @@ impl Identity {
         places.members = members.iter().map(|(id, at)| (*id, (*at).to_owned())).collect();
         places.moved.retain(|moved| members.get(&moved.id) == Some(&moved.from.as_str()));
         places.moved.clone()
+    }
+
+    /// Updates the members' spare addresses from the log.
+    pub fn update_spare_addresses(&self, spares: BTreeMap<NodeId, Vec<String>>) {
+        self.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).spares = spares;
+    }
+
+    /// The addresses at which to dial `node` if its first address fails.
+    pub fn spare_addresses(&self, node: NodeId) -> Vec<String> {
+        let places = self.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        places.spares.get(&node).cloned().unwrap_or_default()
     }
 
     pub(super) fn peer_address(&self, node: NodeId, address: &str) -> String {

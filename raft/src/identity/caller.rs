@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use leasehold_raft_core::model::NodeId;
-use leasehold_raft_core::state::State;
 use tonic::service::Interceptor;
 use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
@@ -47,17 +46,6 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
     }
 }
 
-/// Whether `node`'s certificate is accepted, according to `state`.
-///
-/// A node's id is the log index of its admission. An id above the applied index is accepted,
-/// because otherwise a lagging member would reject a newer leader. Any lower id must be a member's;
-/// if not, the node was removed. Until the founding entry is applied, every node is accepted,
-/// because node 1 gets its id before that entry exists.
-#[must_use]
-pub fn is_accepted_node(state: &State, node: NodeId) -> bool {
-    state.cluster.is_empty() || state.members.contains_key(&node) || node.0 > state.applied
-}
-
 /// An interceptor that admits authenticated callers, and stores the [`Caller`] in the request's
 /// extensions.
 #[derive(Clone)]
@@ -70,7 +58,7 @@ pub struct Authenticator<M> {
 
 impl Identity {
     /// An interceptor that admits only nodes for which `is_member` is true (see
-    /// [`is_accepted_node`]). It checks every call, so a removed node is refused at once, even on
+    /// [`State::accepts`](crate::state::State::accepts)). It checks every call, so a removed node is refused at once, even on
     /// open connections.
     pub fn require_node<M>(&self, is_member: M) -> Authenticator<M>
     where
@@ -161,7 +149,7 @@ impl RefusalLog {
 
 #[cfg(test)]
 mod unit {
-    use leasehold_raft_core::state::{Command, Entry, Outcome};
+    use leasehold_raft_core::state::{Command, Entry, Outcome, State};
 
     use super::*;
 
@@ -179,15 +167,12 @@ mod unit {
     fn an_unknown_node_is_refused_only_if_its_id_has_been_applied() {
         let entry = |command| Entry { at_unix_ms: 0, command };
         let mut state = State { applied: 1, ..State::default() };
-        assert!(
-            is_accepted_node(&state, NodeId(1)),
-            "the founder, to one who has not read of it yet"
-        );
+        assert!(state.accepts(NodeId(1)), "the founder, to one who has not read of it yet");
         let (cluster, name) = ("0123456789abcdef".to_owned(), "ds1".to_owned());
         let found = Command::Found { cluster, name, address: "192.0.2.1:7400".to_owned() };
         assert_eq!(state.apply(2, &entry(found)), Outcome::Done);
-        assert!(is_accepted_node(&state, NodeId(1)), "the founder");
-        assert!(!is_accepted_node(&state, NodeId(2)), "removed, or never there");
-        assert!(is_accepted_node(&state, NodeId(3)), "not heard of yet");
+        assert!(state.accepts(NodeId(1)), "the founder");
+        assert!(!state.accepts(NodeId(2)), "removed, or never there");
+        assert!(state.accepts(NodeId(3)), "not heard of yet");
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::transport::Endpoint;
 
 use super::directory::{CA, CA_KEY, CERTIFICATE, Claim, KEY};
-use super::settings::{FORMAT, check_address, check_name};
+use super::settings::{Addresses, FORMAT, check_address, check_name};
 use super::{
     Authority, Directory, Error, Fingerprint, Identity, KnownPeer, Settings, SigningRequest, Token,
     any_node_endpoint, authority, names, pem, tls,
@@ -24,9 +24,15 @@ pub struct Founded {
 }
 
 /// Founds a new cluster, with its first node in `dir`.
-pub fn found(dir: &Path, name: &str, listen: &str, timing: Value) -> Result<Founded, Error> {
+pub fn found(
+    dir: &Path,
+    name: &str,
+    addresses: impl Into<Addresses>,
+    timing: Value,
+) -> Result<Founded, Error> {
     check_name(name)?;
-    check_address(listen)?;
+    let addresses = addresses.into();
+    addresses.check()?;
     let (cluster, node) = (names::new_cluster(), NodeId(1));
     let claim = Claim::take(dir)?;
     let authority = Authority::found(&cluster)?;
@@ -40,7 +46,9 @@ pub fn found(dir: &Path, name: &str, listen: &str, timing: Value) -> Result<Foun
         cluster: cluster.clone(),
         node,
         name: name.to_owned(),
-        listen: listen.to_owned(),
+        listen: addresses.listen,
+        also_listen: addresses.also_listen,
+        advertise: addresses.advertise,
         role: Role::Director,
         timing,
         incarnation: 0,
@@ -55,7 +63,7 @@ pub fn found(dir: &Path, name: &str, listen: &str, timing: Value) -> Result<Foun
 pub struct PendingJoin {
     claim: Claim,
     name: String,
-    listen: String,
+    addresses: Addresses,
     token: Token,
     key: KeyPair,
     request: Vec<u8>,
@@ -65,16 +73,16 @@ pub struct PendingJoin {
 pub fn prepare_join(
     dir: &Path,
     name: &str,
-    listen: &str,
+    addresses: impl Into<Addresses>,
     token: Token,
 ) -> Result<PendingJoin, Error> {
     check_name(name)?;
-    check_address(listen)?;
+    let addresses = addresses.into();
+    addresses.check()?;
     let claim = Claim::take(dir)?;
     let (key, request) = authority::key_and_request()?;
     claim.write(KEY, &key.serialize_pem())?;
-    let (name, listen) = (name.to_owned(), listen.to_owned());
-    Ok(PendingJoin { claim, name, listen, token, key, request })
+    Ok(PendingJoin { claim, name: name.to_owned(), addresses, token, key, request })
 }
 
 impl PendingJoin {
@@ -90,7 +98,7 @@ impl PendingJoin {
         JoinRequest {
             token: self.token.reveal(),
             name: self.name.clone(),
-            address: self.listen.clone(),
+            address: self.addresses.public().to_owned(),
             csr: self.request.clone(),
         }
     }
@@ -128,7 +136,7 @@ pub fn answer_join(
 /// Verifies the cluster's response against the token, and saves the response in the data directory.
 pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Directory, Error> {
     let unusable = |why: &str| Error::JoinAnswer(why.to_owned());
-    let PendingJoin { claim, name, listen, token, key, .. } = pending;
+    let PendingJoin { claim, name, addresses, token, key, .. } = pending;
     let (node, cluster) = (NodeId(answer.node), answer.cluster);
     if !names::is_cluster(&cluster) || node == NodeId(0) {
         return Err(unusable("its cluster id or node id is malformed"));
@@ -171,7 +179,9 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
         cluster,
         node,
         name: name.clone(),
-        listen,
+        listen: addresses.listen,
+        also_listen: addresses.also_listen,
+        advertise: addresses.advertise,
         role,
         timing,
         incarnation: 0,

@@ -25,12 +25,12 @@ mod token;
 mod tests;
 
 pub use authority::{Authority, ClientCertificate, SigningRequest};
-pub use caller::{Authenticator, Caller, RefusalLog, caller, is_accepted_node};
+pub use caller::{Authenticator, Caller, RefusalLog, caller};
 pub use directory::{Directory, Identity};
 pub use error::Error;
 pub use join::{Founded, PendingJoin, answer_join, complete_join, found, prepare_join};
 pub use renewal::Expiry;
 pub use rights::Rights;
-pub use settings::{KnownPeer, Moved, Settings, check_address, check_name};
+pub use settings::{Addresses, KnownPeer, Moved, Settings, check_address, check_name};
 pub use tls::any_node_endpoint;
 pub use token::{Fingerprint, Token, TokenError};

@@ -1,5 +1,6 @@
 //! `node.json`: the settings that a node needs before it has read its log.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -18,8 +19,14 @@ pub struct Settings {
     pub cluster: String,
     pub node: NodeId,
     pub name: String,
-    /// host:port, where the node listens and its peers reach it.
+    /// host:port, where the node listens. Its peers reach it there, unless `advertise` is set.
     pub listen: String,
+    /// Further addresses to listen on, which the peers use if the first fails.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also_listen: Vec<String>,
+    /// The address at which the peers reach `listen`, if the node is behind NAT.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise: Option<String>,
     pub role: Role,
     /// The cluster's timing, as JSON that this module does not interpret.
     #[serde(default)]
@@ -51,12 +58,63 @@ pub struct Moved {
     pub to: String,
 }
 
+/// The addresses of a new node. The fields are those of [`Settings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Addresses {
+    pub listen: String,
+    pub also_listen: Vec<String>,
+    pub advertise: Option<String>,
+}
+
+impl From<&str> for Addresses {
+    fn from(listen: &str) -> Self {
+        Self { listen: listen.to_owned(), ..Self::default() }
+    }
+}
+
+impl Addresses {
+    /// The address that the cluster records for the node.
+    #[must_use]
+    pub fn public(&self) -> &str {
+        self.advertise.as_ref().unwrap_or(&self.listen)
+    }
+
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let mut seen = BTreeSet::new();
+        for address in [&self.listen].into_iter().chain(&self.also_listen) {
+            check_address(address)?;
+            if !seen.insert(address) {
+                return Err(Error::Address { address: address.clone(), why: "it is given twice" });
+            }
+        }
+        self.advertise.as_deref().map_or(Ok(()), check_address)
+    }
+}
+
 #[derive(Deserialize)]
 struct Format {
     format: u64,
 }
 
 impl Settings {
+    #[must_use]
+    pub fn addresses(&self) -> Addresses {
+        let Self { listen, also_listen, advertise, .. } = self.clone();
+        Addresses { listen, also_listen, advertise }
+    }
+
+    /// The address that the cluster records for this node.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        self.advertise.as_ref().unwrap_or(&self.listen)
+    }
+
+    /// Changes the address that the cluster records. A node behind NAT keeps its listen address.
+    pub fn set_address(&mut self, address: String) {
+        self.also_listen.retain(|spare| *spare != address);
+        *self.advertise.as_mut().unwrap_or(&mut self.listen) = address;
+    }
+
     pub(super) fn parse(text: &str, path: &Path) -> Result<Self, Error> {
         let Format { format } =
             serde_json::from_str(text).map_err(|error| Error::damaged(path, error))?;
@@ -76,7 +134,7 @@ impl Settings {
             return Err("0 is not a valid node id".to_owned());
         }
         check_name(&self.name).map_err(|error| error.to_string())?;
-        check_address(&self.listen).map_err(|error| error.to_string())
+        self.addresses().check().map_err(|error| error.to_string())
     }
 
     pub(super) fn to_text(&self) -> String {

@@ -22,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// Why a voter cannot report when it last acknowledged an older leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LastAcknowledgedError {
-    #[error("this node has not seen term {asked} yet and may still acknowledge an older leader")]
+    #[error("this node has not seen term {asked} yet; ask again later")]
     NotYet { asked: u64 },
     #[error("cannot parse the new leader's vote: {0}")]
     Malformed(String),

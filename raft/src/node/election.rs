@@ -11,9 +11,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 
-use super::members::voter_sets;
 use super::{Raft, RaftNode};
 use crate::clock::boot_now;
+use crate::types::voter_sets;
 
 /// One node's view of the current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,6 +130,17 @@ impl RaftNode {
         self.elected(|leadership| leadership.term > term && leadership.leader.is_some()).await
     }
 
+    /// Waits as long as this many `elections` may take, and returns whether the term is still `term`.
+    pub async fn is_still_in(&self, term: u64, elections: u32) -> bool {
+        let engine = self.engine();
+        if elections > 0 {
+            let each = engine.settings.timing.election_max + engine.settings.time_for_syncs(3);
+            tokio::time::sleep(each * elections).await;
+        }
+        // This call queues behind a vote that is still being synced.
+        engine.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await == Ok(term)
+    }
+
     /// The best target for a leadership transfer: the voter that replied most recently, excluding
     /// voters that are being demoted.
     #[must_use]
@@ -167,7 +178,9 @@ impl RaftNode {
     }
 
     async fn elected(&self, wanted: impl Fn(&Leadership) -> bool) -> Result<(), ElectionError> {
-        let limit = self.engine().settings.election_limit();
+        let settings = &self.engine().settings;
+        let limit =
+            settings.election_limit() + settings.time_for_syncs(3).min(settings.store_limit());
         let mut leadership = self.leadership();
         match tokio::time::timeout(limit, leadership.wait_for(|current| wanted(current))).await {
             Ok(Ok(_)) => Ok(()),

@@ -1,13 +1,14 @@
 //! One run of openraft, and the tasks that watch it.
 //!
-//! openraft reads its timeouts only at startup. So when the log changes the timing, each member
-//! stops its engine and starts another on the same stores. For Raft this is a restart of a few
+//! openraft reads its timeouts only at startup. So when the log changes the timing, or makes an
+//! upgraded cluster patient, each member stops its engine and starts another on the same stores. For Raft this is a restart of a few
 //! milliseconds. Leases, the applied state and the record of acknowledgements survive it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use leasehold_raft_core::state::State;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::Fatal;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -85,7 +86,7 @@ impl EngineContext {
         let network = Network {
             me: settings.node,
             peers: Arc::clone(&peers),
-            append_limit: timing.election_max,
+            append_limit: settings.store_limit(),
             pace: Pace::new(timing.heartbeat),
         };
         let (machine, returned) = LentStateMachine::new(machine);
@@ -140,18 +141,23 @@ impl EngineContext {
         loop {
             let old = engines.borrow().clone();
             let running = old.settings.timing;
-            let wanted = state.wait_for(|state| state.timing(running) != running).await;
-            let wanted = wanted.map(|state| state.timing(running)).ok()?;
+            let settings_of = |state: &State| RaftSettings {
+                timing: state.timing(running).for_control(),
+                is_patient: old.settings.is_patient || state.renews_with_voters(),
+                ..old.settings.clone()
+            };
+            let wanted = state.wait_for(|state| settings_of(state) != old.settings).await;
+            let wanted = wanted.map(|state| settings_of(&state).timing).ok()?;
             // Give holders time to renew with the new ttl, so that their leases survive the
             // restarts.
             let pause = running.election_max.max(wanted.election_max);
             tokio::time::sleep(pause).await;
             RaftNode { inner: inner.upgrade()? }.hand_over_before_restart(pause).await;
-            let timing = state.borrow().timing(running);
-            if timing == running {
+            let settings = settings_of(&state.borrow());
+            if settings == old.settings {
                 continue;
             }
-            tracing::info!("restarting Raft with the timing {timing}");
+            tracing::info!("restarting Raft with the timing {}", settings.timing);
             old.is_replaced.store(true, Ordering::SeqCst);
             old.stop().await;
             if old.raft.metrics().borrow_watched().running_state != Err(Fatal::Stopped) {
@@ -166,7 +172,6 @@ impl EngineContext {
                 }
                 led
             });
-            let settings = RaftSettings { timing, ..old.settings.clone() };
             let started = self.restart(settings, returned.await.ok()?).await;
             let (engine, lent) = started.inspect_err(|error| tracing::error!("{error}")).ok()?;
             returned = lent;

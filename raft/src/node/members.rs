@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
-use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, Membership};
+use openraft::raft::{ClientWriteResponse, Precondition};
+use tokio::sync::watch;
 
-use super::RaftNode;
+use super::{Leadership, RaftNode};
 use crate::TypeConfig;
-use crate::types::Peer;
+use crate::types::{Peer, voter_sets};
 
 /// How long a change of the membership may take.
 const CHANGE_LIMIT: Duration = Duration::from_secs(30);
@@ -49,11 +50,6 @@ pub(super) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], agree: impl Fn(NodeId) 
     voter_sets.iter().all(|set| set.iter().filter(|node| agree(**node)).count() > set.len() / 2)
 }
 
-pub(super) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<NodeId>> {
-    let sets = membership.get_joint_config().iter();
-    sets.map(|set| set.iter().copied().map(NodeId).collect()).collect()
-}
-
 impl RaftNode {
     #[must_use]
     pub fn members(&self) -> Members {
@@ -78,7 +74,7 @@ impl RaftNode {
     /// Makes a learner a voter, once it has caught up with the log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.caught_up(node).await?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
+        self.change_voters(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
     }
 
     /// Whether a member lags by at most `MAX_LAG` entries.
@@ -93,7 +89,7 @@ impl RaftNode {
     /// Makes a voter a learner.
     pub async fn demote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.not_the_leader(node)?;
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), true).await
+        self.change_voters(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), true).await
     }
 
     /// Removes a voter or learner from Raft's membership.
@@ -102,7 +98,7 @@ impl RaftNode {
         let ids = BTreeSet::from([node.0]);
         let members = self.members();
         if members.voters.contains_key(&node) {
-            self.change(ChangeMembers::RemoveVoters(ids), false).await?;
+            self.change_voters(ChangeMembers::RemoveVoters(ids), false).await?;
         } else if members.learners.contains_key(&node) {
             self.change(ChangeMembers::RemoveNodes(ids), false).await?;
         }
@@ -113,6 +109,47 @@ impl RaftNode {
     /// Finishes a change that was interrupted between its two steps.
     pub async fn finish_membership_change(&self) -> Result<(), MembershipError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+    }
+
+    /// Records the index up to which revocations are cleared. A change of voters waits for it.
+    pub fn record_cleared(&self, index: u64) {
+        self.inner.cleared.send_if_modified(|known| std::mem::replace(known, index) != index);
+    }
+
+    /// Changes when [`voters_are_settled`](Self::voters_are_settled) may have become true.
+    #[must_use]
+    pub fn cleared(&self) -> watch::Receiver<u64> {
+        self.inner.cleared.subscribe()
+    }
+
+    /// Whether the voters may change. That is so once no lease rests on the voters before the last
+    /// change; the [lease protocol](crate::lease) has the reason.
+    #[must_use]
+    pub fn voters_are_settled(&self) -> bool {
+        let state = self.inner.state.borrow().clone();
+        state.voters == self.members().voter_sets
+            && state.rules_are_settled(*self.inner.cleared.borrow())
+    }
+
+    async fn change_voters(
+        &self,
+        change: ChangeMembers<u64, Peer>,
+        retain: bool,
+    ) -> Result<(), MembershipError> {
+        let Leadership { leader, is_leader, .. } = *self.inner.leadership.borrow();
+        if !is_leader {
+            return Err(MembershipError::NotLeader { leader });
+        }
+        let metrics = self.engine().raft.server_metrics();
+        let last_membership_log_id = *metrics.borrow_watched().membership_config.log_id();
+        let applied = self.inner.state.borrow().applied;
+        if last_membership_log_id.is_some_and(|id| id.index > applied) || !self.voters_are_settled()
+        {
+            let why = "leases from before the last change may still be open";
+            return Err(MembershipError::Refused(why.to_owned()));
+        }
+        let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
+        self.await_change(self.engine().raft.change_membership_if(change, retain, unchanged)).await
     }
 
     fn not_the_leader(&self, node: NodeId) -> Result<(), MembershipError> {

@@ -2,7 +2,7 @@
 //!
 //! Heartbeats need no disk, so a leader with a stalled disk could confirm its leadership for ever
 //! and commit nothing. No VIP would move again. So if an entry stays unwritten or unapplied for
-//! longer than `election_max`, the leader stops confirming and transfers the leadership.
+//! longer than an election timeout, the leader stops confirming and transfers the leadership.
 
 use std::future::Future;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub(super) fn watch(
     settings: &RaftSettings,
 ) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<>) {
     let (stalled, seen) = watch::channel(None);
-    (seen, follow(raft.clone(), settings.timing.election_max, stalled))
+    (seen, follow(raft.clone(), settings.store_limit(), stalled))
 }
 
 async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall>>) {

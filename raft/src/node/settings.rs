@@ -6,6 +6,7 @@ use leasehold_model::NodeId;
 use leasehold_raft_core::lease::Timing;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
+use crate::latency::LOG_SYNC;
 use crate::network::Pace;
 
 /// The most entries between two snapshots. Large entries trigger a snapshot sooner.
@@ -15,6 +16,10 @@ const SNAPSHOT_EVERY: u64 = 2000;
 const ENTRIES_KEPT: u64 = 1000;
 /// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
+
+/// The range of a patient Raft's election timeout. It outlasts two syncs of a second each.
+const PATIENT_ELECTION: (Duration, Duration) =
+    (Duration::from_millis(2500), Duration::from_secs(3));
 
 /// A busy machine needs this long for a TLS handshake.
 const CONNECTION_TIMEOUT_MIN: Duration = Duration::from_millis(70);
@@ -28,6 +33,10 @@ pub struct RaftSettings {
     pub address: String,
     /// The initial timing, used until the log changes it.
     pub timing: Timing,
+    /// The cluster renews with the voters. No lease then depends on the leader, so Raft waits for
+    /// seconds before it gives up on a disk or a leader. A leader that has failed is replaced at
+    /// once all the same, because its renewals stop.
+    pub is_patient: bool,
 }
 
 /// The timing is not a valid openraft configuration.
@@ -37,7 +46,8 @@ pub struct SettingsError(String);
 
 impl RaftSettings {
     pub(super) fn config(&self) -> Result<Config, SettingsError> {
-        let (min, max) = (millis(self.timing.election_min), millis(self.timing.election_max));
+        let (min, max) = self.election_timeout();
+        let (min, max) = (millis(min), millis(max));
         if min < 2 {
             return Err(SettingsError("election_min must be at least 2 ms".to_owned()));
         }
@@ -64,12 +74,24 @@ impl RaftSettings {
             // The daemon decides when a removed leader steps down: only after the daemon has dealt
             // with the leader's leases.
             removed_leader_step_down: StepDownPolicy::Never,
-            quorum_loss_probe_interval: Some(max * 2),
+            // A patient leader without a quorum keeps sending heartbeats, so that a returning member
+            // finds it at once. If the others could do better, its renewals fail, and they replace it.
+            quorum_loss_probe_interval: (!self.is_patient).then_some(max * 2),
             allow_log_reversion: Some(false),
             ..Config::default()
         }
         .validate()
         .map_err(|error| SettingsError(error.to_string()))
+    }
+
+    fn election_timeout(&self) -> (Duration, Duration) {
+        let own = (self.timing.election_min, self.timing.election_max);
+        if self.is_patient { own.max(PATIENT_ELECTION) } else { own }
+    }
+
+    /// How long a member may take to store an entry.
+    pub(super) fn store_limit(&self) -> Duration {
+        self.election_timeout().1
     }
 
     /// The size limit of one part of a revision. Compressed, a part takes two or three pieces of a
@@ -80,12 +102,19 @@ impl RaftSettings {
 
     /// The timeout of one leadership confirmation round.
     pub(super) fn confirm_limit(&self) -> Duration {
-        self.timing.election_max
+        self.timing.election_max + self.time_for_syncs(1)
+    }
+
+    /// The time that a patient Raft allows for `count` syncs in a row.
+    pub(super) fn time_for_syncs(&self, count: u32) -> Duration {
+        if self.is_patient { LOG_SYNC.recent() * count } else { Duration::ZERO }
     }
 
     /// The timeout of a proposal, which allows for an election in between.
     pub(super) fn propose_limit(&self) -> Duration {
-        self.timing.election_max * 4 + Duration::from_secs(1)
+        self.timing.election_max * 4
+            + Duration::from_secs(1)
+            + self.time_for_syncs(5).min(self.store_limit() * 2)
     }
 
     /// The timeout of a requested election or leadership transfer.

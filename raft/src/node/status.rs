@@ -47,6 +47,14 @@ impl RaftNode {
         self.since_leader_contact().is_some_and(|ago| ago < self.engine().settings.election_limit())
     }
 
+    /// On the leader: whether it was elected, or a quorum has replied to it, within the
+    /// [`reply_limit`](Self::reply_limit).
+    #[must_use]
+    pub fn is_acknowledged(&self) -> bool {
+        let elected = boot_now().since(self.inner.leadership.borrow().since);
+        self.since_leader_contact().map_or(elected, |ago| ago.min(elected)) < self.reply_limit()
+    }
+
     /// On a follower, the time since the last contact with the leader. On the leader, the time
     /// since the last acknowledgement by a quorum; zero for a sole voter. `None` if no leader is
     /// known, or if this node has only just been elected.

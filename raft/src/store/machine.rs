@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::snapshot::{Content, SnapshotFile};
 use crate::blocking::blocking;
 use crate::clock::boot_now;
+use crate::types::voter_sets;
 use crate::{
     Answer, CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -207,9 +208,10 @@ pub(super) fn apply_entry(state: &mut State, entry: &Entry) -> Answer {
             return Answer(Some(state.apply(index, proposal.entry())));
         }
         // The initial state already has `applied: 0`, so entry 0 needs no update.
-        EntryPayload::Blank | EntryPayload::Membership(_) if index == 0 => {}
+        EntryPayload::Blank if index == 0 => {}
+        EntryPayload::Membership(members) if index == 0 => state.voters = voter_sets(members),
         EntryPayload::Blank => state.begin_term(index),
-        EntryPayload::Membership(_) => state.skip(index),
+        EntryPayload::Membership(members) => state.apply_voters(index, voter_sets(members)),
     }
     Answer(None)
 }

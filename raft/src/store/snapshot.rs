@@ -15,6 +15,7 @@ use super::StoreError;
 use super::frame::{self, FrameError};
 use super::open::remove;
 use crate::SnapshotMeta;
+use crate::types::voter_sets;
 
 const NAME: &str = "snapshot";
 const UNFINISHED: &str = "snapshot.new";
@@ -42,7 +43,9 @@ impl TryFrom<Stored> for Content {
 
     fn try_from(Stored { meta, state, changes }: Stored) -> Result<Self, Self::Error> {
         let changes = changes.into_iter().map(|list| serde_json::from_str(list.get()).ok());
-        let state = state.unpack(changes).ok_or("the history does not match the configuration")?;
+        let mut state =
+            state.unpack(changes).ok_or("the history does not match the configuration")?;
+        state.voters = voter_sets(meta.last_membership.membership());
         Ok(Self { meta, state })
     }
 }

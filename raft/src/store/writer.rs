@@ -17,6 +17,7 @@ use super::error::EngineError;
 use super::frame;
 use super::log::LogCache;
 use super::mark::Mark;
+use crate::latency::LOG_SYNC;
 use crate::{LogId, TypeConfig};
 
 /// The capacity of the job queue. Senders wait when it is full.
@@ -199,7 +200,7 @@ impl Writer {
         let committed = self.committed.take(self.end, will_poll);
         if (!batch.ops.is_empty() || committed.is_some())
             && self.failed.is_none()
-            && let Err(error) = self.write(&mut batch.ops, committed)
+            && let Err(error) = LOG_SYNC.measure(|| self.write(&mut batch.ops, committed))
         {
             let error = error.into_io(&self.path, "write the Raft log");
             tracing::error!("{error}");

@@ -14,6 +14,7 @@ mod link_local;
 mod migration;
 mod open_flows;
 mod preemption;
+mod renewals;
 mod routed;
 mod routes;
 mod shared;

@@ -60,6 +60,8 @@ pub struct Plan {
     pub disk: Option<(Make, u64)>,
     /// Whether each member gets its own wall clock, which tests can shift.
     pub wall_clocks: bool,
+    /// A second port that every member listens on, as its spare address.
+    pub spare_port: Option<u16>,
 }
 
 impl Plan {
@@ -83,6 +85,7 @@ impl Plan {
             logs_grants: false,
             disk: None,
             wall_clocks: false,
+            spare_port: None,
         }
     }
 }
@@ -125,6 +128,7 @@ pub struct Cluster {
     logs: Option<PathBuf>,
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
+    spare_port: Option<u16>,
     /// The output of every daemon that was started, if `Plan::logs_grants` is set.
     outputs: Option<Vec<Capture>>,
     flows: Option<Flows>,
@@ -150,6 +154,7 @@ impl Cluster {
             logs: plan.logs.clone(),
             disk: plan.disk,
             wall_clocks: plan.wall_clocks,
+            spare_port: plan.spare_port,
             outputs: plan.logs_grants.then(Vec::new),
             flows: None,
             nodes: Vec::new(),
@@ -199,16 +204,15 @@ impl Cluster {
         self.nodes.push(node);
         let name = self.nodes[index].name.clone();
         let name = name.as_str();
+        let spare = self.spare_port.map(|port| format!("{address}:{port}"));
+        let mut own = vec!["--name", name, "--listen", &listen];
+        own.extend(spare.iter().flat_map(|spare| ["--listen", spare]));
         if index == 0 {
-            self.cli(0, &["init", "--name", name, "--listen", &listen, "--profile", profile])?;
+            self.cli(0, &[&["init", "--profile", profile], &own[..]].concat())?;
         } else {
             let peer = self.peer_address(0)?;
             let token = self.cli(0, &["token", "create", "--role", role])?;
-            let token = token.trim();
-            self.cli(
-                index,
-                &["join", "--name", name, "--listen", &listen, "--token", token, &peer],
-            )?;
+            self.cli(index, &[&["join", "--token", token.trim(), &peer], &own[..]].concat())?;
         }
         self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
         Ok(index)

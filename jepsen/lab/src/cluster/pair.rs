@@ -88,6 +88,7 @@ impl Cluster {
             logs: pair.logs.clone(),
             disk: None,
             wall_clocks: false,
+            spare_port: None,
             outputs: None,
             flows: None,
             nodes: Vec::new(),

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, Zoned};
 use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
-use leasehold_node_lease::ToLeader;
+use leasehold_node_core::renewals::Liveness;
 use leasehold_node_lease::holding::{self, Host, Inputs};
+use leasehold_node_lease::{ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Closed;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use super::Parts;
+use super::{Parts, Socket};
 use crate::plant::Plant;
 
 const INTERFACE: &str = "eth0";
@@ -25,7 +26,13 @@ struct Machine {
     desired: watch::Sender<Desired>,
 }
 
-pub(super) async fn run(parts: Parts, raft: RaftNode, to_leader: ToLeader) {
+pub(super) async fn run(
+    parts: Parts,
+    raft: RaftNode,
+    to_leader: ToLeader,
+    to_voters: ToVoters<Socket>,
+    liveness: watch::Sender<Liveness>,
+) {
     let settings = Settings {
         node: parts.node,
         name: format!("host-{}", parts.host()),
@@ -48,13 +55,26 @@ pub(super) async fn run(parts: Parts, raft: RaftNode, to_leader: ToLeader) {
     tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {
-        state = without_retiring(state);
+        state = forged(state, |state| state.retiring.clear());
+    } else if parts.plant == Some(Plant::RevocationIgnored) {
+        state = forged(state, |state| {
+            state.revocations.iter_mut().for_each(|all| all.of_leases.clear())
+        });
     }
     let leadership = raft.leadership();
     // No simulated configuration has connection sync.
     let handed_over = watch::channel(0).1;
-    let inputs =
-        Inputs { state, leadership, eligibility, orders, programmed, handed_over, to_leader };
+    let inputs = Inputs {
+        state,
+        leadership,
+        eligibility,
+        orders,
+        programmed,
+        handed_over,
+        to_leader,
+        to_voters,
+        liveness,
+    };
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
 }
 
@@ -114,14 +134,18 @@ async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::
     }
 }
 
-/// Empties `retiring` in each state, so the member never waits for an address's previous holder.
-fn without_retiring(mut state: watch::Receiver<Arc<State>>) -> watch::Receiver<Arc<State>> {
+/// Alters each state before the member sees it.
+fn forged(
+    mut state: watch::Receiver<Arc<State>>,
+    alter: fn(&mut State),
+) -> watch::Receiver<Arc<State>> {
     let (forge, forged) = watch::channel(Arc::default());
     state.mark_changed();
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
-            let applied = State::clone(&state.borrow_and_update());
-            forge.send_replace(Arc::new(State { retiring: Vec::new(), ..applied }));
+            let mut applied = State::clone(&state.borrow_and_update());
+            alter(&mut applied);
+            forge.send_replace(Arc::new(applied));
         }
     });
     forged

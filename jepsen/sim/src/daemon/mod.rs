@@ -3,21 +3,23 @@
 
 mod machine;
 mod proposals;
+mod socket;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_lease::{LeaseService, ToLeader, calling_node, governor};
+use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, calling_node, governor};
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
 use leasehold_raft::node::{RaftNode, RaftSettings};
 use leasehold_raft::store::{self};
 use serde_json::json;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 pub(crate) use proposals::{Ledger, OperatorRequest};
+use socket::{Received, Socket};
 
 use crate::disk::{Disk, Paced};
 use crate::network::{DaemonRun, Network, Wires, address_of};
@@ -40,6 +42,9 @@ pub(crate) struct Parts {
     /// Whether this daemon initialises the cluster.
     pub(crate) founds: bool,
     pub(crate) timing: Timing,
+    /// The log format that this daemon announces.
+    pub(crate) format: u8,
+    pub(crate) is_patient: bool,
     pub(crate) plant: Option<Plant>,
     pub(crate) disk: Disk,
     pub(crate) dir: PathBuf,
@@ -58,8 +63,12 @@ impl Parts {
 }
 
 /// Runs the daemon until Raft fails. A simulated crash drops this future with its runtime.
-pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<OperatorRequest>) {
-    let why = match serve(&parts, requests).await {
+pub(crate) async fn run(
+    parts: Parts,
+    requests: mpsc::Receiver<OperatorRequest>,
+    received: Received,
+) {
+    let why = match serve(&parts, requests, received).await {
         Ok(why) | Err(why) => why,
     };
     // Keep the directory's path out of the trace.
@@ -68,7 +77,11 @@ pub(crate) async fn run(parts: Parts, requests: mpsc::Receiver<OperatorRequest>)
     *parts.ended.lock().expect("nothing that holds this lock panics") = Some(why);
 }
 
-async fn serve(parts: &Parts, requests: mpsc::Receiver<OperatorRequest>) -> Result<String, String> {
+async fn serve(
+    parts: &Parts,
+    requests: mpsc::Receiver<OperatorRequest>,
+    received: Received,
+) -> Result<String, String> {
     let opened = store::open_on(Box::new(parts.disk.clone()), &parts.dir);
     let (opened, writer) = opened.map_err(|error| error.to_string())?;
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
@@ -77,17 +90,23 @@ async fn serve(parts: &Parts, requests: mpsc::Receiver<OperatorRequest>) -> Resu
         name: format!("host-{}", parts.host()),
         address: address_of(parts.host()),
         timing: parts.timing,
+        is_patient: parts.is_patient,
     };
     let wires: Arc<dyn Channels> =
         Arc::new(Wires { life: parts.life, network: parts.network.clone() });
     let raft = RaftNode::start(settings, opened, wires.clone());
     let raft = raft.await.map_err(|error| error.to_string())?;
-    let governor = governor::spawn(raft.clone());
+    let liveness = watch::Sender::default();
+    let governor = governor::spawn(raft.clone(), liveness.subscribe());
+    let socket = Socket { parts: parts.clone(), received };
+    let (to_voters, voter) =
+        ToVoters::new(raft.clone(), wires.clone(), socket, watch::Sender::default());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         raft: raft.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
             raft: raft.clone(),
             governor: governor.clone(),
+            voter,
             disk: None,
         }),
     });
@@ -96,7 +115,7 @@ async fn serve(parts: &Parts, requests: mpsc::Receiver<OperatorRequest>) -> Resu
     }
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
     let to_leader = ToLeader::new(governor, &raft, wires);
-    tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader));
+    tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness));
     tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));
     Ok(raft.fatal().await)
 }

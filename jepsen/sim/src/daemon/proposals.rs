@@ -7,13 +7,15 @@ use leasehold_model::{Config, GroupId, NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
-use leasehold_raft::state::{Command, FORMAT, Note, Outcome, Part, State, TimingSource};
+use leasehold_raft::state::{Cause, Command, Note, Outcome, Part, State, TimingSource};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::{Parts, RaftNode};
 use crate::network::address_of;
 
+/// A change of the voters is given up after this long.
+const VOTE_WITHIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The `router_id` key that stores the change counter. Nothing else reads this key.
 const COUNTER: &str = "changes";
@@ -29,6 +31,12 @@ pub(crate) enum OperatorRequest {
     Drain(usize, bool),
     /// Pin the group to a host.
     Pin(GroupId, usize),
+    /// Grant the group to a host, whether or not its holder has failed.
+    Revoke(GroupId, usize),
+    /// Promote or demote a host.
+    Vote(usize, bool),
+    /// Promote every host that was demoted.
+    RestoreVoters,
     /// Transfer leadership to another voter.
     Transfer,
     /// Change the timing to this profile, or back to the initial profile if `None`.
@@ -42,6 +50,8 @@ pub(crate) struct Ledger {
     pub(crate) nodes: BTreeMap<usize, NodeId>,
     /// Whether all members are voters and the first configuration is applied.
     pub(crate) formed: bool,
+    /// When a host was last asked to give up its vote. `None` once all hosts vote again.
+    pub(crate) demoted_at: Option<u64>,
     /// The revision of each acknowledged change, by change number.
     pub(crate) acknowledged: BTreeMap<u64, u64>,
 }
@@ -51,13 +61,13 @@ pub(super) async fn run(
     raft: RaftNode,
     mut requests: mpsc::Receiver<OperatorRequest>,
 ) {
+    tokio::spawn(commit_incarnation(parts.clone(), raft.clone()));
     if parts.founds {
         while let Err(why) = form(&parts, &raft).await {
             parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
             tokio::time::sleep(PAUSE).await;
         }
     }
-    tokio::spawn(commit_incarnation(parts.clone(), raft.clone()));
     while let Some(request) = requests.recv().await {
         tokio::spawn(handle_request(parts.clone(), raft.clone(), request));
     }
@@ -72,7 +82,7 @@ async fn commit_incarnation(parts: Parts, raft: RaftNode) {
             return;
         }
         if let Ok(proposed) =
-            raft.propose(Command::Started { node, incarnation, format: FORMAT }).await
+            raft.propose(Command::Started { node, incarnation, format: parts.format }).await
         {
             let mut state = raft.state();
             if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
@@ -158,6 +168,10 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
             None => Ok(()),
         },
+        OperatorRequest::Revoke(group, host) => revoke(&parts, &raft, group, node(host)).await,
+        OperatorRequest::Vote(host, votes) => vote(&parts, &raft, node(host), votes).await,
+        OperatorRequest::RestoreVoters if !raft.leadership().borrow().is_leader => return,
+        OperatorRequest::RestoreVoters => restore_voters(&parts, &raft).await,
         OperatorRequest::Retime(profile) => {
             let to = profile.map_or(parts.timing, Timing::profile);
             if raft.state().borrow().timing(parts.timing) == to {
@@ -175,6 +189,63 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
     };
     let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
     parts.world.lock().note(parts.host(), "errand", &event);
+}
+
+async fn revoke(
+    parts: &Parts,
+    raft: &RaftNode,
+    group: GroupId,
+    holder: Option<NodeId>,
+) -> Result<(), String> {
+    let state = raft.state().borrow().clone();
+    // Where the leader confirms renewals, only the leader knows when a lease may end.
+    let lease = state.leases.get(&group).filter(|_| state.renews_with_voters());
+    let (Some(lease), Some(holder)) = (lease, holder) else { return Ok(()) };
+    propose(raft, Command::Grant { group, holder, replaces: lease.epoch, cause: Cause::Expired })
+        .await?;
+    parts.world.lock().note(parts.host(), "revoked", &json!(group));
+    Ok(())
+}
+
+async fn vote(
+    parts: &Parts,
+    raft: &RaftNode,
+    node: Option<NodeId>,
+    votes: bool,
+) -> Result<(), String> {
+    let Some(node) = node.filter(|node| raft.members().voters.contains_key(node) != votes) else {
+        return Ok(());
+    };
+    // An older leader must not change the voters right after its election. That wait is left out.
+    if !raft.state().borrow().renews_with_voters() {
+        return Ok(());
+    }
+    let now = parts.world.lock().now;
+    if let Ok(mut ledger) = parts.ledger.lock() {
+        ledger.demoted_at = ledger.demoted_at.max((!votes).then_some(now));
+    }
+    let change = async { if votes { raft.promote(node).await } else { raft.demote(node).await } };
+    let changed = tokio::time::timeout(VOTE_WITHIN, change).await;
+    changed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    parts.world.lock().note(parts.host(), "voters_changed", &json!({"node": node, "votes": votes}));
+    Ok(())
+}
+
+async fn restore_voters(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    let members = raft.members();
+    if members.voter_sets.len() > 1 {
+        return raft.finish_membership_change().await.map_err(|error| error.to_string());
+    }
+    if let Some(learner) = members.learners.keys().next() {
+        return vote(parts, raft, Some(*learner), true).await;
+    }
+    // Only a confirmed leader has the latest membership, and a demotion may still be under way.
+    raft.confirm().await.map_err(|error| error.to_string())?;
+    let is_applied = raft.state().borrow().voters == members.voter_sets;
+    let now = parts.world.lock().now;
+    let mut ledger = parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?;
+    ledger.demoted_at.take_if(|at| is_applied && Duration::from_nanos(now - *at) > VOTE_WITHIN * 2);
+    Ok(())
 }
 
 /// The number of configuration changes that `state` has applied.

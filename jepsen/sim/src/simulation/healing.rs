@@ -58,6 +58,8 @@ impl Simulation {
         let any = usize::try_from(self.random.in_range(0, hosts as u64)).unwrap_or(0);
         let leader = self.hosts.iter().position(Host::is_leader).unwrap_or(any);
         self.handicap = match self.random.in_range(0, 7) {
+            // With fewer voters, a handicap could leave no majority.
+            _ if self.lacks_voters() => None,
             0 => Some(Handicap::Firewall(any)),
             1 => Some(Handicap::Firewall(leader)),
             2 => Some(Handicap::HungDisk(any)),
@@ -97,7 +99,7 @@ impl Simulation {
         // Require three ttls without an outage. This rules out a lease left over from before the
         // handicap, and a lease that is lost repeatedly.
         let is_steady = self.now - self.last_outage.max(since) > 3 * ttl;
-        if down.is_empty() && (self.handicap.is_none() || is_steady) {
+        if down.is_empty() && !self.lacks_voters() && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
                 self.longest_heal = self.longest_heal.max(took);
             }
@@ -117,12 +119,19 @@ impl Simulation {
         }
     }
 
+    fn lacks_voters(&self) -> bool {
+        self.site.ledger.lock().is_ok_and(|ledger| ledger.demoted_at.is_some())
+    }
+
     /// Undoes the operator's actions from the fault phase. Sends the requests to every host,
     /// because some hosts may not reach the leader.
     fn operate(&self) {
         for asked in &self.hosts {
             asked.submit(OperatorRequest::RestoreAddress);
             asked.submit(OperatorRequest::Retime(None));
+            if self.lacks_voters() {
+                asked.submit(OperatorRequest::RestoreVoters);
+            }
             for host in 0..self.hosts.len() {
                 asked.submit(OperatorRequest::Drain(
                     host,

@@ -1,11 +1,12 @@
 //! Produces events for the [journal](leasehold_raft_core::state::Journal), and reads them back.
 //!
 //! The leader's [`EventRecorder`] adds details to moves and detects unreachable members. Every
-//! member has a [`QuorumWatch`] and [`Lapses`]. New events wait in an [`Outbox`] until they are
-//! committed.
+//! member has a [`QuorumWatch`], a [`PathWatch`] and [`Lapses`]. New events wait in an [`Outbox`]
+//! until they are committed.
 
 mod lapses;
 mod outbox;
+mod paths;
 mod quorum;
 mod read;
 mod recorder;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 pub use lapses::Lapses;
 pub use outbox::Outbox;
+pub use paths::PathWatch;
 pub use quorum::{NoQuorum, QuorumWatch, Voters};
 pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;

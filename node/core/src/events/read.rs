@@ -114,7 +114,9 @@ impl Filter {
             | EventKind::QuorumLost { .. }
             | EventKind::QuorumBack { .. }
             | EventKind::Asked { .. } => true,
-            EventKind::Repaired { .. } | EventKind::Omitted { .. } => false,
+            EventKind::Path { .. } | EventKind::Repaired { .. } | EventKind::Omitted { .. } => {
+                false
+            }
         };
         passes.then_some(event)
     }

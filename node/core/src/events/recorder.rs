@@ -17,6 +17,7 @@ use leasehold_raft_core::state::{
 use super::{ms, time_of_day};
 use crate::leader::{PlacementInput, Reports};
 use crate::placement::{Bar, Director, Reach, Standing};
+use crate::renewals::Liveness;
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
@@ -28,6 +29,7 @@ const WHY_MAX: usize = 400;
 pub struct EventRecorder {
     timing: Timing,
     state: Arc<State>,
+    liveness: Liveness,
     term: Option<Term>,
     news: VecDeque<JournalRecord>,
 }
@@ -73,7 +75,8 @@ struct UnreportedMove {
 impl EventRecorder {
     #[must_use]
     pub fn new(timing: Timing) -> Self {
-        Self { timing, state: Arc::default(), term: None, news: VecDeque::new() }
+        let (state, liveness) = Default::default();
+        Self { timing, state, liveness, term: None, news: VecDeque::new() }
     }
 
     /// Records that this node leads in `term`, or does not lead.
@@ -104,7 +107,7 @@ impl EventRecorder {
 
     pub fn handle_applied(&mut self, state: &Arc<State>, now: BootNanos) {
         let before = std::mem::replace(&mut self.state, state.clone());
-        self.timing = state.longest_timing(self.timing);
+        self.timing = state.longest_timing(self.timing).for_control();
         let Some(term) = &mut self.term else { return };
         // Count a daemon's start as contact: the start is logged just before the first renewal.
         for (node, member) in &state.members {
@@ -120,7 +123,11 @@ impl EventRecorder {
             let mut groups = groups(state, moved).peekable();
             let Some(&first) = groups.peek() else { continue };
             let since = match (&moved.from, before.leases.get(&first)) {
-                (Some(from), _) => term.last_served(state.node_named(from).map(|found| found.0)),
+                (Some(from), _) => {
+                    let from = state.node_named(from).map(|found| found.0);
+                    let failed = from.and_then(|from| self.liveness.failed.get(&from));
+                    failed.map_or_else(|| term.last_served(from), |at| OutageStart::At(*at))
+                }
                 (None, Some(free)) => {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
                     OutageStart::At(now.before(Duration::from_millis(free_ms)))
@@ -189,6 +196,19 @@ impl EventRecorder {
                     term.outages.remove(&group);
                 }
             }
+        }
+    }
+
+    /// Records what this node's renewals show about the cluster.
+    pub fn handle_liveness(&mut self, liveness: Liveness) {
+        self.liveness = liveness;
+    }
+
+    /// Records a report by `from`, in a cluster that renews with the voters. It counts as a
+    /// confirmed renewal of the leases in `open`, unless this leader is cut off.
+    pub fn handle_report(&mut self, from: NodeId, open: &[(GroupId, Epoch)], now: BootNanos) {
+        if self.liveness.has_quorum {
+            self.handle_confirmed(from, open, now);
         }
     }
 
@@ -268,11 +288,16 @@ impl EventRecorder {
             }
             let Some(confirmed) = term.last_renewal.values().max() else { return };
             let heard = term.last_renewal.get(node).copied();
-            let is_overdue = confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl;
+            let failed_at = self.liveness.failed.get(node).copied();
+            let is_overdue = if state.renews_with_voters() {
+                failed_at.is_some()
+            } else {
+                confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl
+            };
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
             match (reports.get(*node), is_absent) {
                 (None, false) if is_overdue => {
-                    let ago = now.since(heard.unwrap_or(term.led_until));
+                    let ago = now.since(failed_at.or(heard).unwrap_or(term.led_until));
                     self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
                 }
                 (Some(report), true) if !report.eligibility.stopping && is_fresh => {

@@ -68,6 +68,12 @@ pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
         EventKind::VirtualServer { node, virtual_server, up: false } => {
             (Level::Error, format!("{virtual_server} has too few real servers on {node}"))
         }
+        EventKind::Path { node, voter, path, up: true } => {
+            (Level::Info, format!("{node} reaches {voter} over {path} again"))
+        }
+        EventKind::Path { node, voter, path, up: false } => {
+            (Level::Warning, format!("{node} does not reach {voter} over {path}"))
+        }
         EventKind::Repaired { node, repair } => (Level::Warning, format!("{node}: {repair}")),
         EventKind::Omitted { node, count } => {
             (Level::Warning, format!("{node}: events came too fast to record; {count} omitted"))
@@ -169,7 +175,7 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         OperatorAction::Silence { until_unix_ms, message } => {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
-        OperatorAction::EndSilence => format!("{author} ended the silence of alerts"),
+        OperatorAction::EndSilence => format!("{author} turned alerts back on"),
         OperatorAction::Timing { timing, auto: false } => {
             format!("{author} set the timing to {timing}")
         }

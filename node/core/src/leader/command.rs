@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Eligibility, NodeId};
+use leasehold_model::{BootNanos, Eligibility, NodeId};
 use leasehold_raft_core::state::Command;
 
 use super::{Leases, Reports};
@@ -12,6 +12,8 @@ use crate::placement::Lag;
 /// A member's request to extend its leases, with its report. Sent several times per ttl.
 #[derive(Clone, Debug)]
 pub struct Renewal {
+    /// The member's clock, which orders its reports. 0 from a version that does not send it.
+    pub sent: BootNanos,
     pub leases: Leases,
     /// The log index that the member's fence and addresses reflect.
     pub programmed: u64,

@@ -14,6 +14,7 @@ pub(super) enum Subject {
     Handover(GroupId),
     Retire,
     ShortenTtl,
+    RenewWithVoters,
 }
 
 /// One change that is to be proposed.

@@ -1,4 +1,5 @@
-//! The leader's state machine: confirms renewals, and decides which director gets each lease.
+//! The leader's state machine: collects the members' reports, and decides which director gets each
+//! lease.
 //!
 //! Every member has a [`Leader`], which refuses all requests while its node does not lead. After
 //! each wake-up, the event loop must call these methods in order:
@@ -12,6 +13,7 @@
 //!    [`poll_timeout`](Leader::poll_timeout).
 
 mod command;
+mod expiry;
 mod in_flight;
 mod overdue;
 mod placement_input;
@@ -27,10 +29,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
-use leasehold_raft_core::lease::{Grantor, GrantorCommand, Timing};
+use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::lease::via_leader::{Grantor, GrantorCommand};
 use leasehold_raft_core::state::State;
 
 use crate::placement::{Explanation, Lag, Placer};
+use crate::renewals::Liveness;
+use expiry::Failures;
 use in_flight::InFlight;
 use overdue::OverdueHolders;
 use progress::Progress;
@@ -40,8 +45,7 @@ pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use placement_input::PlacementInput;
 pub use reports::{Report, Reports};
 
-/// If a holder fails to apply a log entry, the leader keeps confirming the holder's renewals for
-/// this many ttls.
+/// A holder that fails to act on a log entry keeps its lease for this many ttls.
 const GRACE_TTLS: u32 = 4;
 
 /// After this many stalls in a row, the leader steps down.
@@ -53,7 +57,7 @@ pub type Leases = Vec<(GroupId, Epoch)>;
 #[derive(Clone, Debug)]
 pub struct Leader {
     node: NodeId,
-    /// The timing with the longest ttl that any holder may still use.
+    /// The [control timing](Timing::for_control) of the longest ttl that a holder may still use.
     timing: Timing,
     /// After a change to a shorter ttl: the change's log index, and the time by which all holders
     /// had applied the change.
@@ -67,6 +71,7 @@ pub struct Leader {
     term: Option<u64>,
     elected: BootNanos,
     grantor: Grantor,
+    failures: Failures,
     reports: Reports,
     placer: Placer,
     overdue: OverdueHolders,
@@ -75,6 +80,8 @@ pub struct Leader {
     schedule: PlacementSchedule,
     /// When the loop is to wake up. A much later wake-up is a stall.
     wake: BootNanos,
+    /// When Raft last showed that no quorum was replying to this leader.
+    unacknowledged_at: BootNanos,
     last_stall: BootNanos,
     /// The number of consecutive stalls, each within four ttls of the previous stall.
     stalls: u32,
@@ -95,6 +102,7 @@ impl Leader {
             term: None,
             elected: now,
             grantor: Grantor::new(timing),
+            failures: Failures::default(),
             reports: Reports::default(),
             placer: Placer::new(),
             overdue: OverdueHolders::default(),
@@ -102,6 +110,7 @@ impl Leader {
             in_flight: InFlight::default(),
             schedule: PlacementSchedule::default(),
             wake: now,
+            unacknowledged_at: BootNanos::default(),
             last_stall: now,
             stalls: 0,
             last_transfer: now,
@@ -113,10 +122,23 @@ impl Leader {
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
+            self.failures.handle_applied(&state, self.state.applied, now);
             self.state = state;
             self.update_timing();
             self.handle_state(now);
         }
+    }
+
+    /// Records what this node's renewals show about the cluster.
+    pub fn handle_liveness(&mut self, liveness: Liveness, now: BootNanos) {
+        self.failures.handle_liveness(liveness, now);
+        self.schedule.trigger();
+    }
+
+    /// Records that no quorum has replied to this leader's Raft messages lately. What the leader sees
+    /// until then may be due to its own isolation.
+    pub fn handle_unacknowledged(&mut self, now: BootNanos) {
+        self.unacknowledged_at = now;
     }
 
     /// Records the last index of this node's log. Call this before each change of leadership.
@@ -145,7 +167,9 @@ impl Leader {
             Some(term) => {
                 self.grantor.handle_elected(term, now);
                 self.handle_state(now);
-                self.commands.push_back(LeaderCommand::AskVoters { term });
+                if !self.state.renews_with_voters() {
+                    self.commands.push_back(LeaderCommand::AskVoters { term });
+                }
             }
         }
     }
@@ -157,7 +181,8 @@ impl Leader {
         self.schedule.trigger();
     }
 
-    /// Handles a renewal. `request` identifies the renewal in the reply.
+    /// Handles a member's report, which in a cluster that renews with the leader is also its
+    /// renewal. `request` identifies the call in the reply.
     pub fn handle_renew(
         &mut self,
         request: u64,
@@ -166,20 +191,23 @@ impl Leader {
         mut contact: Contact,
         now: BootNanos,
     ) {
-        if self.term.is_none() {
+        let Renewal { sent, mut leases, programmed, eligibility } = renewal;
+        if self.term.is_none() || self.reports.get(from).is_some_and(|known| sent < known.sent) {
             return self.answer(Some(request), Reply::AskAgain);
         }
-        let Renewal { mut leases, programmed, eligibility } = renewal;
-        contact.answers |= !self.can_detect_unreachable(now);
+        contact.answers |= !self.can_detect_unreachable(now) || self.is_returning_holder(from, now);
         if self.reports.get(from).is_none() {
             self.progress.handle_return(from);
         }
         leases.retain(|lease| self.overdue.may_renew(*lease, self.timing.ttl * GRACE_TTLS, now));
-        if self.reports.record(from, programmed, *eligibility, contact, now) {
+        if self.reports.record(from, (sent, programmed), *eligibility, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
             // The member may have dropped an address that another director waits for.
             self.schedule.trigger();
+        }
+        if self.state.renews_with_voters() {
+            return self.answer(Some(request), Reply::Confirmed(Leases::new()));
         }
         // A renewal without leases needs no quorum round of its own, if a recent round succeeded.
         let is_recent = |at| now.since(at) < self.timing.report_interval();
@@ -191,6 +219,8 @@ impl Leader {
 
     /// Handles the result of [`LeaderCommand::Confirm`].
     pub fn handle_confirmed(&mut self, round: u64, ok: bool, now: BootNanos) {
+        // A round that ends after the switch to renewals with the voters must confirm no lease.
+        let ok = ok && !self.state.renews_with_voters();
         self.confirmed = ok.then_some(now);
         self.grantor.handle_confirm_result(round, ok, &self.state, now);
     }
@@ -222,9 +252,12 @@ impl Leader {
         }
         self.update_lags(now);
         self.shorten_timing(now);
+        self.switch_to_voters();
         if self.schedule.is_due(now) && self.state.applied < self.inherited {
             // Skip this round. Applying the next entry schedules placement again.
             self.schedule.handle_started(None, now);
+        } else if let Some(until) = self.awaits_reports(now) {
+            self.schedule.handle_started(Some(until), now);
         } else if self.schedule.is_due(now) {
             let again = self.decide(now);
             self.balance_leadership(now);
@@ -266,14 +299,16 @@ impl Leader {
     #[must_use]
     pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
         self.term?;
-        let is_over = |group, epoch| self.grantor.is_over(group, epoch, now);
+        let is_over = |group, _| self.is_over(group, now);
         let input =
             PlacementInput::new(&self.state, &self.reports, is_over).with_wall_clock(unix_ms);
         self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
     }
 
     fn handle_state(&mut self, now: BootNanos) {
-        self.grantor.handle_applied(&self.state, now);
+        if !self.state.renews_with_voters() {
+            self.grantor.handle_applied(&self.state, now);
+        }
         self.schedule.trigger();
     }
 
@@ -281,7 +316,17 @@ impl Leader {
         let mut changed = false;
         for (node, report) in self.reports.iter_mut() {
             let by_log = self.progress.lag_of(*node, report.programmed, &self.state, now);
-            let lag = if report.contact.answers { by_log } else { Lag::Unreached };
+            let lag = match by_log {
+                _ if !report.contact.answers => Lag::Unreached,
+                // It reports to the leader, but could not open a lease.
+                Lag::None | Lag::Probation if self.failures.has_failed(*node) => Lag::Behind,
+                Lag::None
+                | Lag::Probation
+                | Lag::Starting
+                | Lag::Behind
+                | Lag::Stuck
+                | Lag::Unreached => by_log,
+            };
             if std::mem::replace(&mut report.lag, lag) == lag {
                 continue;
             }
@@ -322,7 +367,7 @@ impl Leader {
 
     /// Whether this node has led without a stall for long enough to declare a member unreachable.
     fn can_detect_unreachable(&self, now: BootNanos) -> bool {
-        let awake = now.since(self.elected.max(self.last_stall));
+        let awake = now.since(self.elected.max(self.last_stall).max(self.unacknowledged_at));
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Renewals need no disk access. A director whose log is stuck would therefore keep its leases for
 //! ever, and never learn that it should hand a lease over or drop an address. A director whose
-//! kernel is stuck would keep a lease that it can't open. After a grace period the leader stops
-//! confirming such a lease, which then expires as if its holder were unreachable.
+//! kernel is stuck would keep a lease that it can't open. After a grace period the leader
+//! revokes such a lease, as if its holder were unreachable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +40,11 @@ impl OverdueHolders {
         self.0 = owed;
     }
 
+    /// Since when the lease's holder has been failing to act on the log.
+    pub(super) fn since(&self, lease: (GroupId, Epoch)) -> Option<BootNanos> {
+        self.0.get(&lease).copied()
+    }
+
     /// False if the lease's holder has failed to act on the log for longer than `limit`.
     pub(super) fn may_renew(
         &self,
@@ -47,7 +52,7 @@ impl OverdueHolders {
         limit: Duration,
         now: BootNanos,
     ) -> bool {
-        self.0.get(&lease).is_none_or(|since| now.since(*since) <= limit)
+        self.since(lease).is_none_or(|since| now.since(since) <= limit)
     }
 }
 

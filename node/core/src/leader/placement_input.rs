@@ -76,10 +76,4 @@ impl<'a> PlacementInput<'a> {
             })
             .collect()
     }
-
-    /// The leases that have a holder. The leader may have to wait for these leases to expire.
-    pub(super) fn held(&self) -> impl Iterator<Item = (GroupId, Epoch)> {
-        let held = self.state.leases.iter().filter(|(_, lease)| lease.holder.is_some());
-        held.map(|(group, lease)| (*group, lease.epoch))
-    }
 }

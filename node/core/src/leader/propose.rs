@@ -32,12 +32,12 @@ impl Leader {
     pub(super) fn decide(&mut self, now: BootNanos) -> Option<BootNanos> {
         let state = &self.state.clone();
         self.retire(state, now);
-        let input = PlacementInput::new(state, &self.reports, |group, epoch| {
-            self.grantor.is_over(group, epoch, now)
-        });
+        let input = PlacementInput::new(state, &self.reports, |group, _| self.is_over(group, now));
         let (directors, slots) = (input.directors(), input.slots());
         let placement = self.placer.place(&directors, &slots, self.node, now);
-        let over = input.held().filter_map(|(group, epoch)| self.grantor.over_at(group, epoch));
+        let held = state.leases.keys().filter_map(|group| self.group_over_at(*group));
+        let retiring = state.retiring.iter().filter_map(|item| self.retiring_over_at(item));
+        let over = held.chain(retiring);
         let granted: BTreeSet<GroupId> = placement.decisions.iter().map(Decision::group).collect();
         let served: BTreeSet<&str> = slots
             .iter()
@@ -81,7 +81,7 @@ impl Leader {
         let limit = self.timing.ttl * GRACE_TTLS;
         (lease.holder, lease.handover) == (Some(to), None)
             && self.overdue.may_renew((group, lease.epoch), limit, now)
-            && self.grantor.over_at(group, lease.epoch).is_some_and(|over| now.since(over) < limit)
+            && self.group_over_at(group).is_some_and(|over| now.since(over) < limit)
     }
 
     /// Proposes to end the leases that a holder, or its guard, has released.
@@ -136,14 +136,20 @@ impl Leader {
             return;
         }
         let programmed = self.reports.programmed();
-        let done: BTreeSet<Retiring> =
-            self.grantor.retired(state, &programmed, now).into_iter().collect();
+        let is_dropped = |item: &&Retiring| programmed.get(&item.holder) >= Some(&item.index);
+        let done: BTreeSet<Retiring> = if state.renews_with_voters() {
+            state.retiring.iter().filter(is_dropped).cloned().collect()
+        } else {
+            self.grantor.retired(state, &programmed, now).into_iter().collect()
+        };
         // End the epoch before freeing the address. An expired lease can be confirmed again while
         // its epoch is current, and the holder may not know that it has lost the address.
         let mut over = BTreeSet::new();
         for item in state.retiring.iter().filter(|item| !done.contains(item)) {
             let (group, epoch) = (item.group, item.epoch);
-            if self.grantor.is_over(group, epoch, now) && !self.in_flight.affects(group) {
+            if self.retiring_over_at(item).is_some_and(|over| over <= now)
+                && !self.in_flight.affects(group)
+            {
                 over.insert((group, epoch));
             }
         }
@@ -152,6 +158,10 @@ impl Leader {
             let command = Command::Retired { items: done.into_iter().take(CHANGES_MAX).collect() };
             self.propose(&[Change { subject: Subject::Retire, command }], None);
         }
+    }
+
+    fn retiring_over_at(&self, item: &Retiring) -> Option<BootNanos> {
+        self.over_at((item.group, item.epoch), item.holder)
     }
 
     /// Proposes these changes. They are batched if all members can read batches. `request` gets its

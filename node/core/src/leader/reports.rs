@@ -13,7 +13,11 @@ pub struct Report {
     pub eligibility: Eligibility,
     /// The log index that the member's fence and addresses reflect.
     pub(super) programmed: u64,
+    /// When the member sent the report, by its own clock.
+    pub(super) sent: BootNanos,
     received_at: BootNanos,
+    /// When the first report of this unbroken series arrived.
+    pub(super) since: BootNanos,
     pub(super) contact: Contact,
     pub(super) lag: Lag,
 }
@@ -26,7 +30,7 @@ impl Reports {
     pub(super) fn record(
         &mut self,
         node: NodeId,
-        programmed: u64,
+        (sent, programmed): (BootNanos, u64),
         eligibility: Eligibility,
         contact: Contact,
         now: BootNanos,
@@ -41,7 +45,11 @@ impl Reports {
         // `Lag::Unreached`, because a later change to that state would log a warning.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
         let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |last| last.lag));
-        self.0.insert(node, Report { eligibility, programmed, received_at: now, contact, lag });
+        let since = known.map_or(now, |last| last.since);
+        self.0.insert(
+            node,
+            Report { eligibility, programmed, sent, received_at: now, since, contact, lag },
+        );
         is_news
     }
 

@@ -198,3 +198,15 @@ fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
     site.run(5 * TTL);
     assert_eq!((site.state.leases[&GROUP].holder, site.state.applied), (None, before + 1));
 }
+
+#[test]
+fn a_report_that_was_overtaken_is_ignored() {
+    let mut site = Site::new(1);
+    site.impair(DS1);
+    let (sent, programmed) = (site.now.before(TICK), site.state.applied);
+    let eligibility = Box::new(site.director(DS2).eligibility.clone());
+    let healthy = Renewal { sent, leases: vec![], programmed, eligibility };
+    site.leader.handle_renew(0, DS1, healthy, Contact { answers: true, votes: true }, site.now);
+    site.settle();
+    assert_eq!(site.state.leases[&GROUP].handover, None);
+}

@@ -6,21 +6,26 @@
 //! sleep until [`poll_timeout`](Member::poll_timeout). The order ensures that an address is fenced
 //! before it is bound, and that a fence is closed before its release is sent.
 
+mod delivery;
 mod desired;
 mod handover;
 mod pending_releases;
+mod release;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Zoned};
-use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Timing};
+use leasehold_model::{BootNanos, Cause, Eligibility, Epoch, GroupId, NodeId, Zoned};
+use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Renewal, Timing};
 use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
+use crate::renewals::Renewals;
+use delivery::Delivery;
 use desired::Lingering;
 use handover::Handovers;
 use pending_releases::PendingReleases;
@@ -39,10 +44,6 @@ pub const UPDATE_INTERVAL: Duration = Duration::from_millis(10);
 /// routed the packets instead, ICMP errors or untranslated NAT replies could end the clients'
 /// connections.
 pub const ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
-
-/// The longest time that a release waits for connection sync. The wait is also limited to half a
-/// ttl.
-const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 /// Addresses behind the fence, each with the group whose deadline opens it.
 pub type Fenced = BTreeMap<Zoned, GroupId>;
@@ -82,8 +83,14 @@ pub struct Settings {
 #[derive(Clone, Debug)]
 pub enum MemberCommand {
     Kernel(KernelCommand),
-    /// Ask the leader to confirm these leases. Pass `sent` back with the leader's reply.
+    /// Send the renewal to these voters, and pass their replies to [`Member::handle_promise`].
     Renew {
+        renewal: Renewal,
+        voters: BTreeSet<NodeId>,
+    },
+    /// Send the leader this node's report, and pass `sent` back with the reply. `leases` are the
+    /// open leases or, in a cluster that renews with the leader, the leases to confirm.
+    Report {
         sent: BootNanos,
         leases: Leases,
         programmed: u64,
@@ -121,6 +128,12 @@ pub enum KernelCommand {
 pub struct Member {
     settings: Settings,
     holder: Holder,
+    /// `None` until the daemon's start is applied, and while the cluster renews with the leader.
+    renewals: Option<Renewals>,
+    /// The deadline and the log index with which the leases were last extended.
+    extended: Option<(BootNanos, u64)>,
+    delivery: Delivery,
+    /// The state that this member acts on. It lags while a revocation is not cleared.
     state: Arc<State>,
     fenced: Fenced,
     /// The keys of `fenced`, shared by every [`Desired`] until they change.
@@ -153,7 +166,10 @@ impl Member {
     #[must_use]
     pub fn new(settings: Settings, adopted: Fenced, now: BootNanos) -> Self {
         Self {
-            holder: Holder::new(settings.timing, now),
+            holder: Holder::new(settings.timing.for_control(), now),
+            renewals: None,
+            extended: None,
+            delivery: Delivery::default(),
             settings,
             state: Arc::default(),
             owned: Arc::new(adopted.keys().copied().collect()),
@@ -175,6 +191,20 @@ impl Member {
 
     /// Handles a newly applied state, in which leases and addresses may have changed.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
+        let Settings { node, incarnation, timing, .. } = self.settings;
+        match &mut self.renewals {
+            Some(renewals) => renewals.handle_applied(state.clone(), now),
+            None => self.renewals = Renewals::start((node, incarnation), &state, timing, now),
+        }
+        let is_unchecked = self.renewals.is_none();
+        if is_unchecked {
+            self.act_on(state, now);
+        }
+        self.advance(is_unchecked, now);
+    }
+
+    /// Takes the leases and addresses of `state`.
+    fn act_on(&mut self, state: Arc<State>, now: BootNanos) {
         let (was_started, state) = (self.is_started(), state.view_for(self.settings.node));
         // Most entries only move a lease. That changes the fenced addresses only if an instance has
         // `foreign_master = yield`.
@@ -184,7 +214,7 @@ impl Member {
             && !state.config.instances.values().any(yields);
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
-        self.holder.handle_timing(self.state.timing(self.settings.timing), now);
+        self.holder.handle_timing(self.state.timing(self.settings.timing).for_control(), now);
         if !same_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
@@ -192,14 +222,15 @@ impl Member {
         let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
         let leases: Leases = held.iter().map(|lease| (lease.group, lease.epoch)).collect();
         self.holder.handle_applied(&leases, now);
-        for lease in held.iter().filter(|lease| lease.handover.is_some()) {
-            self.holder.handle_surrender(lease.group, now);
+        for lease in &held {
+            if lease.handover.is_some() || self.causes.contains_key(&(lease.group, lease.epoch)) {
+                self.holder.handle_surrender(lease.group, now);
+            }
         }
         if self.is_started() && !was_started {
-            // This node can take leases from now on: renew at once, so that the leader knows.
+            // This node can take leases from now on: report at once, so that the leader knows.
             self.holder.handle_leader_changed(now);
         }
-        self.advance(true, now);
     }
 
     /// Records that the kernel thread has applied the [`Desired`] with this serial.
@@ -216,9 +247,12 @@ impl Member {
         self.advance(false, now);
     }
 
-    /// Handles the reply to the renewal sent at `sent`. `good` has the confirmed leases, or is
-    /// `None` if the renewal failed.
+    /// Handles the leader's reply to the report sent at `sent`. `good` has the leases that the
+    /// leader confirmed, or is `None` if the call failed.
     pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
+        if good.is_some() {
+            self.delivery.handle_delivered(sent);
+        }
         match good {
             Some(good) => self.holder.handle_confirmed(sent, &good, now),
             None => self.holder.handle_failed(sent, now),
@@ -226,21 +260,33 @@ impl Member {
         self.advance(false, now);
     }
 
-    /// Renews at once. Call this when the leader has changed, or this node has something new to
-    /// report.
-    pub fn renew_now(&mut self, now: BootNanos) {
+    /// Records this node's new report, and sends it at once.
+    pub fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
+        self.delivery.handle_report(report, now);
+        self.report_now(now);
+    }
+
+    /// Reports at once. Call this when the leader has changed.
+    pub fn report_now(&mut self, now: BootNanos) {
         self.holder.handle_leader_changed(now);
         self.advance(false, now);
     }
 
     /// Gives up the leases of these groups.
     pub fn handle_surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
+        self.surrender(groups, now);
+        self.advance(false, now);
+    }
+
+    fn surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         for (group, cause) in groups {
-            let lease = self.state.leases.get(group);
-            self.causes.extend(lease.map(|lease| ((*group, lease.epoch), *cause)));
+            // The order may be about a grant that this member does not act on yet.
+            let newest = self.renewals.as_ref().map(Renewals::state);
+            let leases =
+                newest.into_iter().chain([&self.state]).filter_map(|state| state.leases.get(group));
+            self.causes.extend(leases.map(|lease| ((*group, lease.epoch), *cause)));
             self.holder.handle_surrender(*group, now);
         }
-        self.advance(false, now);
     }
 
     /// Gives up all leases because the daemon stops. Returns the serial that unbinds every address.
@@ -252,8 +298,9 @@ impl Member {
         self.desired.serial
     }
 
-    /// Handles a suspend of the machine: closes every lease until the leader confirms it again.
+    /// Handles a suspend of the machine: closes every lease until it is renewed.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
+        self.renewals.iter_mut().for_each(|renewals| renewals.handle_clock_jump(now));
         self.holder.handle_clock_jump(now);
         self.advance(false, now);
     }
@@ -269,9 +316,13 @@ impl Member {
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
-    pub fn poll_timeout(&self) -> Option<BootNanos> {
+    pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
+        let renewals = self.renewals.as_ref().map(|renewals| renewals.poll_timeout(now));
         let holder = self.holder.poll_timeout().map(|(due, _)| due);
-        [holder, self.postponed, self.handovers.poll_timeout()].into_iter().flatten().min()
+        [holder, renewals, self.postponed, self.handovers.poll_timeout()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     #[must_use]
@@ -279,6 +330,7 @@ impl Member {
         &self.state
     }
 
+    /// The [control timing](Timing::for_control).
     #[must_use]
     pub fn timing(&self) -> &Timing {
         self.holder.timing()
@@ -333,15 +385,31 @@ impl Member {
         differs
     }
 
+    /// Queues all commands that are due. Set `rebind` if the addresses may have changed even though
+    /// no lease opens or closes.
+    fn advance(&mut self, rebind: bool, now: BootNanos) {
+        self.renew(now);
+        let has_new_state = self.act_on_cleared_state(now);
+        self.extend_leases(now);
+        self.drain_holder(rebind || has_new_state, now);
+        // A new lease opens only now that the fence reflects its grant.
+        if self.extend_leases(now) {
+            self.drain_holder(false, now);
+        }
+    }
+
     /// Turns the [`Holder`]'s output into commands: first the fence, then addresses, then messages.
-    /// Set `rebind` if the addresses may have changed even though no lease opens or closes.
-    fn advance(&mut self, mut rebind: bool, now: BootNanos) {
-        let (mut renewals, mut released) = (Vec::new(), Vec::new());
+    fn drain_holder(&mut self, mut rebind: bool, now: BootNanos) {
+        let (mut reports, mut released) = (Vec::new(), Vec::new());
         let queued = self.commands.len();
         while let Some(command) = self.holder.poll_command() {
             match command {
                 HolderCommand::OpenUntil { group, epoch, deadline, first } => {
                     rebind |= first;
+                    if first && self.renewals.is_some() {
+                        // The leader measures the outage by this report.
+                        self.holder.handle_leader_changed(now);
+                    }
                     let lease = OpenLease { epoch, until: deadline };
                     self.open.insert(group, lease);
                     self.kernel(KernelCommand::Open { group, lease });
@@ -355,7 +423,7 @@ impl Member {
                     }
                     self.kernel(KernelCommand::Close { group, why });
                 }
-                HolderCommand::Renew { sent, leases } => renewals.push((sent, leases)),
+                HolderCommand::Renew { sent, leases } => reports.push((sent, leases)),
                 HolderCommand::Release { group, epoch } => released.push((group, epoch)),
             }
         }
@@ -372,22 +440,12 @@ impl Member {
         }
         self.handle_kernel_progress(now);
         let programmed = if self.is_started() { self.reflected } else { 0 };
-        let renew = |(sent, leases)| MemberCommand::Renew { sent, leases, programmed };
-        self.commands.extend(renewals.into_iter().map(renew));
-    }
-
-    /// Delays the release until the connections are sent. The VIP is down meanwhile, so the wait is
-    /// short and ends by the lease's deadline.
-    ///
-    /// A share does not wait, because it has no successor. A yielded lease does not wait either,
-    /// because its successor already serves.
-    fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
-        if self.state.config.global.lvs_sync_daemon.is_some()
-            && self.state.owner(group).is_none()
-            && self.causes.get(&(group, lease.epoch)) != Some(&Cause::Yielded)
-        {
-            let until = lease.until.min(now.after(HANDOVER_MAX.min(self.timing().ttl / 2)));
-            self.handovers.expect((group, lease.epoch), until);
+        for (sent, mut leases) in reports {
+            self.delivery.handle_sent(sent);
+            if self.renewals.is_some() {
+                leases = self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
+            }
+            self.commands.push_back(MemberCommand::Report { sent, leases, programmed });
         }
     }
 
@@ -422,33 +480,7 @@ impl Member {
             self.reflected = oldest.remove();
             self.holder.handle_programmed(self.reflected);
         }
-        let mut closed = self.pending_releases.take(in_effect);
-        if let Some(handover) = self.handovers.hold_back(&mut closed, &self.state) {
-            self.kernel(KernelCommand::HandOver(handover));
-        }
-        closed.extend(self.handovers.finish(now));
-        let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
-        for lease in closed {
-            by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
-        }
-        let together = if self.state.common_format() > 1 { usize::MAX } else { 1 };
-        for (cause, leases) in by_cause {
-            let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
-            self.commands.extend(leases.chunks(together).map(release));
-        }
-    }
-
-    /// The cause to send with a release. This node's own reason comes first. Without one, the cause
-    /// of the requested handover is sent, because the leader may not have applied the handover yet.
-    ///
-    /// `Yielded` is never copied from a handover, because the leader picks no successor for that
-    /// cause.
-    fn cause_of_release(&self, (group, epoch): (GroupId, Epoch)) -> Cause {
-        let asked = self.state.leases.get(&group).filter(|lease| {
-            lease.epoch == epoch && lease.handover.is_some() && lease.cause != Cause::Yielded
-        });
-        let own = self.causes.get(&(group, epoch)).copied();
-        own.or(asked.map(|lease| lease.cause)).unwrap_or(Cause::Stopped)
+        self.release_closed(in_effect, now);
     }
 
     fn kernel(&mut self, command: KernelCommand) {

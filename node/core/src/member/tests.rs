@@ -111,7 +111,8 @@ impl Bench {
             MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
             MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
             MemberCommand::Kernel(KernelCommand::HandOver(_)) => "hand-over".to_owned(),
-            MemberCommand::Renew { programmed, .. } => format!("renew@{programmed}"),
+            MemberCommand::Renew { .. } => unreachable!("this cluster renews with the leader"),
+            MemberCommand::Report { programmed, .. } => format!("renew@{programmed}"),
             MemberCommand::Release { .. } => "release".to_owned(),
         };
         std::iter::from_fn(|| self.member.poll_command()).map(word).collect::<Vec<_>>().join(" ")
@@ -146,7 +147,7 @@ fn a_release_waits_for_connections_for_half_a_ttl_at_most() {
     let (half, instant) = (bench.member.timing().ttl / 2, Duration::from_nanos(1));
     bench.surrender();
     assert!(!bench.wait(half - instant).contains("release"));
-    assert_eq!(bench.member.poll_timeout(), Some(bench.now.after(instant)));
+    assert_eq!(bench.member.poll_timeout(bench.now), Some(bench.now.after(instant)));
     assert_eq!(bench.wait(instant), "release");
 }
 
@@ -232,7 +233,7 @@ fn a_restarted_member_opens_no_lease_of_its_earlier_start() {
 fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
     let renew = |bench: &mut Bench| {
         bench.now = bench.now.after(Duration::from_millis(1));
-        bench.member.renew_now(bench.now);
+        bench.member.report_now(bench.now);
         bench.commands()
     };
     let mut bench = Bench::holding(Fencing::Lifetime);

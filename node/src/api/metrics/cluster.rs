@@ -10,6 +10,7 @@ use leasehold_raft::node::RaftNode;
 use super::Sources;
 use super::exposition::Exposition;
 use crate::api::grpc::status::presence::Presence;
+use crate::member::datagrams;
 
 pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence) {
     let state = &presence.state;
@@ -29,6 +30,16 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
         "leasehold_member_drained",
         "Whether an operator has drained the member.",
         members().map(|(labels, _, member)| (labels, member.drained)),
+    );
+    let paths = sources.view.paths.borrow().clone();
+    let paths: Vec<_> = paths
+        .iter()
+        .map(|status| (state.name_of(status.voter), datagrams::describe(status.path), status.is_up))
+        .collect();
+    out.gauges(
+        "leasehold_path_up",
+        "Whether this node's renewals reach the voter over this path.",
+        paths.iter().map(|(voter, path, up)| ([("voter", &**voter), ("path", &**path)], *up)),
     );
     out.gauge(
         "leasehold_config_revision",

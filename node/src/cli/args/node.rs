@@ -4,16 +4,36 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
+
+#[derive(Debug, Args)]
+pub(crate) struct OwnAddresses {
+    /// The address that this node listens on, and that other members connect to. Repeat the flag for
+    /// an address on another network, which is used if the first fails.
+    #[arg(long, value_name = "HOST:PORT", required = true)]
+    listen: Vec<String>,
+    /// The address at which other members reach the first --listen address, if this node is behind
+    /// NAT.
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+}
+
+impl From<&OwnAddresses> for Addresses {
+    fn from(OwnAddresses { listen, advertise }: &OwnAddresses) -> Self {
+        let mut all = listen.iter().cloned();
+        let listen = all.next().unwrap_or_default();
+        Self { listen, also_listen: all.collect(), advertise: advertise.clone() }
+    }
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
     /// This node's name.
     #[arg(long)]
     pub(crate) name: String,
-    /// The address that this node listens on, and that other members connect to.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) listen: String,
+    #[command(flatten)]
+    pub(crate) addresses: OwnAddresses,
     /// The timing profile. A faster profile fails over sooner, but tolerates less network and disk
     /// delay. You can change the profile later with `leasehold timing`.
     #[arg(
@@ -29,6 +49,11 @@ pub(crate) struct Timing {
     /// Change to this profile: fastest, fast, default, relaxed, wan or lifetime.
     #[arg(conflicts_with_all = ["auto", "measure"])]
     pub(crate) profile: Option<Profile>,
+    /// Change to this ttl, from 30ms to 10m. A VIP is down for about a ttl when its holder loses
+    /// power, and also when the holder or the network stalls for that long.
+    #[arg(long, value_name = "DURATION", value_parser = ttl_ms)]
+    #[arg(conflicts_with_all = ["profile", "auto", "measure"])]
+    pub(crate) ttl: Option<u64>,
     /// Use the recommended profile, and change it automatically when the measurements change.
     #[arg(long, conflicts_with = "measure")]
     pub(crate) auto: bool,
@@ -40,14 +65,18 @@ pub(crate) struct Timing {
     pub(crate) output: super::Output,
 }
 
+fn ttl_ms(text: &str) -> Result<u64, String> {
+    let ttl = humantime::parse_duration(text).ok().and_then(|ttl| ttl.as_millis().try_into().ok());
+    ttl.ok_or_else(|| "expected a duration, such as 300ms or 2s".to_owned())
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Join {
     /// This node's name.
     #[arg(long)]
     pub(crate) name: String,
-    /// The address that this node listens on, and that other members connect to.
-    #[arg(long, value_name = "HOST:PORT")]
-    pub(crate) listen: String,
+    #[command(flatten)]
+    pub(crate) addresses: OwnAddresses,
     /// The token that `leasehold token create` printed.
     #[arg(long)]
     pub(crate) token: String,

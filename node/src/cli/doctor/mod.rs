@@ -7,6 +7,7 @@ mod forwarding;
 mod identity;
 mod machine;
 mod neighbours;
+mod paths;
 mod timing;
 
 use std::collections::BTreeSet;
@@ -113,6 +114,7 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     let config = config.unwrap_or_default();
     found.push(daemon(&report.status));
     found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
+    found.extend(paths::examine(&report.status));
     found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
     if settings.role == Role::Witness {
         return found;

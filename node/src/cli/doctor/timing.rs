@@ -19,7 +19,8 @@ pub(super) fn examine(survey: &TimingMeasurement, settings: &Settings) -> Option
     Some(if survey.slack_needed() <= timing.slack {
         Finding::ok(CHECK, measured)
     } else {
-        let risk = "losing the leader may interrupt VIPs; see `leasehold timing --help`";
+        let risk =
+            "failovers may be slow, and a stall may interrupt VIPs; see `leasehold timing --help`";
         Finding::warning(CHECK, format!("{measured}; {risk}"))
     })
 }

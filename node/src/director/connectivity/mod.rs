@@ -4,7 +4,8 @@
 //!
 //! A link can be up and carry no traffic, for example if a switch port has lost its VLAN. To detect
 //! that, every director sends a hello frame every 0.4 s on each of these networks, and reports
-//! whose hellos it receives. The same frames reveal other clusters.
+//! whose hellos it receives. The same frames reveal other clusters, and the links that can
+//! carry renewals.
 
 mod client_routes;
 mod other_clusters;
@@ -27,12 +28,14 @@ use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::hello::{HelloMonitor, ROUNDS};
 use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
+use leasehold_node_core::renewals::SharedLinks;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::director::services::forwarding;
+use crate::member::datagrams::PathsByPeer;
 use crate::support::paced::Paced;
 use client_routes::Needs;
 
@@ -51,6 +54,7 @@ pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) eligibility: watch::Sender<Eligibility>,
     pub(crate) clearance: watch::Sender<Clearance>,
+    pub(crate) links: watch::Sender<PathsByPeer>,
     pub(crate) orders: mpsc::Sender<Order>,
 }
 
@@ -88,6 +92,7 @@ pub(crate) async fn run(inputs: Inputs) {
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
         monitors: BTreeMap::new(),
+        shared_links: SharedLinks::default(),
         gateways: Gateways::default(),
         census: ConflictDetector::default(),
         sources: BTreeMap::new(),
@@ -136,6 +141,7 @@ struct ConnectivityThread {
     untracked: BTreeSet<String>,
     /// Tracks the hellos of other directors, on each needed interface that has neighbours.
     monitors: BTreeMap<String, HelloMonitor>,
+    shared_links: SharedLinks,
     gateways: Gateways,
     census: ConflictDetector,
     /// By interface: the source address for probing IPv6 gateways, and the state of the link when
@@ -163,6 +169,12 @@ impl ConnectivityThread {
         let state = self.inputs.state.borrow().clone();
         let is_director =
             |node| state.members.get(&node).is_some_and(|member| member.role == Role::Director);
+        let is_used = |index| {
+            let mut used = self.monitors.keys().filter_map(|name| links.get(name));
+            used.any(|link| link.index == index)
+        };
+        self.shared_links.retain(is_director, is_used);
+        self.inputs.links.send_replace(self.shared_links.paths());
         self.connectivity.hearing.clear();
         for (name, monitor) in &mut self.monitors {
             // An interface that is down is reported as a fault already.
@@ -253,7 +265,7 @@ impl ConnectivityThread {
     }
 
     fn handle_hellos(&mut self, links: &BTreeMap<String, Link>, hellos: &[ReceivedHello]) {
-        for ReceivedHello { interface, hello, .. } in hellos {
+        for ReceivedHello { interface, hello, from } in hellos {
             let is_receiver =
                 |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // Ignore our own hellos: a bridge or a bond may loop them back.
@@ -262,6 +274,7 @@ impl ConnectivityThread {
                 self.monitors.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
             {
                 monitor.handle_hello(hello.director, hello.start);
+                self.shared_links.handle_hello(hello.director, *interface, from.0);
             }
         }
     }

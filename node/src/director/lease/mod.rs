@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
 use crate::director::guard::pipe::GuardPipe;
+use crate::member::datagrams::Sockets;
 use crate::support::priority;
 
 pub(crate) use lateness::{BUCKETS_US, Lateness};
@@ -46,7 +47,7 @@ pub(crate) struct Machine {
 }
 
 /// Runs until it is ordered to stop.
-pub(crate) async fn run(mut machine: Machine, inputs: Inputs) {
+pub(crate) async fn run(mut machine: Machine, inputs: Inputs<Sockets>) {
     priority::make_real_time(priority::Rank::Lease);
     let adopted =
         machine.gate.as_ref().map(|gate| gate.vips().unwrap_or_else(|error| fatal(&error)));

@@ -1,5 +1,4 @@
-//! The holder's half of the lease protocol: decides whether this node may answer for a group, and
-//! until when.
+//! A node's leases: decides when the fence of each group opens and closes.
 //!
 //! Call the `handle_*` methods as events arrive. Then execute every [`HolderCommand`] from
 //! [`poll_command`](Holder::poll_command) **in order, each finished before the next begins**. Then
@@ -69,6 +68,8 @@ pub struct Holder {
     ended: BTreeMap<GroupId, Epoch>,
     /// The leases requested by each unanswered renewal, keyed by its send time.
     in_flight: BTreeMap<BootNanos, BTreeSet<(GroupId, Epoch)>>,
+    /// Whether this node still renews [with the leader](super::via_leader).
+    asks_leader: bool,
     last_sent: Option<BootNanos>,
     renew_at: BootNanos,
     /// The log index that this node's addresses and fence reflect.
@@ -106,6 +107,7 @@ impl Holder {
             leases: BTreeMap::new(),
             ended: BTreeMap::new(),
             in_flight: BTreeMap::new(),
+            asks_leader: true,
             last_sent: None,
             renew_at: now,
             programmed: 0,
@@ -151,6 +153,27 @@ impl Holder {
             if std::mem::take(&mut self.withheld) {
                 self.renew_at = BootNanos::default();
             }
+        }
+    }
+
+    /// Opens or extends each lease until `deadline`, which is from
+    /// [`Renewer::deadline`](super::Renewer::deadline). Leases that `is_current` rejects keep their
+    /// old deadline: the log has revoked them, in a state that this node may not act on yet.
+    ///
+    /// From the first call on, [`HolderCommand::Renew`] asks for no lease, and only paces this
+    /// node's reports to the leader.
+    pub fn handle_deadline(
+        &mut self,
+        deadline: BootNanos,
+        is_current: impl Fn(GroupId, Epoch) -> bool,
+        now: BootNanos,
+    ) {
+        self.asks_leader = false;
+        self.close_expired(now);
+        let leases = self.leases.iter().map(|(group, holding)| (*group, holding.epoch));
+        let current: Vec<_> = leases.filter(|(group, epoch)| is_current(*group, *epoch)).collect();
+        for (group, epoch) in current {
+            self.confirm(group, epoch, deadline, now);
         }
     }
 
@@ -379,6 +402,7 @@ impl Holder {
         let leases: Vec<(GroupId, Epoch)> = self
             .leases
             .iter()
+            .filter(|_| self.asks_leader)
             .filter(|(_, holding)| !matches!(holding.phase, Phase::Surrendered { .. }))
             .map(|(group, holding)| (*group, holding.epoch))
             .collect();

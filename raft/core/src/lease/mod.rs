@@ -3,131 +3,127 @@
 //! # The problem
 //!
 //! A director that answers for a VIP must know that no other does. Messages may be lost, delayed,
-//! duplicated or reordered; processes may be stopped, killed or restarted; leaders change; and
-//! clocks agree only, roughly, on their rate. The director must also keep answering while there is
-//! no leader, or each election would be an outage.
+//! duplicated or reordered; processes may be stopped, killed or restarted; and clocks agree only,
+//! roughly, on their rate. The director must also keep answering while Raft has no leader or the
+//! disks stall, or each such fault would be an outage.
 //!
 //! # Why simpler designs fail
 //!
 //! * *Read the holder from the log.* A partitioned node reads a stale log.
 //! * *Make a logged grant valid for a ttl.* The ttl has no known start, as a node may read the
 //!   entry arbitrarily late. Each renewal would also cost an fsync on every member.
-//! * *Keep leases in the leader's memory.* When the leader dies, its successor must not guess.
-//! * *Have voters refuse elections during a lease.* A restarted voter has forgotten the lease, a
-//!   leadership transfer skips the wait, and implementations have had bugs here. Nothing below
-//!   relies on such refusals.
+//! * *Renew with the leader.* That is safe, and [older clusters](via_leader) do it. But a leader
+//!   needs an election and a working log, so the holder depends on both.
 //!
 //! # The protocol
 //!
-//! `Grant` and `Release` are log entries; a grant's index is its epoch. Renewals are not logged.
+//! The log says *who* holds a lease: `Grant` and `Release` are entries, and a grant's index is its
+//! epoch. The voters say *until when*, from memory, and need neither a leader nor a disk for that.
 //!
-//! 1. The [`Holder`] reads its clock, `t0`, before it sends a renewal. If a leader approves the
-//!    renewal, the holder may answer until `t0 + ttl - margin` by its own clock.
-//! 2. The leader's [`Grantor`] approves only if a quorum confirmed its leadership in a round that
-//!    began after the renewal arrived, and the epoch is in its state after it has applied every
-//!    entry committed when that round began. It records the time of approval as `last_ok`.
-//! 3. The leader considers the epoch expired at `last_ok + ttl * (1 + drift) + margin` by its own
-//!    clock. Only then, or after a `Release`, does it propose a grant that replaces the epoch.
-//! 4. From that proposal until it takes effect, the leader approves no renewal for the group
-//!    ([`Grantor::block`]).
+//! An entry that ends a lease without its holder's release is a *revocation*. The leader proposes
+//! one when the holder seems to have failed. It may be wrong about that: a hasty revocation moves a
+//! VIP needlessly, and breaks nothing below.
+//!
+//! 1. A node reads its clock, `t0`, and sends every voter a [`Renewal`]. It names no lease.
+//! 2. A [`Voter`] notes the time and replies with a [`Promise`]. The promise carries `must_know`,
+//!    the last revocation that concerns the node, as far as the voter has applied the log.
+//! 3. The node's [`Renewer`] counts the promise only if the node has applied `must_know`. With a
+//!    quorum of promises, the node may answer until `t0 + ttl - margin` for the leases that it has
+//!    in its applied state.
+//! 4. A voter that applies a revocation waits until `ttl * (1 + drift) + margin` after its last
+//!    promise to the node concerned. Then it reports that it has `waited` up to that entry.
+//! 5. A revocation is *cleared* once a quorum has waited. A node takes no new lease or address from
+//!    a state until every revoked lease in that state is cleared ([`Renewer::may_act_on`]).
+//!
+//! Rule 4 usually costs no time: the node has been silent for about a ttl when the leader revokes.
 //!
 //! # Why one node answers at a time
 //!
-//! Take any deadline that holder H wrote for epoch e. It comes from a renewal that H sent at `t0`
-//! and that leader L approved in a round with quorum Q. We show that H has stopped answering under
-//! that deadline before another epoch can open. There are three cases, by the log entry that ended
-//! e. "Before" and "after" refer to real time, not to readings of different clocks.
+//! Take a lease of node H, and the entry that ended it. "Before" and "after" refer to real time,
+//! not to readings of different clocks.
 //!
-//! ## Case 1: a release by H or its guard
+//! **If H or its guard released the lease,** H closed its fence first and never reopens that epoch.
+//! `Surrendered` is a final state of the [`Holder`], the guard waits until the daemon is gone, and
+//! a restarted daemon uses only epochs that were granted after its own `Started` entry.
 //!
-//! H closed its fence before the release was sent, and never reopens e: `Surrendered` is a final
-//! state, the guard waits until the daemon is gone, and a restarted daemon has a higher
-//! incarnation and uses only epochs granted after that incarnation began.
+//! **If the entry at index i revoked the lease,** take any deadline that H wrote for that lease. H
+//! had not applied i, or it would no longer have had the lease. The deadline rests on a quorum of
+//! promises, and the next holder's state was cleared by a quorum. These share a voter, V.
 //!
-//! ## Case 2: a grant by L, in the same term
+//! 1. V's promise counted, so its `must_know` was below i: V promised before it applied i.
+//! 2. V promised after `t0`, because the promise replies to the renewal sent then.
+//! 3. So V's wait for i covered that promise, and lasted a ttl as the slowest clock measures it.
+//!    H's deadline had passed when the wait ended.
 //!
-//! L approved the renewal before it proposed the grant. It cannot have done so later: until the
-//! grant is applied, rule 4 blocks approval, and afterwards e is no longer in the state. So
-//! `last_ok` is no earlier than `t0`. From `last_ok`, L waited a ttl as the slowest clock measures
-//! it (rule 3), so H's deadline had passed.
+//! This holds for H's future deadlines too. "Cleared up to i" is therefore a fact that stays true.
+//! Nodes pass it on in every message, so a restarted or new member need not prove it again.
 //!
-//! ## Case 3: a grant by a later leader L2
+//! # A voter restarts
 //!
-//! 1. Q and the quorum that elected L2 share a voter, V.
-//! 2. V acknowledged L after `t0`, because the round began after the renewal arrived.
-//! 3. V acknowledged L before it voted for L2, so L2 was elected after `t0`.
-//! 4. It is therefore safe for L2 to count the ttl from its election: [`Grantor::handle_elected`].
+//! It has forgotten its promises, and may replay its log from an older snapshot. So it takes part
+//! only once it has applied its own `Started` entry, which is later than any entry that it knew
+//! before. It counts every node as having got a promise at that moment.
 //!
-//! If several leaders and membership changes lie between L and L2, the argument applies to each
-//! succession in turn: each leader's quorum intersects the quorum that elects the next.
+//! # The rules change
 //!
-//! To shorten the wait, L2 asks a quorum of voters when each last acknowledged an earlier leader
-//! ([`takeover`]), and counts from the latest time reported. This quorum also shares a voter V
-//! with Q. V reports a time after `t0` or, if it has restarted since, its start time, which is
-//! later still. Four details are easy to get wrong:
+//! The argument assumed that both quorums are of the same voters, and that V waits for H's ttl. An
+//! entry that changes either is a revocation too, and concerns *every* node. Once it is cleared, no
+//! deadline from the earlier rules is left. It takes nobody's address, so rule 5 does not wait for
+//! it. Only the next step does ([`State::rules_are_settled`]):
 //!
-//! * A former leader counts as having acknowledged *itself*.
-//! * A voter must have seen L2's vote before it replies, or it could still acknowledge L later.
-//! * The voter sets must be those of L2's election, not sets that L2 has created since.
-//! * The voter's clock may run faster than L2's, so L2 must scale down the reported elapsed time.
-//!
-//! ## A grant must be appended in the term that decided it
-//!
-//! Cases 2 and 3 would fail if a grant were decided under one leadership and appended under
-//! another. L2 may have approved renewals in between, and the grant would still apply, because
-//! renewals do not change the epoch that it names. So a grant based on missing renewals must be
-//! appended by the leadership that decided it, or not at all: the calling code tells Raft which
-//! term it expects. A grant appended in that term but committed by a later leader is harmless,
-//! because that leader applies it before its first confirmed round.
+//! * *The voters.* A node uses the voters of its applied state. They change by one node at a time,
+//!   so majorities of consecutive sets intersect. Sets that are two changes apart need not, so the
+//!   second change waits until the first is cleared.
+//! * *A shorter ttl.* Voters keep waiting with the longer ttl. Once the change is cleared, a second
+//!   entry ends that. A longer ttl needs no such care: if H had applied the change and had not
+//!   applied i, then V, which has applied i, knows of the change.
+//! * *The switch from renewals with the leader.* No leader approves a renewal that was sent after
+//!   the switch was committed. A voter takes part only once it has applied the switch, so the
+//!   promises that it assumes for that moment cover every such approval.
 //!
 //! # Addresses that leave a group
 //!
-//! A lease covers the group's addresses in *the holder's* applied state, which may be stale. An
-//! address that leaves a held group therefore stays on `State::retiring` until either the holder
-//! reports that its kernel reflects the log up to that removal, or the holder's epoch has *ended
-//! in the log*. Missing renewals are not enough while the epoch is current: the holder could
-//! return with its stale state, have a renewal approved, and open the address
-//! ([`Grantor::retired`]). A report covers only one removal, since the address may rejoin the
-//! group and leave again.
+//! A lease covers the group's addresses in *the holder's* state, which may be stale. An address that
+//! leaves a held group therefore stays on `State::retiring`, and no other node opens it. That ends
+//! when the holder reports that its kernel reflects the log up to the removal, or when the holder's
+//! epoch ends by a release or a revocation. A report covers only one removal, since the address may
+//! rejoin the group and leave again.
 //!
 //! That list names only the node that held the group when the address left. An earlier holder may
 //! be granted the group again while its kernel still reflects its earlier lease. So a node opens
 //! an epoch only once its kernel reflects the log up to that grant ([`Holder::handle_programmed`]).
-//! By then it has removed every address that left before the grant, and the list names it for
-//! every address that leaves afterwards.
 //!
-//! # When the timing changes
-//!
-//! A holder uses the timing of its applied state, and discards its renewals in flight when that
-//! changes. The leader must never count with a shorter ttl than the holder did:
-//!
-//! * *A longer ttl.* The holder had applied the change before it sent the renewal, so the leader
-//!   has applied it when it approves (rule 2). A later leader has the change in its log, and ends no
-//!   lease before it has applied the log that it was elected with.
-//! * *A shorter ttl.* The leader keeps counting with the longer one until every holder of an earlier
-//!   epoch has reported the change as applied, and that ttl has passed since. Then a second entry
-//!   ends the wait. The holder of a later epoch applies the change before its grant.
+//! An address can also leave a group whose revoked holder is still answering, and join a group that
+//! is open elsewhere. This is why rule 5 holds back whole states, and not only grants.
 //!
 //! # Assumptions
 //!
 //! * The clock *rates* of any two members differ by at most `max_clock_drift_ppm`.
 //! * All members begin with the same timing.
-//! * Leaders' quorums intersect as in Raft, and a vote that has been cast is on disk.
+//! * Raft's log is safe, and no member is cloned or rolled back to an earlier disk image.
+//! * A promise can't be forged. It may be lost, delayed or repeated.
 //! * One thread executes the holder's commands in order, and the fence compares absolute times, so
 //!   a delayed write cannot open a lease whose deadline has passed.
 //!
 //! A hypervisor that freezes a machine and its clocks for longer than the ttl breaks the first
 //! assumption; see [`Holder::handle_clock_jump`] for what can still be done then.
+//!
+//! [`State::rules_are_settled`]: crate::state::State::rules_are_settled
 
-mod grantor;
 mod holder;
-mod takeover;
+mod message;
+mod quorum;
+mod renewer;
 mod timing;
+pub mod via_leader;
+mod voter;
 
 #[cfg(test)]
 mod tests;
 
-pub use grantor::{Grantor, GrantorCommand, GrantorWake};
 pub use holder::{Closed, Holder, HolderCommand, HolderLease, HolderWake};
-pub use takeover::{Acknowledgements, LastAcknowledged, takeover};
+pub use message::{Clearance, Promise, Renewal, RenewalId};
+pub use quorum::reached_by_quorum;
+pub use renewer::Renewer;
 pub use timing::{Profile, Timing, UnknownProfile, UnsafeTiming};
+pub use voter::Voter;

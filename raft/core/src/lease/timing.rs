@@ -12,10 +12,16 @@ const MILLION: u128 = 1_000_000;
 /// The largest accepted `max_clock_drift_ppm`. A clock that is 10 % off is broken.
 const DRIFT_PPM_MAX: u32 = 100_000;
 
+/// A shorter ttl would leave no time for a late wake-up.
+const TTL_MIN: Duration = Duration::from_millis(30);
+
+/// A longer ttl is taken for a mistake: a failover and a return to a shorter ttl each last a ttl.
+const TTL_MAX: Duration = Duration::from_secs(600);
+
 /// The lease and Raft timeouts of a cluster.
 ///
-/// No holder may use a longer ttl than the leader. Otherwise the holder would still answer after
-/// the leader has reassigned the lease. [`TimingChange`](crate::state::TimingChange) keeps this
+/// No holder may use a longer ttl than the voters wait for. Otherwise the holder would still answer
+/// when the next holder opens. [`TimingChange`](crate::state::TimingChange) keeps this
 /// rule while the timing changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Timing {
@@ -33,7 +39,7 @@ pub struct Timing {
     /// Raft's election timeout is chosen at random between `election_min` and `election_max`.
     pub election_min: Duration,
     pub election_max: Duration,
-    /// The holder stops this much earlier and the grantor waits this much longer, to cover the time
+    /// The holder stops this much earlier and a voter waits this much longer, to cover the time
     /// between reading a clock and acting on it.
     pub margin: Duration,
     /// A renewal may be delayed by an election plus this much, without a healthy holder losing its
@@ -114,6 +120,33 @@ impl Timing {
         }
     }
 
+    /// The timing for any `ttl`, with three renewals or more to a ttl. Raft's timeouts are those of
+    /// the default profile, or of `wan` from its ttl on.
+    ///
+    /// # Errors
+    ///
+    /// If `ttl` is out of range.
+    pub fn with_ttl(ttl: Duration) -> Result<Self, UnsafeTiming> {
+        check_ttl(ttl)?;
+        let wan = Self::profile(Profile::Wan);
+        let base = if ttl >= wan.ttl { wan } else { Self::profile(Profile::Default) };
+        let margin = base.margin.min(ttl / 30);
+        Ok(Self { ttl, renew_interval: base.renew_interval.min(ttl / 4), margin, ..base })
+    }
+
+    /// Whether a lease outlasts an election. Renewals with the leader need that.
+    #[must_use]
+    pub fn outlasts_election(&self) -> bool {
+        self.ttl >= self.leader_loss()
+    }
+
+    /// The timing of Raft, of reports and of all else that involves the leader. A short ttl speeds
+    /// up only the renewals with the voters.
+    #[must_use]
+    pub fn for_control(self) -> Self {
+        if self.outlasts_election() { self } else { Self::profile(Profile::Default) }
+    }
+
     /// The profile that has exactly these timings, if any.
     #[must_use]
     pub fn name(&self) -> Option<Profile> {
@@ -147,11 +180,11 @@ impl Timing {
         sent.after(self.ttl).before(self.margin)
     }
 
-    /// The time, on the grantor's clock, by which a lease has certainly expired. `last_ok` is the
-    /// lease's last approval. The result allows for a holder whose clock runs slower.
+    /// When a deadline has certainly passed, on the clock of the node that confirmed its renewal at
+    /// `confirmed`. The result allows for a holder whose clock runs slower.
     #[must_use]
-    pub fn grantor_over(&self, last_ok: BootNanos) -> BootNanos {
-        last_ok.after(self.stretched(self.ttl)).after(self.margin)
+    pub fn expiry(&self, confirmed: BootNanos) -> BootNanos {
+        confirmed.after(self.stretched(self.ttl)).after(self.margin)
     }
 
     /// The longest that `span`, measured on one clock, may last on another; rounded up.
@@ -186,10 +219,10 @@ impl Timing {
         ] {
             demand(&mut broken, !value.is_zero(), setting, value, || "more than 0".to_owned());
         }
-        let least = self.leader_loss();
-        // Otherwise healthy holders would lose their leases whenever the leader fails.
+        broken.extend(check_ttl(self.ttl).err());
+        let least = self.renew_interval.saturating_mul(3);
         demand(&mut broken, self.ttl >= least, "ttl", self.ttl, || {
-            format!("at least renew_interval + 2 * election_max + slack, {least:?}")
+            format!("at least 3 * renew_interval, {least:?}")
         });
         demand(&mut broken, self.margin < self.renew_interval, "margin", self.margin, || {
             format!("less than renew_interval, {:?}", self.renew_interval)
@@ -216,6 +249,14 @@ impl Timing {
         }
         if broken.is_empty() { Ok(()) } else { Err(broken) }
     }
+}
+
+fn check_ttl(ttl: Duration) -> Result<(), UnsafeTiming> {
+    if (TTL_MIN..=TTL_MAX).contains(&ttl) {
+        return Ok(());
+    }
+    let bound = format!("from {TTL_MIN:?} to {TTL_MAX:?}");
+    Err(UnsafeTiming { setting: "ttl", value: format!("{ttl:?}"), bound })
 }
 
 fn demand(

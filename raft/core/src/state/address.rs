@@ -13,6 +13,21 @@ impl State {
         Some(format!("{address} is already the address of {}", owner.name))
     }
 
+    /// The addresses at which `node` is reached if its first address fails.
+    #[must_use]
+    pub fn spare_addresses_of(&self, node: NodeId) -> &[String] {
+        self.spare_addresses.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn set_spare_addresses(&mut self, node: NodeId, addresses: &[String]) -> Outcome {
+        if !self.members.contains_key(&node) {
+            return Outcome::Refused(format!("node {node} is not a member"));
+        }
+        self.spare_addresses.insert(node, addresses.to_vec());
+        self.spare_addresses.retain(|_, addresses| !addresses.is_empty());
+        Outcome::Done
+    }
+
     pub(super) fn change_address(&mut self, node: NodeId, address: &str) -> Outcome {
         if let Some(why) = self.address_taken(node, address) {
             return Outcome::Refused(why);

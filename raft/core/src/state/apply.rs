@@ -67,6 +67,9 @@ impl State {
             }
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
+            Command::SpareAddresses { node, addresses } => {
+                self.set_spare_addresses(*node, addresses)
+            }
             Command::Remove { node } => self.remove(index, at, *node),
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => {
@@ -76,6 +79,7 @@ impl State {
             }
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
             Command::Shortened { index } => self.shorten(*index),
+            Command::RenewWithVoters => self.renew_with_voters(index),
             Command::Silence(silence) => {
                 self.silence.clone_from(silence);
                 Outcome::Done
@@ -83,7 +87,7 @@ impl State {
         }
     }
 
-    /// Advances the applied index past an entry that has no command, such as a membership entry.
+    /// Advances the applied index past an entry that has no command.
     pub fn skip(&mut self, index: u64) {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
@@ -235,18 +239,14 @@ impl State {
         replaces: Epoch,
         cause: Cause,
     ) -> Outcome {
-        let may_hold = self.may_hold(group, holder);
-        let Some(lease) = self.leases.get_mut(&group) else { return Outcome::Stale };
-        if lease.epoch != replaces || !may_hold {
+        let is_current = self.leases.get(&group).is_some_and(|lease| lease.epoch == replaces);
+        if !is_current || !self.may_hold(group, holder) {
             return Outcome::Stale;
         }
-        *lease = Lease {
-            holder: Some(holder),
-            epoch: Epoch(index),
-            since_unix_ms: at,
-            cause,
-            handover: None,
-        };
+        self.revoke_lease(index, group, replaces);
+        let epoch = Epoch(index);
+        let lease = Lease { holder: Some(holder), epoch, since_unix_ms: at, cause, handover: None };
+        self.leases.insert(group, lease);
         self.drop_retiring(group, replaces);
         if self.pins.get(&group).is_some_and(|node| *node != holder) {
             self.pins.remove(&group);
@@ -263,6 +263,9 @@ impl State {
         next: Option<NodeId>,
         cause: Cause,
     ) -> Outcome {
+        if cause == Cause::Expired {
+            self.revoke_lease(index, group, epoch);
+        }
         // Do this even if the group was removed: its retiring addresses may be waiting for this
         // release.
         self.drop_retiring(group, epoch);
@@ -430,6 +433,7 @@ impl State {
         if self.members.remove(&node).is_none() {
             return Outcome::Refused(format!("node {node} is not a member"));
         }
+        self.spare_addresses.remove(&node);
         self.pins.retain(|_, pinned| *pinned != node);
         for lease in self.leases.values_mut() {
             if lease.handover == Some(node) {

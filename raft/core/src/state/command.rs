@@ -40,8 +40,8 @@ pub enum Command {
     Revise(Part),
     /// Drop the parts of a revision that will not be completed. Since format 3.
     Discard,
-    /// Grant the group to `holder`. Has no effect unless `replaces` is still the group's epoch: the
-    /// proposer does not know whether any other epoch has expired.
+    /// Grant the group to `holder`, and revoke the current lease if there is one. Has no effect
+    /// unless `replaces` is still the group's epoch.
     Grant {
         group: GroupId,
         holder: NodeId,
@@ -49,6 +49,7 @@ pub enum Command {
         cause: Cause,
     },
     /// The holder of `epoch` has stopped answering. `next` is granted the group in the same step.
+    /// With [`Cause::Expired`] the holder has not confirmed that, so the entry is a revocation.
     Release {
         group: GroupId,
         epoch: Epoch,
@@ -153,6 +154,13 @@ pub enum Command {
     /// ttl. Since format 5.
     Shortened {
         index: u64,
+    },
+    /// From now on the voters confirm renewals, instead of the leader. Since format 6.
+    RenewWithVoters,
+    /// Set the addresses at which a member is reached if its first address fails. Since format 6.
+    SpareAddresses {
+        node: NodeId,
+        addresses: Vec<String>,
     },
 }
 

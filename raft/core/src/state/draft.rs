@@ -24,7 +24,7 @@ pub struct Part {
     pub then: NextStep,
 }
 
-/// What follows the changes of a [`Part`].
+/// What happens after a [`Part`] has been added to the draft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NextStep {

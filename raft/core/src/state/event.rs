@@ -57,6 +57,14 @@ pub enum EventKind {
         virtual_server: String,
         up: bool,
     },
+    /// A path for renewals has failed while another path still reaches the voter, or works again.
+    /// Since format 6.
+    Path {
+        node: String,
+        voter: String,
+        path: String,
+        up: bool,
+    },
     /// Another program changed the kernel's state, and the director restored it.
     Repaired {
         node: String,
@@ -221,6 +229,7 @@ impl EventKind {
             | Self::QuorumBack { .. }
             | Self::RealServer { .. }
             | Self::VirtualServer { .. }
+            | Self::Path { .. }
             | Self::Repaired { .. }
             | Self::Omitted { .. }
             | Self::Asked { .. } => &[],
@@ -235,6 +244,7 @@ impl EventKind {
             self,
             Self::RealServer { .. }
                 | Self::VirtualServer { .. }
+                | Self::Path { .. }
                 | Self::Repaired { .. }
                 | Self::Omitted { .. }
                 | Self::Asked { act: OperatorAction::RealServer { .. }, .. }

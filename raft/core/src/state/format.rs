@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use leasehold_model::{Change, CheckKind, Config, Instance, ServiceMatch, Vip};
 
 use super::{Command, Member, State};
+use crate::lease::Timing;
 
 /// The latest format that this version reads. Entries, snapshots and configurations are written in
 /// the earliest one that can hold them:
@@ -19,8 +20,13 @@ use super::{Command, Member, State};
 /// 3. [`Command::Revise`], [`Command::Discard`], [packed](State::pack) snapshots, `script_at`,
 ///    `lo`, `leasehold bfd`, and documents that earlier versions refuse;
 /// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances;
-/// 5. [`Command::Retime`] and [`Command::Shortened`].
-pub const FORMAT: u8 = 5;
+/// 5. [`Command::Retime`] and [`Command::Shortened`];
+/// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
+///    election.
+pub const FORMAT: u8 = 6;
+
+/// The first format in which the voters confirm renewals.
+pub const VOTER_RENEWALS: u8 = 6;
 
 /// The first format in which the timing can change.
 const TIMING: u8 = 5;
@@ -52,12 +58,16 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
-            Self::Retime { .. } | Self::Shortened { .. } => TIMING,
+            Self::RenewWithVoters | Self::SpareAddresses { .. } => VOTER_RENEWALS,
+            Self::Retime { to, .. } => format_of_timing(to),
+            Self::Shortened { .. } => TIMING,
             // No recursion: Rust 1.95 miscompiles `command.format().max(EVENTS)` at opt-level 3. It
             // gives the range of that `max` to the whole function, so `format() < 3` is false even
             // for an arm that returns 1. No other function of this shape was found in Leasehold;
             // its dependencies were not searched.
-            Self::Asked { command, .. } if matches!(**command, Self::Retime { .. }) => TIMING,
+            Self::Asked { command, .. } if let Self::Retime { to, .. } = &**command => {
+                format_of_timing(to)
+            }
             Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
             Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
             Self::Revise(_) | Self::Discard => CHANGES,
@@ -78,6 +88,10 @@ impl Command {
             | Self::Remove { .. } => FIRST,
         }
     }
+}
+
+fn format_of_timing(timing: &Timing) -> u8 {
+    if timing.outlasts_election() { TIMING } else { VOTER_RENEWALS }
 }
 
 fn writes_shared(change: &Change) -> bool {
@@ -181,6 +195,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.renews_with_voters() || !self.spare_addresses.is_empty() {
+            return VOTER_RENEWALS;
+        }
         if self.retimed.is_some() {
             return TIMING;
         }

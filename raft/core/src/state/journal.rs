@@ -110,6 +110,7 @@ impl Journal {
             | EventKind::QuorumBack { .. }
             | EventKind::RealServer { .. }
             | EventKind::VirtualServer { .. }
+            | EventKind::Path { .. }
             | EventKind::Repaired { .. }
             | EventKind::Omitted { .. } => self.events().any(|known| **known == *event),
         };
@@ -281,6 +282,8 @@ impl State {
             | Command::Address { .. }
             | Command::Asked { .. }
             | Command::Shortened { .. }
+            | Command::RenewWithVoters
+            | Command::SpareAddresses { .. }
             | Command::Record { .. } => return None,
         })
     }

@@ -14,6 +14,7 @@ mod journal;
 mod lease;
 mod packed;
 mod recover;
+mod revocations;
 mod shares;
 mod timing;
 mod view;
@@ -21,7 +22,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs};
@@ -30,7 +31,7 @@ use serde::{Deserialize, Serialize};
 pub use command::{Command, Entry, Outcome};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
-pub use format::{CHANGES, EVENTS, FIRST, FORMAT};
+pub use format::{CHANGES, EVENTS, FIRST, FORMAT, VOTER_RENEWALS};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
@@ -38,6 +39,7 @@ pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Tot
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use recover::RECOVERY_GAP;
+pub use revocations::Revocations;
 pub use shares::Shares;
 pub use timing::{TimingChange, TimingSource};
 pub use view::{HeldInstance, RetiringVips};
@@ -92,6 +94,15 @@ pub struct State {
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,
+    /// The further addresses of members that have several.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub spare_addresses: BTreeMap<NodeId, Vec<String>>,
+    /// `None` while the leader still confirms renewals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revocations: Option<Revocations>,
+    /// A quorum is a majority of each of these sets. A snapshot has them in Raft's own metadata.
+    #[serde(skip)]
+    pub voters: Vec<BTreeSet<NodeId>>,
 }
 
 /// A node that was admitted and not removed.

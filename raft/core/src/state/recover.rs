@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use leasehold_model::{Epoch, NodeId};
 
-use super::{Lease, State};
+use super::{Lease, Revocations, State};
 
 /// How far the log index jumps in a recovery. Epochs are log indices, so the jump must pass every
 /// entry that the lost cluster may have written without the survivor. 2^32 is fifty days at a
@@ -47,7 +47,14 @@ impl State {
             let (since_unix_ms, holder) = (lease.since_unix_ms, Some(LOST));
             *lease = Lease { since_unix_ms, epoch, holder, ..Lease::default() };
         }
+        // The lost cluster's revocations name its nodes, whose ids the new cluster reuses.
+        if let Some(revocations) = &mut self.revocations {
+            let of_leases = [(LOST, self.applied)].into();
+            *revocations = Revocations { of_leases, of_rules: self.applied };
+        }
+        self.voters = vec![[NodeId(1)].into()];
         self.retiring.clear();
+        self.spare_addresses.clear();
         self.draft = None;
         self.pins.clear();
         self.tokens.clear();

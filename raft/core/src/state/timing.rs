@@ -32,14 +32,14 @@ pub enum TimingSource {
 }
 
 impl State {
-    /// The timing that holders and Raft use. `first` applies until the log changes it.
+    /// The timing that holders use. `first` applies until the log changes it.
     #[must_use]
     pub fn timing(&self, first: Timing) -> Timing {
         self.retimed.map_or(first, |change| change.timing)
     }
 
-    /// The timing with the longest ttl that a holder may still use. The leader expires leases by
-    /// this timing.
+    /// The timing with the longest ttl that a holder may still use. Voters wait by this
+    /// timing.
     #[must_use]
     pub fn longest_timing(&self, first: Timing) -> Timing {
         self.retimed.map_or(first, |change| change.longer.unwrap_or(change.timing))
@@ -57,7 +57,13 @@ impl State {
         if let Some(broken) = timing.check().err().and_then(|all| all.into_iter().next()) {
             return Outcome::Refused(format!("this timing is unsafe: {broken}"));
         }
+        if !timing.outlasts_election() && !self.renews_with_voters() {
+            return Outcome::Refused("this ttl is too short until all members are upgraded".into());
+        }
         let longer = Some(self.longest_timing(first)).filter(|longest| longest.ttl > timing.ttl);
+        if longer.is_some() {
+            self.revoke_rules(index);
+        }
         self.retimed =
             Some(TimingChange { timing, index, longer, auto: choice != TimingSource::Manual });
         Outcome::Done

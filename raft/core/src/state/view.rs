@@ -115,6 +115,17 @@ impl State {
             && current.is_some_and(|lease| lease.epoch == epoch && lease.holder == Some(node))
     }
 
+    /// Whether messages from `node` are accepted.
+    ///
+    /// A node's id is the log index of its admission. An id above the applied index is accepted,
+    /// because otherwise a lagging member would reject a newer leader. Any lower id must be a
+    /// member's; if not, the node was removed. Until the founding entry is applied, every node is
+    /// accepted, because node 1 gets its id before that entry exists.
+    #[must_use]
+    pub fn accepts(&self, node: NodeId) -> bool {
+        self.cluster.is_empty() || self.members.contains_key(&node) || node.0 > self.applied
+    }
+
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<(NodeId, &Member)> {
         self.members

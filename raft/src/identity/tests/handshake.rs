@@ -24,6 +24,13 @@ struct Service {
 
 #[tonic::async_trait]
 impl Lease for Service {
+    async fn renew_with_voter(
+        &self,
+        _: Request<VoterRenewal>,
+    ) -> Result<Response<VoterReply>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn renew(
         &self,
         request: Request<RenewRequest>,

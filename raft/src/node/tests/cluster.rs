@@ -10,7 +10,7 @@ use leasehold_proto::peer::lease_server::{Lease, LeaseServer};
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
     ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
-    RenewResponse,
+    RenewResponse, VoterRenewal, VoterReply,
 };
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Outcome};
@@ -75,6 +75,7 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let settings = RaftSettings {
+            is_patient: false,
             node: NodeId(id),
             name: format!("ds{id}"),
             address: address.clone(),
@@ -158,6 +159,13 @@ struct TestLeaseService(RaftNode);
 
 #[tonic::async_trait]
 impl Lease for TestLeaseService {
+    async fn renew_with_voter(
+        &self,
+        _: Request<VoterRenewal>,
+    ) -> Result<Response<VoterReply>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn renew(&self, _: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }

@@ -1,4 +1,4 @@
-//! A store of the first release opens, and moves to format 3 with its first entry of that format.
+//! A store of the first release opens. It moves to format 3 when an entry of that format is written.
 //!
 //! `tests/data/format-1.tar.gz` is the `raft` directory of a single-node cluster that ran 0.1.0.
 //! Documents with 40, 41 and 42 virtual servers were applied, with a snapshot before the last one.

@@ -46,7 +46,8 @@ fn the_log_of_a_recovered_store_continues_after_its_state() {
         create_recovered(dir, at, id(7, 12), state.clone()).unwrap();
 
         let mut opened = open(dir).unwrap();
-        assert_eq!(**opened.state.borrow(), state);
+        let voters = vec![[NodeId(1)].into()];
+        assert_eq!(**opened.state.borrow(), state::State { voters, ..state });
         let log = opened.log.get_log_state().await.unwrap();
         assert_eq!((log.last_purged_log_id, log.last_log_id), (Some(id(7, 41)), Some(id(7, 41))));
         let vote = opened.log.get_log_reader().await.read_vote().await.unwrap();

@@ -119,7 +119,7 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
             [only] => only.clone(),
             many => format!("{} and {} more", many[0], many.len() - 1),
         };
-        Diagnostic::warning(None, format!("no member is called {director} (named by {by})"))
+        Diagnostic::warning(None, format!("no member is called {director} (used in {by})"))
             .hint(format!("known members: {}", listed(known)))
     };
     unknown.into_iter().map(warn).collect()

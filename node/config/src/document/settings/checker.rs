@@ -48,9 +48,10 @@ pub(super) fn check() -> Codec<Check> {
                 (Settings::new(CheckKind::Ping), "Passes if an ICMP echo request gets a reply.")
             }
             Kind::Misc => (kind!(Misc, misc()), "Passes if a program exits with status 0."),
-            Kind::File => {
-                (kind!(File, file()), "Changes the real server's weight by a number in a file.")
-            }
+            Kind::File => (
+                kind!(File, file()),
+                "Reads a number from a file, and adds it to the real server's weight.",
+            ),
         };
         Variant { word: kind.word(), noun: kind.noun(), help, settings: common(kind, own) }
     });

@@ -77,8 +77,8 @@ fn edited(before: &Config, line: &str) -> Edited {
     edit.apply(before).unwrap_or_else(|why| panic!("{line}: {why}"))
 }
 
-/// The error message for `line`. It starts with "usage: " if `line` is invalid with any
-/// configuration.
+/// The error message for `line`. It starts with "usage: " if `line` is invalid regardless of
+/// the configuration.
 fn refused(before: &Config, line: &str) -> String {
     let (noun, verb, words) = read(line);
     match Edit::of(noun, verb, &words) {

@@ -1,5 +1,5 @@
 //! A test cluster: a [`Leader`] with three directors, a log that commits at once, and a manual
-//! clock. The benchmark uses it too.
+//! clock. Its members renew with the leader. The benchmark uses it too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Eligibility, NodeId, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
-use leasehold_raft_core::state::{Command, Entry, FORMAT, Member, State};
+use leasehold_raft_core::state::{Command, Entry, Member, State, VOTER_RENEWALS};
 
 use super::{Contact, Leader, LeaderCommand, Leases, Renewal, Reply, Settled};
 
@@ -50,7 +50,7 @@ impl Site {
             drained: false,
             votes: true,
             incarnation: 1,
-            format: FORMAT,
+            format: VOTER_RENEWALS - 1,
         };
         let members = [DS1, DS2, DS3].map(|node| (node, member(node))).into();
         let state = Arc::new(State { members, applied: 1, ..State::default() });
@@ -117,7 +117,8 @@ impl Site {
             }
         }
         let eligibility = Box::new(director.eligibility.clone());
-        let renewal = Renewal { leases, programmed: director.applied.applied, eligibility };
+        let renewal =
+            Renewal { sent: now, leases, programmed: director.applied.applied, eligibility };
         self.leader.handle_renew(
             node.0,
             node,

@@ -7,6 +7,7 @@ use leasehold_model::{GroupId, Instance, NodeId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::leader::Reports;
 use leasehold_node_core::placement::Successor;
+use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::view::View;
@@ -15,6 +16,7 @@ use super::view::View;
 pub(crate) struct Presence {
     pub(crate) state: Arc<State>,
     pub(crate) no_quorum: Option<NoQuorum>,
+    pub(crate) liveness: Liveness,
     node: NodeId,
     source: Source,
 }
@@ -44,7 +46,13 @@ impl View {
         } else {
             Source::Unknown
         };
-        Presence { state, no_quorum, node: self.node, source }
+        Presence {
+            state,
+            no_quorum,
+            liveness: self.liveness.borrow().clone(),
+            node: self.node,
+            source,
+        }
     }
 
     pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
@@ -112,8 +120,11 @@ impl Presence {
     /// The log alone is not enough: it names an unreachable holder until the lease is reassigned.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
-        self.no_quorum.is_none()
-            && holder.is_some_and(|(node, member)| self.absence(node, member).is_none())
+        holder.is_some_and(|(node, member)| match self.no_quorum {
+            None => self.absence(node, member).is_none(),
+            // Renewals may still pass where Raft does not.
+            Some(_) => self.liveness.has_quorum && !self.liveness.failed.contains_key(&node),
+        })
     }
 
     /// Why no director serves this lease; `None` if it is served.

@@ -11,6 +11,7 @@ use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::real_servers::{self, DirectorReport};
+use leasehold_node_core::renewals::{Liveness, PathStatus};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -26,7 +27,7 @@ use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::services::Loads;
 use crate::director::vrrp::{InstanceView, VrrpView};
-use crate::member::address;
+use crate::member::{address, datagrams};
 
 /// Read access to the state of the cluster and of this node, for `status`, `explain` and metrics.
 #[derive(Clone)]
@@ -42,6 +43,8 @@ pub(crate) struct View {
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
     pub(crate) no_quorum: watch::Receiver<Option<NoQuorum>>,
+    pub(crate) liveness: watch::Receiver<Liveness>,
+    pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) outbox: watch::Receiver<Outbox>,
     pub(crate) down: watch::Receiver<Option<Down>>,
     pub(crate) loads: watch::Receiver<Loads>,
@@ -67,6 +70,7 @@ impl View {
             "ttl_ms": timing.ttl.as_millis(),
             "renew_ms": timing.renew_interval.as_millis(),
             "longer_ttl_ms": longer.map(|longer| longer.ttl.as_millis()),
+            "renews_with": if state.renews_with_voters() { "voters" } else { "leader" },
         })
     }
 
@@ -115,7 +119,7 @@ impl View {
         let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
             json!({
                 "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
-                "text": voters.to_string(),
+                "text": voters.to_string(), "leases_renewed": presence.liveness.has_quorum,
             })
         });
         let name =
@@ -136,11 +140,23 @@ impl View {
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
                 "notice": self.address.notice(), "disk_full": full,
+                "paths": self.paths(state),
                 // `lacks` is the old name of `connectivity_faults`.
                 "connectivity_faults": faults, "lacks": faults,
             },
             "nodes": self.nodes(presence, witnesses, outlook),
         })
+    }
+
+    fn paths(&self, state: &State) -> Vec<Value> {
+        let all = self.paths.borrow().clone();
+        let describe = |status: &PathStatus| {
+            json!({
+                "voter": state.name_of(status.voter), "path": datagrams::describe(status.path),
+                "up": status.is_up, "degraded": status.is_degraded(&all),
+            })
+        };
+        all.iter().map(describe).collect()
     }
 
     fn nodes(
@@ -153,6 +169,7 @@ impl View {
         let node = |(id, member): (&NodeId, &Member)| {
             json!({
                 "id": id, "name": member.name, "address": member.address,
+                "spare_addresses": presence.state.spare_addresses_of(*id),
                 "role": member.role, "voter": voters.contains_key(id),
                 "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
                 "drained": member.drained,

@@ -1,8 +1,10 @@
 //! Changes the cluster's timing: on request, or automatically after `leasehold timing --auto`.
 
+use std::time::Duration;
+
 use leasehold_node_core::timing_measurement::{MEASURE_EVERY, Tuner};
 use leasehold_proto::control::{Done, SetTimingRequest};
-use leasehold_raft::lease::{Profile, Timing};
+use leasehold_raft::lease::{Timing, UnknownProfile};
 use leasehold_raft::state::{Command, TimingSource};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
@@ -16,18 +18,17 @@ impl ControlService {
         request: SetTimingRequest,
         author: &str,
     ) -> Result<Response<Done>, Status> {
-        let named = (request.profile != "auto").then(|| request.profile.parse::<Profile>());
-        let named = named.transpose().map_err(|why| Status::invalid_argument(why.to_string()))?;
+        let asked = asked_timing(&request)?;
         let (choice, current) =
-            (named.map_or(TimingSource::Auto, |_| TimingSource::Manual), self.timing());
-        if let Some(why) = self.state().unsupported_reason(&self.retime(current, choice)) {
+            (asked.map_or(TimingSource::Auto, |_| TimingSource::Manual), self.timing());
+        let change = self.retime(asked.unwrap_or(current), choice);
+        if let Some(why) = self.state().unsupported_reason(&change) {
             return Err(Status::failed_precondition(why));
         }
         let survey = self.measure_all().await;
-        let (recommended, profile) =
-            (survey.recommended(), named.unwrap_or_else(|| survey.recommended()));
-        let timing = Timing::profile(profile);
-        if let Some(why) = survey.refusal(&current, profile) {
+        let recommended = survey.recommended();
+        let timing = asked.unwrap_or_else(|| Timing::profile(recommended));
+        if let Some(why) = survey.refusal(&current, &timing) {
             return Err(Status::failed_precondition(format!(
                 "the timing was not changed from {current}: {why}"
             )));
@@ -41,7 +42,7 @@ impl ControlService {
         }
         if choice == TimingSource::Auto {
             message += "; from now on it is adjusted automatically";
-        } else if timing.slack < survey.slack_needed() && recommended != profile {
+        } else if timing.slack < survey.slack_needed() && timing.name() != Some(recommended) {
             message += &format!("; current measurements recommend the profile {recommended}");
         }
         Ok(done(message))
@@ -52,8 +53,10 @@ impl ControlService {
     async fn wait_until_applied(&self, index: u64) {
         let is_in_force = || {
             let (state, running) = (self.state(), self.raft.timing());
-            let timings = [state.timing(running), state.longest_timing(running)];
-            state.applied >= index && timings == [running; 2]
+            let timing = state.timing(running);
+            state.applied >= index
+                && state.longest_timing(running) == timing
+                && timing.for_control() == running
         };
         while !is_in_force() {
             sleep(POLL_INTERVAL).await;
@@ -68,6 +71,21 @@ impl ControlService {
     fn retime(&self, to: Timing, choice: TimingSource) -> Command {
         Command::Retime { from: Box::new(self.timing()), to: Box::new(to), choice }
     }
+}
+
+/// The timing that the request names. `None` for `auto`.
+fn asked_timing(request: &SetTimingRequest) -> Result<Option<Timing>, Status> {
+    let timing = match (request.profile.as_str(), request.ttl_ms) {
+        ("auto", None) => return Ok(None),
+        (name, None) => {
+            name.parse().map(Timing::profile).map_err(|why: UnknownProfile| why.to_string())
+        }
+        ("", Some(ttl_ms)) => {
+            Timing::with_ttl(Duration::from_millis(ttl_ms)).map_err(|why| why.to_string())
+        }
+        (_, Some(_)) => Err("give either a profile or a ttl, not both".to_owned()),
+    };
+    timing.map(Some).map_err(Status::invalid_argument)
 }
 
 /// With automatic timing, the leader measures periodically and changes to the recommended profile.

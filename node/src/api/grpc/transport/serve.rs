@@ -9,7 +9,7 @@ use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
-use leasehold_raft::identity::{Authenticator, Caller, Identity, is_accepted_node};
+use leasehold_raft::identity::{Authenticator, Caller, Identity};
 use leasehold_raft::network::server_builder;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
@@ -82,7 +82,7 @@ pub(crate) async fn peers(
 ) -> anyhow::Result<()> {
     let state = services.state;
     let limiter = ConnectionLimiter::default();
-    let is_member = move |node| is_accepted_node(&state.borrow(), node);
+    let is_member = move |node| state.borrow().accepts(node);
     let nodes = marking_authenticated(&limiter, identity.require_node(is_member.clone()));
     let anyone = marking_authenticated(&limiter, identity.require_any(is_member));
     let raft = services.raft.raft_service(Some(Arc::new(calling_node)));

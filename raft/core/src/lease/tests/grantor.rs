@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold_model::{Epoch, GroupId, NodeId, Role, Zoned};
 
-use super::super::{Grantor, GrantorCommand, GrantorWake};
+use super::super::via_leader::{Grantor, GrantorCommand, GrantorWake};
 use super::{A, B, G, at, lease, timing};
 use crate::state::{Cause, FIRST, Lease, Member, Retiring, State};
 use GrantorCommand::{Answer, Confirm, Refuse};

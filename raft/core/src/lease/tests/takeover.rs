@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 
-use super::super::{Acknowledgements, LastAcknowledged, takeover};
+use super::super::via_leader::{Acknowledgements, LastAcknowledged, takeover};
 use super::{A, B, C, at, timing};
 
 fn answers(of: &[(NodeId, u64, u64)]) -> BTreeMap<NodeId, LastAcknowledged> {

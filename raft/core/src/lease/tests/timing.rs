@@ -35,10 +35,9 @@ fn every_profile_is_safe_and_named() {
 
 #[test]
 fn each_rule_refuses_a_value_just_past_its_limit() {
-    // renew 150 + 2 * election 300 + slack 150
     assert_eq!(
-        broken(|t| t.ttl = ms(899)),
-        "ttl is 899ms, but must be at least renew_interval + 2 * election_max + slack, 900ms"
+        broken(|t| t.ttl = ms(449)),
+        "ttl is 449ms, but must be at least 3 * renew_interval, 450ms"
     );
     assert_eq!(
         broken(|t| t.margin = ms(150)),
@@ -62,7 +61,7 @@ fn each_rule_refuses_a_value_just_past_its_limit() {
 #[test]
 fn each_rule_allows_a_value_at_its_limit() {
     let mut edge = timing();
-    edge.ttl = ms(900);
+    edge.ttl = ms(450);
     edge.margin = ms(149);
     edge.heartbeat = ms(75);
     edge.max_clock_drift_ppm = 100_000;
@@ -72,7 +71,7 @@ fn each_rule_allows_a_value_at_its_limit() {
 #[test]
 fn all_broken_rules_are_named_at_once() {
     let all = broken(|t| {
-        t.ttl = ms(1);
+        t.ttl = ms(100);
         t.heartbeat = ms(0);
         t.max_clock_drift_ppm = 200_000;
     });
@@ -86,7 +85,7 @@ fn huge_settings_do_not_overflow() {
     absurd.election_max = Duration::MAX;
     absurd.heartbeat = Duration::MAX;
     assert!(absurd.check().is_err());
-    assert_eq!(absurd.grantor_over(at(1)).0, u64::MAX);
+    assert_eq!(absurd.expiry(at(1)).0, u64::MAX);
 }
 
 #[test]
@@ -94,8 +93,21 @@ fn the_holder_stops_before_the_grantor_expires_the_lease() {
     let timing = timing();
     assert_eq!(timing.holder_deadline(at(5000)), at(5980));
     // The ttl of 1000 ms, plus 1 % drift, plus the margin of 20 ms.
-    assert_eq!(timing.grantor_over(at(5000)), at(6030));
+    assert_eq!(timing.expiry(at(5000)), at(6030));
     assert_eq!(timing.stretched(Duration::from_nanos(1)), Duration::from_nanos(2));
     assert_eq!(timing.shrunk(Duration::from_nanos(1)), Duration::ZERO);
     assert_eq!(timing.shrunk(ms(1010)), ms(1000));
+}
+
+#[test]
+fn every_ttl_in_range_is_safe_and_keeps_rafts_timing() {
+    for ttl in (30..7000).chain([600_000]).map(ms) {
+        let timing = Timing::with_ttl(ttl).unwrap();
+        assert_eq!((timing.ttl, timing.check()), (ttl, Ok(())));
+        assert!(timing.for_control().outlasts_election());
+    }
+    assert_eq!(Timing::with_ttl(ms(560)).unwrap().name(), Some(Profile::Default));
+    let refused = Timing::with_ttl(ms(29)).unwrap_err().to_string();
+    assert_eq!(refused, "ttl is 29ms, but must be from 30ms to 600s");
+    assert!(Timing::with_ttl(ms(600_001)).is_err());
 }

@@ -13,9 +13,12 @@ const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
 /// Refuses a configuration in which a VIP is a member's address: peers could not reach that member.
 pub(crate) fn refuse(config: &Config, state: &State) -> Option<String> {
     let homes = config.vip_index();
-    state.members.values().find_map(|member| {
-        let address = member.address.parse::<SocketAddr>().ok()?.ip().to_canonical();
-        Some(member_address_error(address, homes.of(address)?, &member.name))
+    state.members.iter().find_map(|(node, member)| {
+        let mut all = [&member.address].into_iter().chain(state.spare_addresses_of(*node));
+        all.find_map(|address| {
+            let address = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
+            Some(member_address_error(address, homes.of(address)?, &member.name))
+        })
     })
 }
 

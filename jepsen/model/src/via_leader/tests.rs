@@ -2,7 +2,8 @@
 
 use stateright::{Checker, HasDiscoveries};
 
-use super::{Lease, REMOVED, Removed, Scope, check, run};
+use super::planted::Removed;
+use super::{Lease, REMOVED, Scope, check, run};
 
 #[test]
 fn every_scope_passes_at_a_small_horizon() {
@@ -17,8 +18,7 @@ fn every_scope_passes_at_a_small_horizon() {
             | Scope::Returns => 2,
         };
         let report = check(scope, horizon);
-        let broken = report.verdicts.iter().find(|verdict| verdict.always && !verdict.is_good());
-        assert!(broken.is_none(), "{report}");
+        assert!(report.counterexample().is_none(), "{report}");
     }
 }
 
@@ -36,7 +36,6 @@ fn every_planted_bug_is_found() {
         let report = run(Lease::new(scope, horizon, fault), |checker| {
             checker.finish_when(HasDiscoveries::AnyFailures).spawn_dfs().join()
         });
-        let broken = report.verdicts.iter().find(|verdict| verdict.always && !verdict.is_good());
-        assert!(broken.is_some(), "{fault:?} was not found: {report}");
+        assert!(report.counterexample().is_some(), "{fault:?} was not found: {report}");
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_raft_core::lease::{
-    Acknowledgements, Grantor, GrantorCommand, Holder, HolderCommand, LastAcknowledged, takeover,
+use leasehold_raft_core::lease::via_leader::{
+    Acknowledgements, Grantor, GrantorCommand, LastAcknowledged, takeover,
 };
+use leasehold_raft_core::lease::{Holder, HolderCommand};
 use leasehold_raft_core::model::{BootNanos, Epoch, GroupId};
 use leasehold_raft_core::state::Retiring;
 
@@ -13,7 +14,7 @@ use super::{Fault, Lease, Scope};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Action {
+pub(super) enum Action {
     /// The true time advances by one tick.
     Tick,
     /// A holder's timer is handled, on time or late.

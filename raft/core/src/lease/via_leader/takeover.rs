@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
 
-use super::Timing;
+use crate::lease::Timing;
 
 /// A voter's answer to "when did you last acknowledge a leader before me?"
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

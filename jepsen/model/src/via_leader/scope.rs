@@ -1,11 +1,10 @@
 //! Defines the scopes and the bugs that can be planted. A scope limits the events in one check.
 
 use std::fmt;
-use std::str::FromStr;
 
 /// A set of event kinds to explore, each limited to a few occurrences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Scope {
     /// Only network faults: messages are lost, delayed, reordered or duplicated.
     Silence,
     /// One election, and the new leader's full wait before it may reassign leases.
@@ -39,7 +38,7 @@ pub(super) struct Budget {
 
 /// A bug planted in the code that drives the state machines. The state machines are never altered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(super) enum Fault {
     None,
     /// The holder counts its deadline from the reply's arrival, not from sending the renewal.
     DeadlineFromReceipt,
@@ -77,7 +76,7 @@ pub enum Fault {
 }
 
 impl Scope {
-    pub const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Silence,
         Self::Election,
         Self::Elections,
@@ -89,8 +88,7 @@ impl Scope {
     ];
 
     /// The largest horizon at which a check takes minutes, not hours.
-    #[must_use]
-    pub fn horizon(self) -> u64 {
+    pub(crate) fn horizon(self) -> u64 {
         match self {
             Self::Elections | Self::Restarts => 2,
             Self::Crashes | Self::Handover | Self::Returns => 3,
@@ -126,18 +124,6 @@ impl fmt::Display for Scope {
             Self::Handover => "handover",
             Self::Moves => "moves",
             Self::Returns => "returns",
-        })
-    }
-}
-
-impl FromStr for Scope {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let known = Self::ALL.into_iter().find(|scope| scope.to_string() == name);
-        known.ok_or_else(|| {
-            "use silence, election, elections, crashes, restarts, handover, moves or returns"
-                .to_owned()
         })
     }
 }

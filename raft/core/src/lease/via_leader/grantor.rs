@@ -1,4 +1,4 @@
-//! The leader's half of the lease protocol: approves renewals and tracks when leases expire.
+//! The leader's half of the protocol: approves renewals and tracks when leases expire.
 //!
 //! Every member has a grantor, but only the leader's approves renewals or declares leases expired.
 //! Call the `handle_*` methods as events arrive, then execute every [`GrantorCommand`], then arm
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 
-use super::Timing;
+use crate::lease::Timing;
 use crate::state::{Retiring, State};
 
 /// The most renewals queued per node. A later renewal supersedes an earlier one.
@@ -151,7 +151,7 @@ impl Grantor {
         let timing = self.timing;
         leading.last_ok.retain(|(group, epoch), last_ok| {
             let current = state.leases.get(group).is_some_and(|lease| lease.epoch == *epoch);
-            current || timing.grantor_over(*last_ok) > now
+            current || timing.expiry(*last_ok) > now
         });
     }
 
@@ -233,7 +233,7 @@ impl Grantor {
     pub fn over_at(&self, group: GroupId, epoch: Epoch) -> Option<BootNanos> {
         let leading = self.leading.as_ref()?;
         let last = leading.last_ok.get(&(group, epoch)).copied().unwrap_or(leading.earlier);
-        Some(self.timing.grantor_over(last.max(leading.earlier)))
+        Some(self.timing.expiry(last.max(leading.earlier)))
     }
 
     #[must_use]
@@ -320,7 +320,7 @@ impl Grantor {
             .values()
             .map(|last_ok| (*last_ok).max(leading.earlier))
             .chain([leading.earlier])
-            .map(|last| self.timing.grantor_over(last))
+            .map(|last| self.timing.expiry(last))
             .filter(|over| *over > leading.woken)
             .min()
             .map(|over| (over, GrantorWake::Over));

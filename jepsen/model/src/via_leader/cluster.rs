@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_raft_core::lease::{Acknowledgements, Grantor, Holder, Timing};
+use leasehold_raft_core::lease::via_leader::{Acknowledgements, Grantor};
+use leasehold_raft_core::lease::{Holder, Timing};
 use leasehold_raft_core::model::{
     BootNanos, Config, Epoch, GroupId, Instance, NodeId, Role, Scope as Reach, Vip, Zoned,
 };
@@ -66,7 +67,7 @@ pub(super) enum Message {
 
 /// The state of the whole cluster at one instant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Cluster {
+pub(super) struct Cluster {
     /// The true time, in ticks.
     pub(super) time: u64,
     /// The committed log entries.

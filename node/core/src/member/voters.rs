@@ -1,0 +1,84 @@
+//! Connects a member's leases to its [renewals with the voters](crate::renewals).
+
+use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
+use leasehold_raft_core::lease::{Promise, Renewal};
+
+use super::{Member, MemberCommand};
+use crate::placement::interfaces;
+use crate::renewals::Liveness;
+
+impl Member {
+    /// Handles another member's renewal, and returns the reply. After a batch of messages, call
+    /// [`handle_timeout`](Self::handle_timeout).
+    pub fn handle_renewal(
+        &mut self,
+        from: NodeId,
+        renewal: &Renewal,
+        now: BootNanos,
+    ) -> Option<Promise> {
+        self.renewals.as_mut()?.handle_renewal(from, renewal, now)
+    }
+
+    /// Handles a voter's promise. After a batch of messages, call
+    /// [`handle_timeout`](Self::handle_timeout).
+    pub fn handle_promise(&mut self, from: NodeId, promise: &Promise, now: BootNanos) {
+        if let Some(renewals) = &mut self.renewals {
+            renewals.handle_promise(from, promise, now);
+        }
+    }
+
+    #[must_use]
+    pub fn liveness(&self, now: BootNanos) -> Liveness {
+        self.renewals.as_ref().map(|renewals| renewals.liveness(now)).unwrap_or_default()
+    }
+
+    /// Queues a renewal, if one is due. A member that has news and [reaches no leader](super::delivery)
+    /// must count as failed, or a lease that it has given up or can't serve would never end.
+    pub(super) fn renew(&mut self, now: BootNanos) {
+        let is_cut_off =
+            self.renewals.is_some() && self.delivery.is_cut_off(self.timing().heartbeat, now);
+        if is_cut_off {
+            self.surrender(&self.groups_without_link(), now);
+        }
+        let surrendered = || self.holder.leases().map(|lease| lease.surrendered);
+        let cannot_release = is_cut_off && surrendered().any(|is_surrendered| is_surrendered);
+        let can_report = !(cannot_release || (is_cut_off && self.delivery.has_news()));
+        // With no lease left to keep, further promises would only delay the next holder.
+        let is_silent = cannot_release && surrendered().all(|is_surrendered| is_surrendered);
+        let Some(renewals) = &mut self.renewals else { return };
+        if let Some(renewal) = renewals.poll_renewal(can_report, now).filter(|_| !is_silent) {
+            self.commands.push_back(MemberCommand::Renew { renewal, voters: renewals.voters() });
+        }
+    }
+
+    /// The open groups that need an interface which is down. No leader can ask for their handover.
+    fn groups_without_link(&self) -> Vec<(GroupId, Cause)> {
+        let open = self.state.instances().filter(|(_, group, ..)| self.open.contains_key(group));
+        let lost = open.filter(|(_, _, instance, _)| {
+            !interfaces(instance, &self.settings.name).iter().all(|name| self.delivery.is_up(name))
+        });
+        lost.map(|(_, group, ..)| (group, Cause::Unserviceable)).collect()
+    }
+
+    /// Moves on to the newest state, if its revocations are cleared. Returns whether it did.
+    pub(super) fn act_on_cleared_state(&mut self, now: BootNanos) -> bool {
+        let cleared = self.renewals.as_ref().filter(|renewals| renewals.may_act());
+        let newer = cleared.filter(|renewals| renewals.state().applied > self.state.applied);
+        let Some(state) = newer.map(|renewals| renewals.state().clone()) else { return false };
+        self.act_on(state, now);
+        true
+    }
+
+    /// Gives the leases the voters' deadline. Returns false if nothing has changed since the last
+    /// call.
+    pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
+        let Some(renewals) = &self.renewals else { return false };
+        let (deadline, newest) = (renewals.deadline(), renewals.state());
+        if self.extended.replace((deadline, self.reflected)) == Some((deadline, self.reflected)) {
+            return false;
+        }
+        let is_current = |group, epoch| newest.is_held(group, epoch, self.settings.node);
+        self.holder.handle_deadline(deadline, is_current, now);
+        true
+    }
+}

@@ -1,0 +1,95 @@
+//! Decides which members have failed. Safety does not depend on it, only the speed of a failover.
+//!
+//! A voter *suspects* a member that has sent it no good renewal for a ttl, and says so in its own
+//! renewals. A member has *failed* when a quorum suspects it. Every quorum has a voter that hears a
+//! healthy holder, so a cut between the holder and the leader alone moves nothing.
+//!
+//! A voter draws that conclusion only after it has had a quorum of its own for a whole ttl. Earlier
+//! silence may have been its own fault, as after a partition or a pause (etcd#15247).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_raft_core::lease::reached_by_quorum;
+
+#[derive(Debug)]
+pub(super) struct FailureDetector {
+    timeout: Duration,
+    started: BootNanos,
+    /// Since when this voter has had a quorum without a gap.
+    listening_since: Option<BootNanos>,
+    last_good: BTreeMap<NodeId, BootNanos>,
+    /// The suspects in each member's last renewal, and when that renewal arrived.
+    suspects_of: BTreeMap<NodeId, (BTreeSet<NodeId>, BootNanos)>,
+}
+
+impl FailureDetector {
+    pub(super) fn new(started: BootNanos) -> Self {
+        let (timeout, listening_since, last_good, suspects_of) = Default::default();
+        Self { timeout, started, listening_since, last_good, suspects_of }
+    }
+
+    pub(super) fn handle_listening(
+        &mut self,
+        is_listening: bool,
+        timeout: Duration,
+        now: BootNanos,
+    ) {
+        self.timeout = timeout;
+        self.listening_since = self.listening_since.or(Some(now)).filter(|_| is_listening);
+    }
+
+    pub(super) fn handle_renewal(
+        &mut self,
+        from: NodeId,
+        is_good: bool,
+        suspects: &BTreeSet<NodeId>,
+        now: BootNanos,
+    ) {
+        if is_good {
+            self.last_good.insert(from, now);
+        }
+        self.suspects_of.insert(from, (suspects.clone(), now));
+    }
+
+    /// The `members` that this voter suspects.
+    pub(super) fn suspects(
+        &self,
+        members: impl Iterator<Item = NodeId>,
+        now: BootNanos,
+    ) -> BTreeSet<NodeId> {
+        members.filter(|node| now.since(self.last_good(*node)) >= self.timeout).collect()
+    }
+
+    /// The members that a quorum suspects, each with the time of its last good renewal here.
+    pub(super) fn failed(
+        &self,
+        voters: &[BTreeSet<NodeId>],
+        now: BootNanos,
+    ) -> BTreeMap<NodeId, BootNanos> {
+        if self.listening_since.is_none_or(|since| now.since(since) < self.timeout) {
+            return BTreeMap::new();
+        }
+        let suspects_of = |voter| {
+            let (suspects, at) = self.suspects_of.get(&voter)?;
+            (now.since(*at) < self.timeout).then_some(suspects)
+        };
+        let has_failed = |node: &&NodeId| {
+            reached_by_quorum(voters, |voter| suspects_of(voter)?.get(node)).is_some()
+        };
+        let suspects = self.suspects_of.values().flat_map(|(suspects, _)| suspects);
+        suspects.filter(has_failed).map(|node| (*node, self.last_good(*node))).collect()
+    }
+
+    /// When the next member becomes a suspect or a failed member, unless it renews.
+    pub(super) fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
+        let starts =
+            self.last_good.values().copied().chain(self.listening_since).chain([self.started]);
+        starts.map(|at| at.after(self.timeout)).filter(|at| *at > now).min()
+    }
+
+    fn last_good(&self, node: NodeId) -> BootNanos {
+        self.last_good.get(&node).copied().unwrap_or(self.started)
+    }
+}

@@ -1,0 +1,251 @@
+//! A member's part in the [lease protocol](leasehold_raft_core::lease): when to renew, how to reply
+//! to other members' renewals, and which members have failed.
+//!
+//! After each batch of `handle_*` calls, send the result of
+//! [`poll_renewal`](Renewals::poll_renewal) to all [`voters`](Renewals::voters), and sleep until
+//! [`poll_timeout`](Renewals::poll_timeout).
+
+mod detector;
+mod links;
+mod paths;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_raft_core::lease::{Clearance, Promise, Renewal, RenewalId, Renewer, Timing, Voter};
+use leasehold_raft_core::state::State;
+
+use detector::FailureDetector;
+
+pub use links::SharedLinks;
+pub use paths::{Path, PathStatus, PeerPaths};
+
+/// What the renewals show about the cluster. The leader decides by it which leases to revoke.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Liveness {
+    /// A quorum has replied to this member within the ttl.
+    pub has_quorum: bool,
+    /// The members that a quorum of voters suspects, each with the time of its last good renewal.
+    /// Only a voter knows them.
+    pub failed: BTreeMap<NodeId, BootNanos>,
+    /// See [`Renewer::cleared`].
+    pub cleared: u64,
+}
+
+#[derive(Debug)]
+pub struct Renewals {
+    node: NodeId,
+    incarnation: u64,
+    state: Arc<State>,
+    timing: Timing,
+    voter: Voter,
+    renewer: Renewer,
+    detector: FailureDetector,
+    /// The highest epoch that each holder has in `state`, and when this member applied that grant.
+    latest_grants: BTreeMap<NodeId, (u64, BootNanos)>,
+    /// The last renewal that got a promise from this voter, for each node.
+    answered: BTreeMap<NodeId, RenewalId>,
+    last_sent: Renewal,
+    is_urgent: bool,
+}
+
+impl Renewals {
+    /// `None` unless `state` has this daemon's start, and has switched to renewals with the voters.
+    /// `first` is the cluster's initial timing.
+    #[must_use]
+    pub fn start(
+        (node, incarnation): (NodeId, u64),
+        state: &Arc<State>,
+        first: Timing,
+        now: BootNanos,
+    ) -> Option<Self> {
+        state.members.get(&node).filter(|own| own.incarnation == incarnation)?;
+        let mut renewals = Self {
+            node,
+            incarnation,
+            state: state.clone(),
+            timing: first,
+            voter: Voter::new(state.revocations.as_ref()?, state.longest_timing(first), now),
+            renewer: Renewer::new(incarnation),
+            detector: FailureDetector::new(now),
+            latest_grants: BTreeMap::new(),
+            answered: BTreeMap::new(),
+            last_sent: Renewal::default(),
+            is_urgent: true,
+        };
+        renewals.handle_applied(state.clone(), now);
+        Some(renewals)
+    }
+
+    /// Handles the newest applied state.
+    pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
+        let before = self.reasons_to_renew();
+        self.timing = state.timing(self.timing);
+        if let Some(revocations) = &state.revocations {
+            self.voter.handle_applied(revocations, state.longest_timing(self.timing));
+        }
+        let earlier = std::mem::take(&mut self.latest_grants);
+        for lease in state.leases.values() {
+            let Some(holder) = lease.holder else { continue };
+            let known = earlier.get(&holder).filter(|(epoch, _)| *epoch >= lease.epoch.0);
+            let grant = (lease.epoch.0, known.map_or(now, |(_, at)| *at));
+            let latest = self.latest_grants.entry(holder).or_default();
+            *latest = grant.max(*latest);
+        }
+        self.state = state;
+        self.is_urgent |= before != self.reasons_to_renew();
+    }
+
+    /// Handles a member's renewal, and returns the reply. A removed member gets none.
+    pub fn handle_renewal(
+        &mut self,
+        from: NodeId,
+        renewal: &Renewal,
+        now: BootNanos,
+    ) -> Option<Promise> {
+        // A removed voter still needs its own promise, until Raft's membership follows.
+        if from != self.node && !self.state.accepts(from) {
+            return None;
+        }
+        self.renewer.handle_clearance(from, renewal.clearance, &self.state);
+        let must_know = self.voter.must_know(from);
+        let answered = self.answered.entry(from).or_default();
+        if renewal.id.incarnation < answered.incarnation {
+            return None;
+        }
+        // A repeated or overtaken renewal is no sign of life, and the last promise covers it.
+        if renewal.id > *answered {
+            *answered = renewal.id;
+            // A short ttl must not shorten the time that a member has for applying a grant.
+            let grace = self.timing.for_control().ttl.saturating_sub(self.timing.ttl);
+            let knows_grants = self
+                .latest_grants
+                .get(&from)
+                .is_none_or(|(epoch, at)| *epoch <= renewal.applied || now.since(*at) < grace);
+            let is_good = renewal.is_well && knows_grants && must_know <= renewal.applied;
+            self.detector.handle_renewal(from, is_good, &renewal.suspects, now);
+            self.voter.promise(from, now);
+        }
+        Some(Promise { renewal: renewal.id, must_know, clearance: self.clearance() })
+    }
+
+    pub fn handle_promise(&mut self, from: NodeId, promise: &Promise, now: BootNanos) {
+        // Notice a gap in this member's own quorum before the promise closes it.
+        self.update_detector(now);
+        self.renewer.handle_promise(from, promise, &self.state);
+    }
+
+    /// The machine was suspended or its clocks were stopped.
+    pub fn handle_clock_jump(&mut self, now: BootNanos) {
+        self.renewer.handle_clock_jump(now);
+        self.is_urgent = true;
+    }
+
+    /// Runs the timers, and returns a renewal if one is due or this member has news for the voters.
+    /// `can_report` is false while a release or a changed report can't reach a leader.
+    pub fn poll_renewal(&mut self, can_report: bool, now: BootNanos) -> Option<Renewal> {
+        self.voter.handle_timeout(now);
+        self.update_detector(now);
+        let renewal = Renewal {
+            id: RenewalId { incarnation: self.incarnation, sent: now },
+            clearance: self.clearance(),
+            applied: self.state.applied,
+            is_well: can_report && self.has_quorum(now),
+            suspects: self.detector.suspects(self.state.members.keys().copied(), now),
+        };
+        let last = &self.last_sent;
+        self.is_urgent |= renewal.clearance.waited != last.clearance.waited
+            || renewal.is_well != last.is_well
+            || renewal.suspects != last.suspects;
+        if now < self.next_renewal() {
+            return None;
+        }
+        self.is_urgent = false;
+        self.last_sent.clone_from(&renewal);
+        let own = self.handle_renewal(self.node, &renewal, now)?;
+        self.handle_promise(self.node, &own, now);
+        Some(renewal)
+    }
+
+    /// When to call [`poll_renewal`](Self::poll_renewal) again.
+    #[must_use]
+    pub fn poll_timeout(&self, now: BootNanos) -> BootNanos {
+        let timers = [self.voter.poll_timeout(), self.detector.poll_timeout(now)];
+        timers.into_iter().flatten().fold(self.next_renewal(), Ord::min)
+    }
+
+    /// The other members that get this member's renewals.
+    #[must_use]
+    pub fn voters(&self) -> BTreeSet<NodeId> {
+        self.state.voters.iter().flatten().copied().filter(|voter| *voter != self.node).collect()
+    }
+
+    /// The newest applied state.
+    #[must_use]
+    pub fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
+    /// Whether the member may take leases and addresses from [`state`](Self::state).
+    #[must_use]
+    pub fn may_act(&self) -> bool {
+        self.renewer.may_act_on(&self.state)
+    }
+
+    /// Until when this member may answer for the leases that it has in [`state`](Self::state).
+    #[must_use]
+    pub fn deadline(&self) -> BootNanos {
+        self.renewer.deadline(&self.state, &self.timing).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn liveness(&self, now: BootNanos) -> Liveness {
+        Liveness {
+            has_quorum: self.has_quorum(now),
+            failed: self.detector.failed(&self.state.voters, now),
+            cleared: self.renewer.cleared(),
+        }
+    }
+
+    fn has_quorum(&self, now: BootNanos) -> bool {
+        now < self.deadline()
+    }
+
+    fn clearance(&self) -> Clearance {
+        Clearance { waited: self.voter.waited(), cleared: self.renewer.cleared() }
+    }
+
+    fn update_detector(&mut self, now: BootNanos) {
+        let votes = self.state.voters.iter().any(|voters| voters.contains(&self.node));
+        let timing = self.state.longest_timing(self.timing);
+        // A holder's fence closes after this long, so no earlier suspicion could be justified.
+        let timeout = timing.ttl.saturating_sub(timing.margin);
+        self.detector.handle_listening(votes && self.has_quorum(now), timeout, now);
+    }
+
+    /// The parts of the state whose change calls for a renewal at once.
+    fn reasons_to_renew(&self) -> (Option<u64>, Option<u64>, Timing) {
+        let revoked = self.state.revocations.as_ref().map(|all| all.of(self.node));
+        (self.latest_grants.get(&self.node).map(|(epoch, _)| *epoch), revoked, self.timing)
+    }
+
+    fn next_renewal(&self) -> BootNanos {
+        let Timing { ttl, renew_interval, .. } = self.timing;
+        let sent = self.last_sent.id.sent;
+        let is_answered = self.renewer.renewed_at(&self.state) >= Some(sent);
+        sent.after(if self.is_urgent {
+            // The send time identifies a renewal, so it must differ.
+            Duration::from_nanos(1)
+        } else if !is_answered || !self.may_act() {
+            renew_interval / 2
+        } else if self.latest_grants.contains_key(&self.node) {
+            renew_interval
+        } else {
+            self.timing.report_interval().min(ttl / 3)
+        })
+    }
+}

@@ -1,0 +1,228 @@
+//! Tests of renewals between members. Every step of the test cluster asserts one answerer.
+
+mod cluster;
+mod paths;
+
+use leasehold_model::{Cause, Eligibility};
+use leasehold_raft_core::lease::Profile;
+use leasehold_raft_core::state::{Command, TimingSource};
+
+use super::*;
+use cluster::{Cluster, DS1, DS2, DS3, GROUP, TTL_MS, healthy};
+
+/// The holder's margin, the voters' margin and drift, and a few steps of the test cluster.
+const MARGINS_MS: u32 = 32;
+
+impl Cluster {
+    fn report(&mut self, node: NodeId, report: Eligibility) {
+        self.members.get_mut(&node).unwrap().handle_report(report, self.now);
+    }
+
+    fn revoke(&mut self, holder: NodeId) {
+        let replaces = self.state.leases[&GROUP].epoch;
+        self.commit(Command::Grant { group: GROUP, holder, replaces, cause: Cause::Expired });
+    }
+
+    /// Asserts that ds1 serves under one epoch, without a gap, for ten ttls.
+    fn assert_undisturbed(&mut self) {
+        let lease = self.state.leases[&GROUP].clone();
+        assert_eq!(self.run(10 * TTL_MS), 0);
+        assert_eq!((&self.state.leases[&GROUP], self.answerer()), (&lease, Some(DS1)));
+    }
+}
+
+#[test]
+fn the_holder_keeps_its_lease_without_the_leader() {
+    let mut cluster = Cluster::serving();
+    cluster.members.remove(&DS3);
+    cluster.assert_undisturbed();
+}
+
+#[test]
+fn a_cut_between_the_holder_and_the_leader_alone_moves_nothing() {
+    let mut cluster = Cluster::serving();
+    cluster.cut(DS1, DS3);
+    cluster.without_raft.insert(DS1);
+    cluster.assert_undisturbed();
+}
+
+#[test]
+fn the_next_holder_opens_right_after_a_dead_holders_deadline() {
+    let mut cluster = Cluster::serving();
+    cluster.members.remove(&DS1);
+    assert!((20..=MARGINS_MS).contains(&cluster.run(2 * TTL_MS)));
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn a_holder_that_gets_no_replies_is_replaced_although_the_voters_hear_it() {
+    let mut cluster = Cluster::serving();
+    cluster.cuts.extend([(DS2, DS1), (DS3, DS1)]);
+    assert!(cluster.run(5 * TTL_MS) <= 2 * TTL_MS + MARGINS_MS);
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn a_hasty_revocation_is_waited_out() {
+    for knows in [true, false] {
+        let mut cluster = Cluster::serving();
+        cluster.without_raft.extend((!knows).then_some(DS1));
+        cluster.commit(Command::Drain { node: DS1, drained: true });
+        cluster.revoke(DS2);
+        assert_eq!((cluster.run(TTL_MS / 2), cluster.answerer()), (0, Some(DS1)));
+        // A holder that knows of the revocation does not use its last promises.
+        assert!(cluster.run(TTL_MS) <= MARGINS_MS + if knows { 100 } else { 0 });
+        assert_eq!(cluster.answerer(), Some(DS2));
+    }
+}
+
+#[test]
+fn a_restarted_voter_waits_for_the_promises_that_it_may_have_forgotten() {
+    let mut cluster = Cluster::serving();
+    cluster.cut(DS1, DS3);
+    cluster.without_raft.insert(DS1);
+    cluster.run(2 * TTL_MS);
+    cluster.cut(DS1, DS2);
+    cluster.restart(DS2);
+    cluster.revoke(DS2);
+    cluster.run(TTL_MS + MARGINS_MS);
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn a_restarted_member_learns_that_old_revocations_are_cleared() {
+    let mut cluster = Cluster::serving();
+    cluster.members.remove(&DS1);
+    cluster.run(2 * TTL_MS);
+    cluster.restart(DS1);
+    assert!(cluster.run(TTL_MS / 4) <= 3);
+    assert_eq!(cluster.answerer(), Some(DS1));
+}
+
+#[test]
+fn after_a_partition_of_all_members_the_holder_reopens_without_a_new_grant() {
+    let mut cluster = Cluster::serving();
+    let lease = cluster.state.leases[&GROUP].clone();
+    [(DS1, DS2), (DS1, DS3), (DS2, DS3)].into_iter().for_each(|(a, b)| cluster.cut(a, b));
+    cluster.without_raft.extend([DS1, DS2]);
+    assert!(cluster.run(5 * TTL_MS) >= 4 * TTL_MS, "no lease without a quorum");
+    cluster.cuts.clear();
+    cluster.without_raft.clear();
+    assert!(cluster.run(5 * TTL_MS) <= 51);
+    assert_eq!(cluster.state.leases[&GROUP], lease);
+}
+
+#[test]
+fn a_release_that_cannot_reach_the_leader_ends_in_a_revocation() {
+    let mut cluster = Cluster::serving();
+    cluster.without_raft.insert(DS1);
+    cluster.assert_undisturbed();
+    let now = cluster.now;
+    cluster.members.get_mut(&DS1).unwrap().handle_surrender(&[(GROUP, Cause::Unserviceable)], now);
+    assert!(cluster.run(5 * TTL_MS) <= TTL_MS + MARGINS_MS);
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn a_holder_that_reaches_no_leader_is_replaced_once_it_serves_worse() {
+    let without_link = Eligibility::default();
+    let impaired =
+        Eligibility { impaired: [("web".into(), "no route".into())].into(), ..healthy() };
+    for (report, outage_ms) in [(without_link, TTL_MS + MARGINS_MS), (impaired, MARGINS_MS)] {
+        let mut cluster = Cluster::serving();
+        cluster.without_raft.insert(DS1);
+        let other_link =
+            Eligibility { interfaces_up: ["eth0".into(), "eth9".into()].into(), ..healthy() };
+        cluster.report(DS1, other_link);
+        cluster.assert_undisturbed();
+        cluster.report(DS1, report);
+        assert!(cluster.run(3 * TTL_MS) <= outage_ms);
+        assert_eq!(cluster.answerer(), Some(DS2));
+    }
+}
+
+#[test]
+fn a_lease_that_is_given_up_before_it_is_cleared_never_opens() {
+    let mut cluster = Cluster::serving();
+    cluster.revoke(DS2);
+    cluster.run(10);
+    let now = cluster.now;
+    cluster.members.get_mut(&DS2).unwrap().handle_surrender(&[(GROUP, Cause::Unserviceable)], now);
+    for _ in 0..2 * TTL_MS {
+        cluster.run(1);
+        assert_ne!(cluster.answerer(), Some(DS2));
+    }
+    assert_eq!(cluster.answerer(), Some(DS1));
+}
+
+#[test]
+fn voters_without_a_quorum_still_say_whom_they_miss() {
+    let (start, timeout) = (BootNanos(1), Duration::from_secs(1));
+    let mut leaf = FailureDetector::new(start);
+    leaf.handle_listening(false, timeout, start);
+    let later = start.after(timeout);
+    leaf.handle_renewal(DS3, true, &[DS1].into(), later);
+    let suspects = leaf.suspects([DS1, DS3].into_iter(), later);
+    assert_eq!(suspects, [DS1].into());
+    leaf.handle_renewal(DS2, true, &suspects, later);
+    assert_eq!(
+        leaf.failed(&[[DS1, DS2, DS3].into()], later),
+        [].into(),
+        "but it concludes nothing"
+    );
+}
+
+#[test]
+fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
+    let mut cluster = Cluster::serving();
+    cluster.without_log.insert(DS2);
+    cluster.commit(Command::Drain { node: DS1, drained: true });
+    assert!(cluster.run(30 * TTL_MS) < 3 * TTL_MS);
+    assert_eq!(cluster.answerer(), Some(DS3));
+}
+
+#[test]
+fn a_holder_that_ignores_a_handover_is_revoked() {
+    let mut cluster = Cluster::serving();
+    cluster.without_log.insert(DS1);
+    cluster.commit(Command::Drain { node: DS1, drained: true });
+    assert!(cluster.run(6 * TTL_MS) <= MARGINS_MS);
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn a_shorter_ttl_counts_once_the_longer_one_has_been_waited_out() {
+    let mut cluster = Cluster::serving();
+    let from = Box::new(Timing::profile(Profile::Default));
+    let to = Box::new(Timing::with_ttl(Duration::from_millis(30)).unwrap());
+    cluster.commit(Command::Retime { from, to, choice: TimingSource::Manual });
+    let longer = |cluster: &Cluster| cluster.state.retimed.unwrap().longer;
+    assert_eq!(cluster.run(TTL_MS - 110), 0);
+    assert!(longer(&cluster).is_some());
+    assert_eq!((cluster.run(150), longer(&cluster)), (0, None));
+    cluster.members.remove(&DS1);
+    cluster.run(40);
+    assert_eq!(cluster.answerer(), Some(DS2));
+}
+
+#[test]
+fn an_idle_cluster_sends_about_twenty_renewals_a_second() {
+    let mut cluster = Cluster::serving();
+    cluster.renewals_sent = 0;
+    cluster.run(10_000);
+    assert!((200..=210).contains(&cluster.renewals_sent), "{}", cluster.renewals_sent);
+}
+
+#[test]
+fn replayed_renewals_do_not_keep_a_dead_holder_alive() {
+    let mut cluster = Cluster::serving();
+    cluster.members.remove(&DS1);
+    let id = RenewalId { incarnation: 1, sent: cluster.now };
+    let last = Renewal { id, applied: cluster.state.applied, is_well: true, ..Renewal::default() };
+    for _ in 0..TTL_MS + MARGINS_MS {
+        let now = cluster.now;
+        cluster.members.values_mut().for_each(|voter| _ = voter.handle_renewal(DS1, &last, now));
+        cluster.run(1);
+    }
+    assert_eq!(cluster.answerer(), Some(DS2));
+}

@@ -1,0 +1,40 @@
+//! Converts renewals and promises to and from their protobuf form.
+
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_proto::peer::{VoterPromise, VoterRenewal};
+use leasehold_raft::lease::{Clearance, Promise, Renewal, RenewalId};
+
+pub(crate) fn encode_renewal(renewal: &Renewal) -> VoterRenewal {
+    VoterRenewal {
+        incarnation: renewal.id.incarnation,
+        sent: renewal.id.sent.0,
+        waited: renewal.clearance.waited,
+        cleared: renewal.clearance.cleared,
+        applied: renewal.applied,
+        is_well: renewal.is_well,
+        suspects: renewal.suspects.iter().map(|node| node.0).collect(),
+    }
+}
+
+pub(crate) fn decode_renewal(renewal: VoterRenewal) -> Renewal {
+    let VoterRenewal { incarnation, sent, waited, cleared, applied, is_well, suspects } = renewal;
+    Renewal {
+        id: RenewalId { incarnation, sent: BootNanos(sent) },
+        clearance: Clearance { waited, cleared },
+        applied,
+        is_well,
+        suspects: suspects.into_iter().map(NodeId).collect(),
+    }
+}
+
+pub(crate) fn encode_promise(promise: Promise) -> VoterPromise {
+    let Promise { renewal, must_know, clearance: Clearance { waited, cleared } } = promise;
+    let RenewalId { incarnation, sent } = renewal;
+    VoterPromise { incarnation, sent: sent.0, waited, cleared, must_know }
+}
+
+pub(crate) fn decode_promise(promise: VoterPromise) -> Promise {
+    let VoterPromise { incarnation, sent, waited, cleared, must_know } = promise;
+    let renewal = RenewalId { incarnation, sent: BootNanos(sent) };
+    Promise { renewal, must_know, clearance: Clearance { waited, cleared } }
+}

@@ -1,0 +1,193 @@
+//! The sockets that carry renewals: UDP on the member's port, and frames on the VIPs' links.
+
+use std::collections::BTreeMap;
+use std::future::{pending, poll_fn};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold_dataplane::frame::Mac;
+use leasehold_dataplane::link_socket::LinkSocket;
+use leasehold_model::NodeId;
+use leasehold_node_core::renewals::Path;
+use leasehold_node_lease::Datagrams;
+use leasehold_raft::network::Channels;
+use leasehold_raft::node::RaftNode;
+use nix::net::if_::if_indextoname;
+use tokio::io::ReadBuf;
+use tokio::net::{UdpSocket, lookup_host};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::dial::Dialer;
+use super::listen;
+use crate::support::paced::paced;
+
+/// How often the peers' addresses are read again, if the log does not change.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a peer's name is resolved again.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The datagram paths to each peer.
+pub(crate) type PathsByPeer = BTreeMap<NodeId, Vec<Path>>;
+
+pub(crate) struct Sockets {
+    /// The addresses of this member's TCP listeners.
+    listen: watch::Receiver<Vec<SocketAddr>>,
+    addresses: watch::Receiver<PathsByPeer>,
+    links: watch::Receiver<PathsByPeer>,
+    has_links: bool,
+    /// Opened at the first `receive`, because a socket belongs to the runtime that opens it.
+    opened: Option<Opened>,
+}
+
+/// A socket that could not be opened is missing. Its paths then count as down.
+struct Opened {
+    udp: Vec<(SocketAddr, UdpSocket)>,
+    link: Option<LinkSocket>,
+}
+
+impl Sockets {
+    /// `links` is `None` on a witness.
+    pub(crate) fn new(
+        raft: RaftNode,
+        dialer: Arc<Dialer>,
+        listen: watch::Receiver<Vec<SocketAddr>>,
+        links: Option<watch::Receiver<PathsByPeer>>,
+    ) -> Self {
+        let (resolved, addresses) = watch::channel(PathsByPeer::new());
+        tokio::spawn(resolve_peers(raft, dialer, resolved));
+        let has_links = links.is_some();
+        let links = links.unwrap_or_else(|| watch::channel(PathsByPeer::new()).1);
+        Self { listen, addresses, links, has_links, opened: None }
+    }
+
+    fn open(&mut self) -> Opened {
+        let mut udp = Vec::new();
+        for address in self.listen.borrow_and_update().iter() {
+            match listen::bind_udp(*address) {
+                Ok(socket) => udp.push((*address, socket)),
+                Err(error) => {
+                    tracing::warn!(%error, "can't listen on UDP {address}, so renewals take other paths")
+                }
+            }
+        }
+        let link = self.has_links.then(LinkSocket::open).transpose().inspect_err(|error| {
+            tracing::warn!(%error, "can't open a packet socket, so the VIPs' links carry no renewals");
+        });
+        Opened { udp, link: link.ok().flatten() }
+    }
+}
+
+impl Datagrams for Sockets {
+    fn paths(&self, node: NodeId) -> Vec<Path> {
+        let (addresses, links) = (self.addresses.borrow(), self.links.borrow());
+        addresses.get(&node).into_iter().chain(links.get(&node)).flatten().copied().collect()
+    }
+
+    fn send(&mut self, path: Path, bytes: &[u8]) {
+        let Some(Opened { udp, link }) = &self.opened else { return };
+        // The missing reply shows that a path has failed.
+        match (path, link) {
+            (Path::Udp(to), _) => {
+                // The reply goes to the source address, which must be on the path's own network.
+                let nearest = udp.iter().rev().max_by_key(|(own, _)| {
+                    (common_bits(own.ip(), to.ip()), own.port() == to.port())
+                });
+                drop(nearest.map(|(_, socket)| socket.try_send_to(bytes, to)));
+            }
+            (Path::Link { interface, mac }, Some(link)) => {
+                drop(link.send(interface, Mac(mac), bytes))
+            }
+            (Path::Link { .. } | Path::Tls, _) => {}
+        }
+    }
+
+    async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<(Path, usize)> {
+        if self.opened.is_none() || self.listen.has_changed().unwrap_or(false) {
+            // Close the old socket first: the member may have returned to the same address.
+            self.opened = None;
+            self.opened = Some(self.open());
+        }
+        let Some(Opened { udp, link }) = &self.opened else { return pending().await };
+        tokio::select! {
+            received = receive_udp(udp, buffer) => received,
+            Some(received) = async { Some(link.as_ref()?.receive().await) } => {
+                let (interface, Mac(mac), message) = received?;
+                let target = buffer.get_mut(..message.len()).ok_or(io::ErrorKind::InvalidData)?;
+                target.copy_from_slice(&message);
+                Ok((Path::Link { interface, mac }, message.len()))
+            }
+        }
+    }
+}
+
+async fn receive_udp(
+    sockets: &[(SocketAddr, UdpSocket)],
+    buffer: &mut [u8],
+) -> io::Result<(Path, usize)> {
+    poll_fn(|context| {
+        for (_, socket) in sockets {
+            let mut buffer = ReadBuf::new(buffer);
+            if let Poll::Ready(from) = socket.poll_recv_from(context, &mut buffer) {
+                return Poll::Ready(from.map(|from| (Path::Udp(from), buffer.filled().len())));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// The length of the prefix that two addresses share. `None` if their families differ.
+fn common_bits(first: IpAddr, second: IpAddr) -> Option<u32> {
+    match (first, second) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
+        (IpAddr::V6(a), IpAddr::V6(b)) => Some((a.to_bits() ^ b.to_bits()).leading_zeros()),
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => None,
+    }
+}
+
+/// The name of a path, for operators.
+pub(crate) fn describe(path: Path) -> String {
+    match path {
+        Path::Udp(address) => format!("UDP {address}"),
+        Path::Link { interface, .. } => match if_indextoname(interface) {
+            Ok(name) => format!("link {}", name.to_string_lossy()),
+            Err(_) => format!("link #{interface}"),
+        },
+        Path::Tls => "TLS".to_owned(),
+    }
+}
+
+/// Publishes the UDP addresses of every peer. It runs apart from the lease thread, which must not wait
+/// for DNS. While none of a peer's names resolves, the last addresses stay.
+async fn resolve_peers(raft: RaftNode, dialer: Arc<Dialer>, resolved: watch::Sender<PathsByPeer>) {
+    let mut state = paced(raft.state());
+    let mut looked_up: BTreeMap<NodeId, (Vec<String>, Instant)> = BTreeMap::new();
+    while !resolved.is_closed() {
+        let members = raft.members();
+        for (node, peer) in members.voters.into_iter().chain(members.learners) {
+            let mut hosts = vec![dialer.peer_address(node, &peer.address)];
+            hosts.extend_from_slice(raft.state().borrow().spare_addresses_of(node));
+            let is_fresh = |(known, at): &(Vec<String>, Instant)| {
+                *known == hosts && at.elapsed() < RESOLVE_INTERVAL
+            };
+            if node == raft.node() || looked_up.get(&node).is_some_and(is_fresh) {
+                continue;
+            }
+            let found = join_all(hosts.iter().map(lookup_host)).await.into_iter().flatten();
+            let paths: Vec<_> = found.flatten().map(Path::Udp).collect();
+            if !paths.is_empty() {
+                resolved.send_modify(|all| drop(all.insert(node, paths)));
+            }
+            looked_up.insert(node, (hosts, Instant::now()));
+        }
+        if let Ok(Err(_)) = timeout(POLL_INTERVAL, state.changed()).await {
+            return;
+        }
+    }
+}

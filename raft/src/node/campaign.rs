@@ -1,0 +1,49 @@
+//! Starts elections for a [patient](super::RaftSettings::is_patient) Raft, and backs off while they
+//! fail.
+//!
+//! openraft's own timeouts are seconds long, so that slow disks can't depose a leader. A member
+//! without a leader need not wait for them. It asks for pre-votes, which its peers refuse for as long
+//! as they have a leader.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use super::{Inner, RaftNode, status};
+use crate::clock::boot_now;
+use crate::latency::LOG_SYNC;
+
+/// The pause doubles with each failed election, up to this many times.
+const DOUBLINGS_MAX: u32 = 4;
+
+/// An election waits for the syncs of the candidate's vote, the voters' votes and the result.
+const SYNCS: u32 = 3;
+
+/// Runs until Raft stops.
+pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
+    let (mut elections, mut last_vote) = (0, inner.upgrade()?.engines.borrow().vote_at_start);
+    let mut pause = Duration::ZERO;
+    loop {
+        tokio::time::sleep(pause).await;
+        let node = RaftNode { inner: inner.upgrade()? };
+        let (engine, timing) = (node.engine(), node.timing());
+        let silence = boot_now().since(node.inner.acks.latest_before(u64::MAX));
+        let leadership = node.leadership().borrow().clone();
+        let is_led = leadership.leader.is_some() && silence < engine.settings.election_limit();
+        if leadership.is_leader || is_led || !engine.settings.is_patient {
+            (elections, pause) = (0, engine.settings.election_limit());
+            continue;
+        }
+        // This call queues behind a vote that is still being synced.
+        let vote = engine.raft.with_raft_state(|state| *state.vote_ref()).await.ok();
+        let has_voted = std::mem::replace(&mut last_vote, vote) != vote;
+        let is_voter = node.members().voters.contains_key(&node.node());
+        if has_voted && vote.is_some_and(|vote| !vote.committed) {
+            elections = DOUBLINGS_MAX.min(elections + 1);
+        } else if !has_voted && is_voter {
+            // An engine that is being replaced refuses, and the next round tries again.
+            _ = engine.raft.trigger().elect(!status::votes_alone(&engine.raft)).await;
+        }
+        let random = rand::random_range(timing.election_min..timing.election_max);
+        pause = random * (1 << elections) + LOG_SYNC.recent() * SYNCS;
+    }
+}

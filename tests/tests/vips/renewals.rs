@@ -1,0 +1,184 @@
+//! A healthy holder keeps its VIP whatever happens to the leader, the disks or one path. These tests
+//! use the timing that ships.
+
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, measure_fault};
+use leasehold_lab::disk::Make;
+use leasehold_lab::{Host, Result, Returns, Traffic, find_binary, now_ns};
+use leasehold_tests::INSTANCE;
+use serde_json::Value;
+
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+const TTL: Duration = Duration::from_millis(560);
+const PORT: u16 = 7400;
+
+/// A cluster in which ds1 holds the VIP, another director leads, and all paths work.
+fn serving(disk: Option<(Make, u64)>) -> Result<Cluster> {
+    serving_with(&Plan { disk, ..Plan::as_shipped(find_binary()?) }, "UDP link")
+}
+
+fn serving_with(plan: &Plan, paths: &str) -> Result<Cluster> {
+    let cluster = Cluster::start(plan)?;
+    cluster.apply("toml", &(instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n"))?;
+    other_leader(&cluster)?;
+    wait_for_paths(&cluster, paths)?;
+    Ok(cluster)
+}
+
+fn other_leader(cluster: &Cluster) -> Result<usize> {
+    cluster.wait_for("ds1 to hold, and another to lead", |this| {
+        this.leader().filter(|leader| *leader != 0 && this.holder(INSTANCE) == Some(0))
+    })
+}
+
+/// Waits until exactly these `kinds` of paths work from ds1 to both other members.
+fn wait_for_paths(cluster: &Cluster, kinds: &str) -> Result<()> {
+    cluster.wait_for(&format!("the paths {kinds}"), |this| {
+        let status = this.status(0)?;
+        let up = status["node"]["paths"].as_array()?.iter().filter(|path| path["up"] == true);
+        let up: Vec<_> = up.filter_map(|path| path["path"].as_str()?.split(' ').next()).collect();
+        (up.join(" ") == format!("{kinds} {kinds}")).then_some(())
+    })
+}
+
+/// Injects `fault` into the holder, and returns the outage in milliseconds. The priorities are made
+/// equal first, so that the VIP does not move back.
+fn fail_over(cluster: &mut Cluster, fault: Fault) -> Result<f64> {
+    cluster.wait_for("equal priorities", |this| {
+        this.apply("toml", &instance(INSTANCE, 88, &[VIP])).ok()
+    })?;
+    let failover = measure_fault(cluster, fault, INSTANCE, VIP)?;
+    assert!(failover.before != failover.after && failover.duplicates == 0, "{failover:?}");
+    Ok(failover.outage_ms())
+}
+
+fn block(cluster: &Cluster, traffic: &[Traffic]) -> Result<()> {
+    let hosts: Vec<&Host> = cluster.nodes().iter().map(|node| &node.host).collect();
+    traffic.iter().try_for_each(|traffic| cluster.lan.cut(&hosts, &hosts, *traffic))
+}
+
+fn epoch(cluster: &Cluster) -> Option<Value> {
+    Some(cluster.status(0)?["instances"][0]["epoch"].clone())
+}
+
+/// Asserts that ds1 serves under one epoch while `fault` runs, and for four ttls after. The limit on
+/// a gap allows for a client that is short of CPU time; a lost lease would show in the events.
+fn assert_undisturbed(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -> Result<()> {
+    let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
+    observer.wait_for(VIP, Some(cluster.nodes()[0].port.mac), SOON)?;
+    let (before, begun) = (epoch(cluster), now_ns());
+    fault()?;
+    // Sleeps for long enough that a lease without renewals would have ended and moved.
+    std::thread::sleep(TTL * 4);
+    let seen = observer.stop()?;
+    let gap = Duration::from_nanos(seen.worst_outage(begun).map_or(0, |outage| outage.length_ns));
+    assert!(gap < TTL / 2, "down for {gap:?}");
+    assert_eq!((seen.duplicates(VIP, Returns::AtMost(0)), epoch(cluster)), (vec![], before));
+    let events = cluster.cli(0, &["events"])?;
+    assert!(!events.contains("without a lease"), "{events}");
+    Ok(())
+}
+
+#[test]
+fn the_holder_renews_over_the_vips_link_while_the_members_port_is_blocked() -> Result<()> {
+    let cluster = serving(None)?;
+    assert_undisturbed(&cluster, || block(&cluster, &[Traffic::Tcp(PORT), Traffic::Udp(PORT)]))?;
+    wait_for_paths(&cluster, "link")?;
+    let status = cluster.cli(0, &["status"])?;
+    assert!(status.contains("Holders keep their VIPs, but no VIP can move"), "{status}");
+    assert!(
+        status.contains("reach ds2 over UDP 192.168.1.2:7400, only over link eth0"),
+        "{status}"
+    );
+    let has_event = |text: &'static str| {
+        cluster.wait_for(text, |this| this.cli(0, &["events"]).ok()?.contains(text).then_some(()))
+    };
+    has_event("ds1 does not reach ds2 over UDP 192.168.1.2:7400")?;
+    assert_undisturbed(&cluster, || cluster.lan.heal_all())?;
+    has_event("ds1 reaches ds2 over UDP 192.168.1.2:7400 again")
+}
+
+#[test]
+fn a_failover_works_on_the_spare_addresses() -> Result<()> {
+    let plan = Plan { spare_port: Some(PORT + 1), ..Plan::as_shipped(find_binary()?) };
+    let mut cluster = serving_with(&plan, "UDP UDP link")?;
+    let first = [Traffic::Tcp(PORT), Traffic::Udp(PORT), Traffic::EtherType(0x88b5)];
+    assert_undisturbed(&cluster, || block(&cluster, &first))?;
+    wait_for_paths(&cluster, "UDP")?;
+    // This also restarts ds1, which has only the spare addresses to find the others.
+    assert!(fail_over(&mut cluster, Fault::KillAll)? < 2000.0);
+    Ok(())
+}
+
+#[test]
+fn renewals_use_tls_where_no_datagram_passes() -> Result<()> {
+    let mut cluster = serving(None)?;
+    let datagrams = [Traffic::Udp(PORT), Traffic::EtherType(0x88b5)];
+    assert_undisturbed(&cluster, || block(&cluster, &datagrams))?;
+    wait_for_paths(&cluster, "TLS")?;
+    // `doctor` may also fail for the kernel of the test machine.
+    let doctor = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
+    assert!(doctor.contains("only over TLS; check the network, and allow UDP"), "{doctor}");
+    assert!(fail_over(&mut cluster, Fault::KillAll)? < 2000.0);
+    Ok(())
+}
+
+#[test]
+fn the_holder_keeps_its_vip_while_all_disks_stall_under_a_change() -> Result<()> {
+    let cluster = serving(Some((Make::Layer, 64)))?;
+    let disks = || cluster.nodes().iter().map(|node| node.disk().expect("the plan gave it one"));
+    let stalled = assert_undisturbed(&cluster, || {
+        disks().try_for_each(|disk| disk.stall())?;
+        let change = cluster.cli(1, &["drain", "ds3"]);
+        assert!(change.is_err(), "{change:?}");
+        Ok(())
+    });
+    let thawed = assert_undisturbed(&cluster, || disks().try_for_each(|disk| disk.thaw()));
+    stalled.and(thawed)
+}
+
+#[test]
+fn the_holder_keeps_its_vip_when_the_leader_is_frozen_or_cut_off() -> Result<()> {
+    let cluster = serving(None)?;
+    for fault in [Fault::Freeze(TTL), Fault::Partition, Fault::PartitionIn] {
+        let leader = other_leader(&cluster)?;
+        assert_undisturbed(&cluster, || fault.inject(&cluster, INSTANCE, leader))?;
+        assert_undisturbed(&cluster, || fault.heal(&cluster, leader))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn junk_on_the_members_port_changes_nothing() -> Result<()> {
+    let cluster = serving(None)?;
+    let socket = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0"))?.expect("a free port");
+    assert_undisturbed(&cluster, || {
+        for count in 0..30_000_usize {
+            // The right version and kind of message, so that the tag decides.
+            let junk = vec![1; count % 1400];
+            let to = cluster.peer_address(count % 3)?;
+            socket.send_to(&junk, to).expect("the datagram is sent");
+        }
+        Ok(())
+    })?;
+    socket.set_nonblocking(true).expect("a socket");
+    assert!(socket.recv(&mut [0; 100]).is_err(), "a member replied to junk");
+    Ok(())
+}
+
+#[test]
+fn any_ttl_can_be_set_and_decides_how_long_a_power_loss_takes() -> Result<()> {
+    let mut cluster = serving(None)?;
+    let refusal = cluster.cli(0, &["timing", "--ttl", "10ms"]).unwrap_err().to_string();
+    assert!(refusal.contains("ttl is 10ms, but must be from 30ms to 600s"), "{refusal}");
+    for (ttl, outage_ms) in [("3s", 2800.0..4500.0), ("300ms", 200.0..1500.0)] {
+        let output =
+            cluster.wait_for("the change", |this| this.cli(1, &["timing", "--ttl", ttl]).ok())?;
+        assert!(output.starts_with("the timing is custom (ttl 300"), "{output}");
+        let outage = fail_over(&mut cluster, Fault::PowerLoss)?;
+        assert!(outage_ms.contains(&outage), "down for {outage} ms");
+    }
+    Ok(())
+}
