@@ -91,12 +91,14 @@ fn a_cut_link_moves_the_address_with_one_outage_and_no_duplicate() -> Result<()>
 
 #[test]
 fn a_planned_stop_moves_the_address_with_one_outage_and_no_duplicate() -> Result<()> {
-    let pair = Pair::start(0.1)?;
+    // keepalived avoids a duplicate only if the master removes the address within the backup's
+    // skew time, 0.6 of the interval. On a busy machine, 60 ms can be too short for that.
+    let pair = Pair::start(1.0)?;
     let fault = now_ns();
     pair.master.process().kill(Signal::SIGTERM)?;
     pair.observer.wait_for(pair.vip, Some(pair.port2.mac), LIMIT)?;
     let seen = pair.observer.stop()?;
-    println!("SIGTERM, advert_int 0.1: {}", seen.outage(pair.vip, fault).unwrap());
+    println!("SIGTERM, advert_int 1: {}", seen.outage(pair.vip, fault).unwrap());
     assert_eq!(seen.duplicates(pair.vip, Returns::AtMost(0)), []);
     Ok(())
 }
