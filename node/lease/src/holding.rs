@@ -87,54 +87,54 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         loop {
             let due = self.drain();
             tokio::select! {
-                            biased;
-                            Some(Ok((sent, good))) = self.reports.join_next() => {
-                                self.check_clock();
-                                self.member.handle_answer(sent, good, boot_now());
-                            }
-                            changed = self.inputs.state.changed() => {
-                                changed.ok()?;
-                                let state = self.inputs.state.borrow_and_update().clone();
-                                self.member.handle_applied(state, boot_now());
-                            }
-                            changed = self.inputs.leadership.changed() => {
-                                changed.ok()?;
-                                self.member.report_now(boot_now());
-                            }
-                            changed = self.inputs.eligibility.changed() => {
-                                changed.ok()?;
-                                let report = self.inputs.eligibility.borrow_and_update().clone();
-            self.member.handle_report(report, boot_now());
-                            }
-                            // Take all queued orders: a link that goes down affects thousands of groups at
-                            // once.
-                            count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
-                                let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
-                                self.member.handle_surrender(&groups, boot_now());
-                                if count == 0 || groups.len() < count {
-                                    let serial = self.member.handle_stop(boot_now());
-                                    self.drain();
-                                    self.releases.detach_all();
-                                    return Some(serial);
-                                }
-                            }
-                            Some(_) = self.releases.join_next() => {}
-                            changed = self.inputs.programmed.changed(), if self.member.binds() => {
-                                changed.ok()?;
-                                let serial = *self.inputs.programmed.borrow_and_update();
-                                self.member.handle_programmed(serial, boot_now());
-                            }
-                            Ok(()) = self.inputs.handed_over.changed() => {
-                                let serial = *self.inputs.handed_over.borrow_and_update();
-                                self.member.handle_handed_over(serial, boot_now());
-                            }
-                            first = self.inputs.to_voters.receive() => self.handle_messages(first),
-                            () = tokio::time::sleep(due.since(boot_now())) => {
-                                self.host.woke_late(boot_now().since(due));
-                                self.check_clock();
-                                self.member.handle_timeout(boot_now());
-                            }
-                        }
+                biased;
+                Some(Ok((sent, good))) = self.reports.join_next() => {
+                    self.check_clock();
+                    self.member.handle_answer(sent, good, boot_now());
+                }
+                changed = self.inputs.state.changed() => {
+                    changed.ok()?;
+                    let state = self.inputs.state.borrow_and_update().clone();
+                    self.member.handle_applied(state, boot_now());
+                }
+                changed = self.inputs.leadership.changed() => {
+                    changed.ok()?;
+                    self.member.report_now(boot_now());
+                }
+                changed = self.inputs.eligibility.changed() => {
+                    changed.ok()?;
+                    let report = self.inputs.eligibility.borrow_and_update().clone();
+                    self.member.handle_report(report, boot_now());
+                }
+                // Take all queued orders: a link that goes down affects thousands of groups at
+                // once.
+                count = self.inputs.orders.recv_many(&mut orders, usize::MAX) => {
+                    let groups: Vec<_> = orders.drain(..).filter_map(surrendered).collect();
+                    self.member.handle_surrender(&groups, boot_now());
+                    if count == 0 || groups.len() < count {
+                        let serial = self.member.handle_stop(boot_now());
+                        self.drain();
+                        self.releases.detach_all();
+                        return Some(serial);
+                    }
+                }
+                Some(_) = self.releases.join_next() => {}
+                changed = self.inputs.programmed.changed(), if self.member.binds() => {
+                    changed.ok()?;
+                    let serial = *self.inputs.programmed.borrow_and_update();
+                    self.member.handle_programmed(serial, boot_now());
+                }
+                Ok(()) = self.inputs.handed_over.changed() => {
+                    let serial = *self.inputs.handed_over.borrow_and_update();
+                    self.member.handle_handed_over(serial, boot_now());
+                }
+                first = self.inputs.to_voters.receive() => self.handle_messages(first),
+                () = tokio::time::sleep(due.since(boot_now())) => {
+                    self.host.woke_late(boot_now().since(due));
+                    self.check_clock();
+                    self.member.handle_timeout(boot_now());
+                }
+            }
         }
     }
 
