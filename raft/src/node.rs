@@ -3,16 +3,14 @@
 //! It commits entries, confirms leadership, reports when it last acknowledged a leader, and
 //! transfers leadership on request. It does not decide who may hold a lease.
 
-mod acknowledged;
 mod campaign;
 mod compact;
-mod disks;
 mod election;
 mod engine;
 mod heartbeat;
+mod idle;
 mod leader_discovery;
 mod leader_transfer;
-mod lent;
 mod members;
 mod progress;
 mod propose;
@@ -20,6 +18,7 @@ mod revise;
 mod round;
 mod settings;
 mod status;
+mod via_leader;
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +35,6 @@ use openraft::error::{InitializeError, RaftError};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-pub use acknowledged::{Acknowledged, Acknowledgement, LastAcknowledgedError};
 pub use election::{ElectionError, Leadership};
 pub(crate) use engine::Engine;
 pub(crate) use leader_discovery::LeaderDiscovery;
@@ -44,6 +42,7 @@ pub use members::{Members, MembershipError};
 pub use propose::{ProposeError, Proposed};
 pub use settings::{RaftSettings, SettingsError};
 pub use status::Status;
+pub use via_leader::acknowledged::{Acknowledged, Acknowledgement, LastAcknowledgedError};
 
 use crate::TypeConfig;
 use crate::ack::Acks;
@@ -55,7 +54,7 @@ use engine::EngineContext;
 
 /// openraft on Leasehold's store. The type is not generic, so that only this crate compiles
 /// openraft's code.
-pub(crate) type Raft = openraft::Raft<TypeConfig, lent::LentStateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, via_leader::lent::LentStateMachine>;
 
 /// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -103,9 +102,7 @@ pub struct RaftNode {
 
 impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftNode")
-            .field("settings", &self.engine().settings)
-            .finish_non_exhaustive()
+        f.debug_struct("RaftNode").field("settings", &self.settings()).finish_non_exhaustive()
     }
 }
 
@@ -115,13 +112,14 @@ struct Inner {
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,
-    /// See [`RaftNode::record_cleared`].
-    cleared: watch::Sender<u64>,
+    settings: watch::Receiver<RaftSettings>,
+    renewals: idle::RenewalStatus,
+    last_round: heartbeat::LastRound,
     discovery: Arc<LeaderDiscovery>,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
-    /// The tasks that outlive an engine: its replacement, and the start of elections.
-    tasks: OnceLock<[AbortHandle; 2]>,
+    /// The tasks that outlive an engine.
+    tasks: OnceLock<[AbortHandle; 4]>,
 }
 
 impl Drop for Inner {
@@ -155,35 +153,42 @@ impl RaftNode {
         channels: Arc<dyn Channels>,
     ) -> Result<Self, StartError> {
         let compact = state_machine.compactions();
+        let node = settings.node;
+        let settings = RaftSettings { timing: settings.timing.for_control(), ..settings };
         let mut context = EngineContext {
+            settings: watch::Sender::new(settings),
+            last_round: heartbeat::LastRound::new(),
             log,
             compact,
             channels,
             leadership: watch::Sender::default(),
-            removed: watch::Sender::default(),
             // Earlier acknowledgements are unknown, so the current time counts as one. That is
             // safe, because nothing is acknowledged until openraft runs.
             acks: Acks::new(boot_now()),
-            discovery: Arc::default(),
         };
-        let node = settings.node;
-        let settings = RaftSettings { timing: settings.timing.for_control(), ..settings };
-        let (engine, returned) = context.start(settings, state_machine).await?;
+        let (engine, returned) = context.start(state_machine).await?;
+        let removed = watch::Sender::default();
         let engines = watch::Sender::new(engine);
         let inner = Arc::new(Inner {
             node,
             engines: engines.subscribe(),
             state,
             leadership: context.leadership.subscribe(),
-            removed: context.removed.subscribe(),
-            cleared: watch::Sender::default(),
-            discovery: Arc::clone(&context.discovery),
+            removed: removed.subscribe(),
+            settings: context.settings.subscribe(),
+            renewals: idle::RenewalStatus::default(),
+            last_round: context.last_round.clone(),
+            discovery: Arc::default(),
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
             tasks: OnceLock::new(),
         });
-        let replace = context.follow_timing(Arc::downgrade(&inner), engines, returned);
-        let tasks = [tokio::spawn(replace), tokio::spawn(campaign::run(Arc::downgrade(&inner)))];
+        let tasks = [
+            tokio::spawn(context.follow_timing(Arc::downgrade(&inner), engines, returned)),
+            tokio::spawn(campaign::run(Arc::downgrade(&inner))),
+            tokio::spawn(heartbeat::run(Arc::downgrade(&inner))),
+            tokio::spawn(leader_discovery::run(Arc::downgrade(&inner), removed)),
+        ];
         inner.tasks.get_or_init(|| tasks.map(|task| task.abort_handle()));
         Ok(Self { inner })
     }
@@ -206,8 +211,7 @@ impl RaftNode {
 
     /// Makes this node the only voter of a new cluster, and waits until this node is the leader.
     pub async fn found(&self) -> Result<(), StartError> {
-        let engine = self.engine();
-        let settings = &engine.settings;
+        let (engine, settings) = (self.engine(), self.settings());
         let me = Peer { name: settings.name.clone(), address: settings.address.clone() };
         let members = std::collections::BTreeMap::from([(settings.node.0, me)]);
         match engine.raft.initialize(members).await {
@@ -240,10 +244,14 @@ impl RaftNode {
     }
 
     /// The [control timing](Timing::for_control) that Raft is running with. A timing change in the
-    /// log takes effect here after a short delay, but never while this node remains the leader.
+    /// log takes effect here after a short delay.
     #[must_use]
     pub fn timing(&self) -> Timing {
-        self.inner.engines.borrow().settings.timing
+        self.inner.settings.borrow().timing
+    }
+
+    fn settings(&self) -> RaftSettings {
+        self.inner.settings.borrow().clone()
     }
 
     fn engine(&self) -> Arc<Engine> {
@@ -254,14 +262,14 @@ impl RaftNode {
     /// A member replies to nothing while it stores an entry.
     #[must_use]
     pub fn reply_limit(&self) -> Duration {
-        let settings = &self.engine().settings;
+        let settings = self.settings();
         settings.timing.ttl + settings.time_for_syncs(3)
     }
 
     /// How long a connection between members may go without a response before it is closed.
     #[must_use]
     pub fn connection_timeout(&self) -> Duration {
-        self.engine().settings.connection_timeout()
+        self.settings().connection_timeout()
     }
 
     /// The replicated state as far as this node has applied the log.
@@ -279,10 +287,9 @@ impl RaftNode {
     /// Confirms that this node leads, with a quorum round that begins after this call. On success,
     /// the applied state includes every entry committed before the call.
     pub async fn confirm(&self) -> Result<(), NotLeader> {
-        let engine = self.engine();
         // Twice the limit, because the call may have to wait for the current round before its own
         // begins.
-        engine.confirmer.confirm(engine.settings.confirm_limit() * 2).await
+        self.engine().confirmer.confirm(self.settings().confirm_limit() * 2).await
     }
 
     /// Resolves with the reason when Raft has failed fatally. The process must then exit. Otherwise

@@ -13,7 +13,7 @@ use leasehold_lab::{
 };
 
 use super::jitter::{Jitter, Router, Span};
-use super::renewals::{Histogram, Renewals, format_cell};
+use super::lease_thread::{Histogram, Renewals, format_cell};
 use super::usage::{Meter, tree_rss_mib};
 use super::wait_out;
 

@@ -15,7 +15,7 @@ use leasehold_lab::peers::many::{Many, Service};
 use leasehold_lab::{Host, LabError, Lan, Process, Result, SynWatch, now_ns, until};
 
 use super::lateness::{Lateness, Span};
-use super::renewals::{Histogram, Renewals, format_cell};
+use super::lease_thread::{Histogram, Renewals, format_cell};
 use super::usage::{Meter, tree_descriptors, tree_rss_mib};
 use super::wait_out;
 

@@ -9,15 +9,15 @@ use leasehold_lab::peers::keepalived::{Keepalived, Vrrp};
 use leasehold_lab::{Host, Lan, Process, Result};
 
 use super::steady::{LinkCounters, addresses, held_by_first};
-use super::usage::{Meter, anonymous_mib, rss_mib};
+use super::usage::{Meter, anonymous_mib, rss_mib, tree_wake_ups};
 use super::wait_out;
 
 /// The wait after a takeover, long enough for the repeated gratuitous ARP to finish.
 const SETTLE: Duration = Duration::from_secs(8);
 const SPAN: Duration = Duration::from_secs(20);
 
-pub const HEAD: &str = "| VIPs | role | CPU % | RSS MiB | anonymous MiB | packets/s |\n\
-    | --- | --- | --- | --- | --- | --- |";
+pub const HEAD: &str = "| VIPs | role | CPU % | RSS MiB | anonymous MiB | packets/s | \
+    wake-ups/s |\n| --- | --- | --- | --- | --- | --- | --- |";
 
 /// Reports a table row for each member, and one for keepalived. CPU time is summed over a member's
 /// processes. The memory figure is for the member's largest process.
@@ -47,11 +47,11 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
     subjects.push(("keepalived", keepalived.process(), &host));
     wait_out(SETTLE)?;
     let start = |(_, process, host): &(_, &Process, &Host)| {
-        Ok((Meter::start(process), LinkCounters::of(host)?))
+        Ok((Meter::start(process), LinkCounters::of(host)?, tree_wake_ups(process)))
     };
     let starts: Vec<_> = subjects.iter().map(start).collect::<Result<_>>()?;
     wait_out(SPAN)?;
-    for ((who, process, host), (meter, wire)) in subjects.into_iter().zip(starts) {
+    for ((who, process, host), (meter, wire, woken)) in subjects.into_iter().zip(starts) {
         // Fails if the process has ended.
         rss_mib(process.pid())?;
         let packets = (LinkCounters::of(host)?.packets - wire.packets) as f64 / SPAN.as_secs_f64();
@@ -60,7 +60,10 @@ pub fn run(binary: PathBuf, vips: u16, mut row: impl FnMut(String)) -> Result<()
         };
         let (cpu, rss) = (meter.cpu_percent(process), largest(rss_mib));
         let anonymous = largest(anonymous_mib);
-        row(format!("| {vips} | {who} | {cpu:.1} | {rss:.0} | {anonymous:.0} | {packets:.0} |"));
+        let wake_ups = tree_wake_ups(process).saturating_sub(woken) / SPAN.as_secs();
+        row(format!(
+            "| {vips} | {who} | {cpu:.1} | {rss:.0} | {anonymous:.0} | {packets:.0} | {wake_ups} |"
+        ));
     }
     Ok(())
 }

@@ -1,107 +1,156 @@
-//! Measures how late the lease renewal thread woke up, by subtracting two readings of the
-//! director's own histogram.
+//! Measures outages that depend on how leases are renewed: with short ttls, with a second network,
+//! with a distant witness, and under faults of the leader.
 
-use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::time::Duration;
 
-use leasehold_lab::{LabError, Result};
-use serde_json::Value;
+use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, measure_fault};
+use leasehold_lab::relay::Impairments;
+use leasehold_lab::{End, Host, Lan, Result, Returns, now_ns};
 
-/// One reading of a director's histogram. It covers all wake-ups since the director started.
-#[derive(Clone, Debug)]
-pub(super) struct Histogram {
-    max_ns: u64,
-    count: u64,
-    /// Cumulative buckets. Each has a lateness in microseconds, and the number of wake-ups that
-    /// were no later than that.
-    up_to: Vec<(u64, u64)>,
+use super::failover::{self, Runs};
+use super::{spread, wait_out};
+
+pub const HEAD: &str = "| fault | runs | Leasehold, ms | keepalived, ms | duplicate replies |\n\
+    | --- | --- | --- | --- | --- |";
+
+const INSTANCE: &str = "VI_1";
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+
+/// Longer than the default ttl, so that the others replace the leader.
+const LEADER_FAULT_LASTS: Duration = Duration::from_millis(900);
+
+const WITNESS_ROUND_TRIP: Duration = Duration::from_millis(80);
+
+/// Reports a table row for each fault. Returns true if Leasehold gave no duplicate replies.
+///
+/// # Errors
+/// If a cluster or keepalived does not start, or does not recover from a fault.
+pub fn run(
+    binary: &Path,
+    runs: usize,
+    leader_faults: usize,
+    report: impl Fn(String),
+) -> Result<bool> {
+    let plan = Plan::as_shipped(binary.to_owned());
+    let mut is_exclusive = true;
+    let mut row = |fault: &str, own: Runs, keepalived: Option<Runs>| {
+        let theirs = spread(&keepalived.unwrap_or_default().outages_ms);
+        let (count, ours) = (own.outages_ms.len(), spread(&own.outages_ms));
+        let duplicates: usize = own.duplicates.iter().sum();
+        is_exclusive &= duplicates == 0;
+        report(format!("| {fault} | {count} | {ours} | {theirs} | {duplicates} |"));
+    };
+    let keepalived = |fault, advert_ms: u8| {
+        failover::keepalived(3, f64::from(advert_ms) / 1000.0, fault, runs).map(Some)
+    };
+    for (ttl, advert_ms) in [("300ms", 100), ("30ms", 10)] {
+        let cluster = serving(&plan)?;
+        cluster.cli(0, &["timing", "--ttl", ttl])?;
+        let fault = format!("power loss; `--ttl {ttl}`, adverts every {advert_ms} ms");
+        let own = repeat(cluster, Fault::PowerLoss, runs)?;
+        row(&fault, own, keepalived(Fault::PowerLoss, advert_ms)?);
+    }
+    let own = clients_link_cut(&plan, runs)?;
+    row("the clients' link is cut, the members' is not", own, keepalived(Fault::CutLink, 100)?);
+    let own = repeat(serving(&plan)?, Fault::Move, runs)?;
+    row("`move`; a clean stop of keepalived", own, keepalived(Fault::Terminate, 100)?);
+    row("power loss, with a witness 80 ms away", distant_witness(&plan, runs)?, None);
+    let own = faults_of_the_leader(serving(&plan)?, leader_faults)?;
+    row("the leader is killed, frozen or cut off; another director holds", own, None);
+    Ok(is_exclusive)
 }
 
-/// The lateness of the wake-ups between two readings. The histogram gives only upper bounds.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Renewals {
-    p99_ms: f64,
-    max_ms: f64,
-    /// True if `max_ms` is only an upper bound. The histogram's exact maximum then dates from
-    /// before the first reading.
-    at_most: bool,
+fn serving(plan: &Plan) -> Result<Cluster> {
+    let cluster = Cluster::start(plan)?;
+    cluster.apply("toml", &instance(INSTANCE, 88, &[VIP]))?;
+    cluster.wait_for_holder(INSTANCE)?;
+    Ok(cluster)
 }
 
-impl Histogram {
-    pub(super) fn read(status: &Value) -> Result<Histogram> {
-        let late = &status["node"]["lease_thread_late"];
-        let read = || {
-            let classes = late["up_to"].as_array()?.iter();
-            let class =
-                |bucket: &Value| Some((bucket["le_us"].as_u64()?, bucket["count"].as_u64()?));
-            Some(Histogram {
-                max_ns: late["max_ns"].as_u64()?,
-                count: late["count"].as_u64()?,
-                up_to: classes.map(class).collect::<Option<_>>()?,
-            })
-        };
-        read().ok_or_else(|| {
-            LabError::Argument(format!(
-                "the status has no valid `lease_thread_late` histogram: {late}"
-            ))
-        })
+fn repeat(mut cluster: Cluster, fault: Fault, runs: usize) -> Result<Runs> {
+    let mut results = Runs::default();
+    for _ in 0..runs {
+        let result = measure_fault(&mut cluster, fault, INSTANCE, VIP)?;
+        results.outages_ms.push(result.outage_ms());
+        results.duplicates.push(result.duplicates);
     }
-
-    /// The lateness of the wake-ups since `before`; `None` if there were none.
-    pub(super) fn since(&self, before: &Histogram) -> Option<Renewals> {
-        let all = self.count - before.count;
-        let pairs = self.up_to.iter().zip(&before.up_to);
-        let gained = pairs.map(|((end, after), (_, before))| (*end, after - before));
-        let gained: Vec<(u64, u64)> = gained.collect();
-        let max_ms = self.max_ns as f64 / 1e6;
-        // Above the last bucket, the only known bound is the overall maximum.
-        let end_of = |share: u64| {
-            let class = gained.iter().find(|(_, count)| *count >= share);
-            class.map_or(max_ms, |(end, _)| *end as f64 / 1e3)
-        };
-        let at_most = self.max_ns == before.max_ns;
-        (all > 0).then(|| Renewals {
-            p99_ms: end_of((all * 99).div_ceil(100)),
-            max_ms: if at_most { end_of(all) } else { max_ms },
-            at_most,
-        })
-    }
+    Ok(results)
 }
 
-impl fmt::Display for Renewals {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.at_most { "<= " } else { "" };
-        write!(f, "<= {} / {sign}{:.2}", self.p99_ms, self.max_ms)
-    }
+fn distant_witness(plan: &Plan, runs: usize) -> Result<Runs> {
+    let cluster = serving(&Plan { directors: 2, witness: true, ..plan.clone() })?;
+    let [first, second, witness] = [0, 1, 2].map(|index| &cluster.nodes()[index].host);
+    let delay = Impairments { delay: WITNESS_ROUND_TRIP / 2, ..Impairments::default() };
+    let _relays = [
+        cluster.lan.relay(witness, &[first, second], delay, 1)?,
+        cluster.lan.relay(first, &[witness], delay, 2)?,
+        cluster.lan.relay(second, &[witness], delay, 3)?,
+    ];
+    repeat(cluster, Fault::PowerLoss, runs)
 }
 
-/// Formats a table cell. keepalived has no such figure, and gets a dash.
-pub(super) fn format_cell(renewals: Option<Renewals>) -> String {
-    renewals.map_or_else(|| "-".to_owned(), |lateness| lateness.to_string())
+/// Serves the VIP on a second network, and cuts the holder's cable to that network.
+fn clients_link_cut(plan: &Plan, runs: usize) -> Result<Runs> {
+    let cluster = Cluster::start(&Plan { subnet: "10.98.0.0/24", ..plan.clone() })?;
+    let (clients, client) = (Lan::new("clients", plan.subnet, None)?, Host::new("outside")?);
+    clients.attach(&client, "eth0", 50)?;
+    for (node, nth) in cluster.nodes().iter().zip(1..) {
+        clients.attach(&node.host, "eth1", nth)?;
+    }
+    cluster.apply("toml", &instance(INSTANCE, 88, &[VIP]).replace("eth0", "eth1"))?;
+    let mut results = Runs::default();
+    for _ in 0..runs {
+        let holder = &cluster.nodes()[cluster.wait_for_holder(INSTANCE)?].host;
+        observe(&clients, &client, &mut results, || {
+            clients.link_down(holder, End::Bridge)?;
+            wait_out(Duration::from_secs(1))?;
+            clients.heal_all()?;
+            // The director must have checked its link again before it is the next holder.
+            wait_out(Duration::from_secs(3))
+        })?;
+    }
+    Ok(results)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn histogram(max_ns: u64, counts: [u64; 3]) -> Histogram {
-        let up_to = [10, 100, 1000].into_iter().zip(counts).collect();
-        Histogram { max_ns, count: counts[2] + 1, up_to }
+fn faults_of_the_leader(mut cluster: Cluster, count: usize) -> Result<Runs> {
+    let faults = [Fault::KillAll, Fault::Freeze(LEADER_FAULT_LASTS), Fault::Partition];
+    let mut results = Runs::default();
+    for fault in faults.into_iter().cycle().take(count) {
+        let leader = cluster.wait_for("a leader other than the holder", |this| {
+            let holder = this.holder(INSTANCE)?;
+            this.leader().filter(|leader| *leader != holder)
+        })?;
+        observe(&cluster.lan, &cluster.client, &mut results, || {
+            fault.inject(&cluster, INSTANCE, leader)?;
+            wait_out(LEADER_FAULT_LASTS)?;
+            fault.heal(&cluster, leader)?;
+            wait_out(LEADER_FAULT_LASTS)
+        })?;
+        if !cluster.is_up(leader) {
+            cluster.mark_down(leader);
+            cluster.run(leader)?;
+        }
+        cluster.wait_for_voters()?;
     }
+    Ok(results)
+}
 
-    #[test]
-    fn only_wake_ups_between_the_two_readings_count() {
-        let before = histogram(5_000_000, [50, 60, 61]);
-        let after = histogram(5_000_000, [140, 159, 161]);
-        let late = after.since(&before).map(|lateness| lateness.to_string());
-        assert_eq!(late.as_deref(), Some("<= 0.1 / <= 1.00"));
-        let worse = histogram(7_000_000, [140, 159, 160]);
-        let late = worse.since(&before).map(|lateness| lateness.to_string());
-        assert_eq!(late.as_deref(), Some("<= 0.1 / 7.00"));
-        assert_eq!(after.since(&after), None);
-    }
-
-    #[test]
-    fn a_status_without_the_histogram_is_an_error() {
-        assert!(Histogram::read(&serde_json::json!({ "node": { "id": 1 } })).is_err());
-    }
+/// Adds to `results` what `client` sees of the VIP while `fault` runs.
+fn observe(
+    lan: &Lan,
+    client: &Host,
+    results: &mut Runs,
+    fault: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let observer = lan.observe(client, &[VIP])?;
+    observer.wait_for(VIP, None, SOON)?;
+    let begun = now_ns();
+    fault()?;
+    let seen = observer.stop()?;
+    let outage_ns = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
+    results.outages_ms.push(outage_ns as f64 / 1e6);
+    results.duplicates.push(seen.duplicates(VIP, Returns::AtMost(0)).len());
+    Ok(())
 }

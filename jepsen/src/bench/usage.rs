@@ -42,6 +42,17 @@ impl Meter {
     }
 }
 
+/// How often the threads of a program and its descendants have gone to sleep.
+pub(super) fn tree_wake_ups(process: &Process) -> u64 {
+    let threads = |pid| std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+    let count = |thread: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        line?.trim().parse::<u64>().ok()
+    };
+    process.tree().into_iter().flat_map(threads).flatten().filter_map(count).sum()
+}
+
 /// The resident memory of a program and its descendants.
 pub(super) fn tree_rss_mib(process: &Process) -> f64 {
     process.tree().into_iter().filter_map(|pid| rss_mib(pid).ok()).sum()

@@ -48,6 +48,13 @@ pub(crate) enum Bench {
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
+    /// Measure outages with short ttls, a second network, a distant witness and faults of the leader
+    Renewals {
+        #[arg(long, default_value_t = 10)]
+        runs: usize,
+        #[arg(long, default_value_t = 100)]
+        leader_faults: usize,
+    },
     /// Measure the outage when one VIP moves while the cluster serves many others
     Crowd {
         #[arg(long, value_delimiter = ',', default_value = "1,1000,3000")]

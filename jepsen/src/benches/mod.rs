@@ -9,7 +9,7 @@ use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
-    migration, quorum, removal, rolling, spread, steady, writes,
+    migration, quorum, removal, renewals, rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
@@ -25,6 +25,10 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Failover { runs, profile, keepalived, fault } => {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
             print_failover(binary, profile.name(), faults, runs, keepalived)
+        }
+        Bench::Renewals { runs, leader_faults } => {
+            println!("{}", renewals::HEAD);
+            renewals::run(&binary, runs, leader_faults, |row| println!("{row}"))
         }
         Bench::Crowd { instances, moves } => {
             rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))

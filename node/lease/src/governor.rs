@@ -133,7 +133,7 @@ impl Governor {
     fn handle(&mut self, event: Event, now: BootNanos) {
         match event {
             Event::Liveness(liveness) => {
-                self.raft.record_cleared(liveness.cleared);
+                self.raft.record_liveness(liveness.clone());
                 self.replace_failed_leader(&liveness);
                 self.recorder.handle_liveness(liveness.clone());
                 self.leader.handle_liveness(liveness, now);

@@ -68,8 +68,7 @@ pub async fn run(
 ) -> Option<u64> {
     inputs.state.mark_changed();
     inputs.eligibility.mark_changed();
-    let (reports, releases) = (JoinSet::new(), JoinSet::new());
-    Holding { member, host, inputs, reports, releases }.run().await
+    Holding { member, host, inputs, reports: JoinSet::new() }.run().await
 }
 
 struct Holding<'a, H, D> {
@@ -78,7 +77,6 @@ struct Holding<'a, H, D> {
     inputs: Inputs<D>,
     /// The reports in flight. Each returns its send time and the leader's reply.
     reports: JoinSet<(BootNanos, Option<Leases>)>,
-    releases: JoinSet<()>,
 }
 
 impl<H: Host, D: Datagrams> Holding<'_, H, D> {
@@ -114,11 +112,9 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     if count == 0 || groups.len() < count {
                         let serial = self.member.handle_stop(boot_now());
                         self.drain();
-                        self.releases.detach_all();
                         return Some(serial);
                     }
                 }
-                Some(_) = self.releases.join_next() => {}
                 changed = self.inputs.programmed.changed(), if self.member.binds() => {
                     changed.ok()?;
                     let serial = *self.inputs.programmed.borrow_and_update();
@@ -175,6 +171,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
         let beat = self.host.heartbeat(&self.member, leading);
+        let to_leader = &self.inputs.to_leader;
         while let Some(command) = self.member.poll_command() {
             match command {
                 MemberCommand::Kernel(command) => self.host.execute(command),
@@ -184,11 +181,11 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                 MemberCommand::Report { sent, leases, programmed } => {
                     let eligibility = Box::new(self.inputs.eligibility.borrow().clone());
                     let renewal = Renewal { sent, leases, programmed, eligibility };
-                    let answer = self.inputs.to_leader.clone().renew(renewal);
-                    self.reports.spawn(async move { (sent, answer.await) });
+                    let answer = to_leader.clone().renew(renewal);
+                    self.reports.spawn_on(async move { (sent, answer.await) }, &to_leader.runtime);
                 }
                 MemberCommand::Release { leases, cause } => {
-                    self.releases.spawn(self.inputs.to_leader.clone().release(leases, cause));
+                    to_leader.runtime.spawn(to_leader.clone().release(leases, cause));
                 }
             }
         }
@@ -199,7 +196,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             *known = liveness;
             differs
         });
-        self.member.poll_timeout(now).map_or(beat, |due| due.min(beat))
+        self.member.poll_timeout(now).min(beat)
     }
 }
 

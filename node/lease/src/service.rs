@@ -13,7 +13,6 @@ use leasehold_proto::peer::{
 use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome};
-use leasehold_raft::store::Probe;
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::{VoterCalls, governor, lease_name};
@@ -25,8 +24,6 @@ pub struct LeaseService {
     pub raft: RaftNode,
     pub governor: governor::Handle,
     pub voter: VoterCalls,
-    /// `None` in the simulation, which has no real disks.
-    pub disk: Option<Probe>,
 }
 
 #[tonic::async_trait]
@@ -109,9 +106,6 @@ impl Lease for LeaseService {
         request: Request<ProbeDiskRequest>,
     ) -> Result<Response<ProbeDiskResponse>, Status> {
         calling_node(request.extensions())?;
-        if let Some(disk) = &self.disk {
-            disk.sync().await?;
-        }
         Ok(Response::new(ProbeDiskResponse {}))
     }
 

@@ -17,8 +17,8 @@ use tonic::transport::Endpoint;
 use crate::governor::Handle;
 use crate::service::pair;
 
-/// A client for the current leader. Use the client on one runtime only, because each connection
-/// stays on the runtime that first used the connection.
+/// A client for the current leader. Its calls run on the runtime that made it, which keeps their JSON
+/// and TLS off the lease thread.
 #[derive(Clone)]
 pub struct ToLeader {
     node: NodeId,
@@ -26,6 +26,7 @@ pub struct ToLeader {
     connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
     raft: RaftNode,
+    pub(crate) runtime: tokio::runtime::Handle,
 }
 
 impl ToLeader {
@@ -36,6 +37,7 @@ impl ToLeader {
             connections: Arc::new(Connections::new(channels, tuned_for_reports)),
             leadership: raft.leadership(),
             raft: raft.clone(),
+            runtime: tokio::runtime::Handle::current(),
         }
     }
 

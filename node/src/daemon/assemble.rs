@@ -83,7 +83,6 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels,
         state: paced(raft.state()),
-        disk: Probe::new(&directory.store()),
         reporter: Reporter::new(settings.name.clone()),
         orders,
         settings,
@@ -111,7 +110,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         Role::Director => daemon.start_director(fence)?,
         Role::Witness => Vec::new(),
     };
-    let (control, ending) = daemon.control(daemon.view(address.clone()), parts.unfit);
+    let (control, ending) =
+        daemon.control(daemon.view(address.clone()), Probe::new(&store), parts.unfit);
     operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
     let run = (node, daemon.settings.incarnation);
     tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
@@ -148,7 +148,6 @@ struct Daemon {
     channels: Channels,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
-    disk: Probe,
     reporter: Reporter,
 }
 
@@ -326,8 +325,7 @@ impl Daemon {
     }
 
     fn recorder(&self) -> events::Recorder {
-        let Self { reporter, raft, disk, .. } = self;
-        events::Recorder { reporter: reporter.clone(), raft: raft.clone(), disk: disk.clone() }
+        events::Recorder { reporter: self.reporter.clone(), raft: self.raft.clone() }
     }
 
     fn start_events(&self, operators: &Handle) {
@@ -395,6 +393,7 @@ impl Daemon {
     fn control(
         &self,
         view: View,
+        disk: Probe,
         unfit: BTreeMap<Profile, String>,
     ) -> (ControlService, watch::Sender<bool>) {
         let Self { raft, dialer, .. } = self;
@@ -408,7 +407,7 @@ impl Daemon {
             peers: Peers::new(dialer.clone(), raft.clone()),
             authors: Authors::default(),
             writers: Arc::default(),
-            disk: self.disk.clone(),
+            disk,
             unfit,
         };
         (control, ending)
@@ -430,12 +429,7 @@ impl Daemon {
         let identity = dialer.identity.clone();
         let services = Services {
             state: raft.state(),
-            lease: LeaseService {
-                raft: raft.clone(),
-                governor,
-                voter,
-                disk: Some(self.disk.clone()),
-            },
+            lease: LeaseService { raft: raft.clone(), governor, voter },
             admission: AdmissionService {
                 raft: raft.clone(),
                 identity: identity.clone(),
@@ -453,8 +447,8 @@ impl Daemon {
         };
         let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
         let health = {
-            let raft = raft.clone();
-            standard_services::health(move || raft.has_leader())
+            let (polled, paced) = (raft.clone(), raft.clone());
+            standard_services::health(move || polled.has_leader(), move |span| paced.pause(span))
         };
         let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
         let peers = tokio::spawn(async move {

@@ -12,7 +12,6 @@ use leasehold_node_lease::governor;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord};
-use leasehold_raft::store::Probe;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -39,7 +38,6 @@ pub(crate) struct Reporter {
 pub(crate) struct Recorder {
     pub(crate) reporter: Reporter,
     pub(crate) raft: RaftNode,
-    pub(crate) disk: Probe,
 }
 
 pub(crate) struct Inputs {
@@ -87,17 +85,12 @@ impl Recorder {
         }
     }
 
-    /// Proposes the oldest queued events, unless the disks are slow. Uncommitted events stay
-    /// queued.
+    /// Proposes the oldest queued events. Uncommitted events stay queued.
     async fn record(&self, has_full_disk: bool) {
-        let Self { reporter: Reporter { node, outbox }, raft, disk } = self;
+        let Self { reporter: Reporter { node, outbox }, raft } = self;
         let is_read = raft.state().borrow().common_format() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
-        if news.is_empty()
-            || !is_read
-            || !raft.has_leader()
-            || !raft.disks_are_responsive(disk).await
-        {
+        if news.is_empty() || !is_read || !raft.has_leader() {
             return;
         }
         match raft.propose(Command::Record { news: news.clone() }).await {
@@ -137,15 +130,8 @@ async fn collect(mut news: broadcast::Receiver<JournalRecord>, reporter: &Report
 async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, reporter: &Reporter) {
     let mut lapses = Lapses::default();
     while open.changed().await.is_ok() {
-        let epochs = {
-            let open = open.borrow_and_update();
-            let epochs = || open.iter().map(|(group, lease)| (*group, lease.epoch));
-            // Most updates change only the deadlines, which do not matter here.
-            if lapses.is_unchanged(epochs()) {
-                continue;
-            }
-            epochs().collect()
-        };
+        let epochs =
+            open.borrow_and_update().iter().map(|(group, lease)| (*group, lease.epoch)).collect();
         let state = raft.state().borrow().clone();
         for lapse in lapses.handle_open(epochs, raft.node(), &state, boot_now()) {
             reporter.report(|_| lapse);
@@ -174,8 +160,7 @@ async fn watch_paths(
     }
 }
 
-/// Reports the loss and return of the quorum. Polls four times per ttl, because no event signals an
-/// unreachable leader.
+/// Reports the loss and return of the quorum. Polls, because no event signals an unreachable leader.
 async fn watch_quorum(
     raft: &RaftNode,
     reporter: &Reporter,
@@ -183,7 +168,7 @@ async fn watch_quorum(
 ) {
     let mut watch = QuorumWatch::new(reporter.node.clone(), &raft.timing(), boot_now());
     while !*raft.removed().borrow() {
-        tokio::time::sleep(raft.timing().ttl / 4).await;
+        raft.pause(raft.timing().ttl / 4).await;
         watch.handle_timing(&raft.timing());
         let event = match raft.since_leader_contact().filter(|_| raft.has_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),

@@ -29,7 +29,7 @@ pub(crate) fn settle_time(timing: &Timing) -> Duration {
 
 pub(crate) async fn reconcile(raft: RaftNode) {
     let mut state = raft.state();
-    let (mut leadership, mut cleared) = (raft.leadership(), raft.cleared());
+    let (mut leadership, mut liveness) = (raft.leadership(), raft.liveness());
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
@@ -67,9 +67,9 @@ pub(crate) async fn reconcile(raft: RaftNode) {
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
-            changed = cleared.changed() => if changed.is_err() { return },
+            changed = liveness.changed() => if changed.is_err() { return },
             // Poll, because no event signals that a learner has caught up.
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = raft.pause(POLL_INTERVAL) => {}
         }
     }
 }

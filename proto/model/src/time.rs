@@ -26,6 +26,12 @@ impl BootNanos {
         Self(self.0.saturating_sub(nanos(span)))
     }
 
+    /// The first instant from this instant on that is a whole number of `period`s after boot.
+    #[must_use]
+    pub fn next_multiple_of(self, period: Duration) -> Self {
+        Self(self.0.checked_next_multiple_of(nanos(period)).unwrap_or(self.0))
+    }
+
     /// The time elapsed since `earlier`, or zero if `earlier` is later than this instant.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {

@@ -36,6 +36,8 @@ pub struct Contact {
 #[derive(Clone, Debug)]
 pub struct LeaderReachability {
     ttl: Duration,
+    /// How much longer a healthy member, or the caller, may pause while the cluster is idle.
+    idle: Duration,
     term: Option<u64>,
     last_poll: BootNanos,
     /// Since when each member has replied continuously. Reset when this leader stalls.
@@ -52,9 +54,10 @@ pub struct LeaderReachability {
 
 impl LeaderReachability {
     #[must_use]
-    pub fn new(ttl: Duration) -> Self {
+    pub fn new(ttl: Duration, idle: Duration) -> Self {
         Self {
             ttl,
+            idle,
             term: None,
             last_poll: BootNanos::default(),
             replying_since: BTreeMap::new(),
@@ -74,7 +77,7 @@ impl LeaderReachability {
         now: BootNanos,
     ) -> Option<NodeId> {
         // A leader that was just elected or has stalled has had no time to receive requests.
-        if self.term != Some(term) || now.since(self.last_poll) > self.ttl / 2 {
+        if self.term != Some(term) || now.since(self.last_poll) > self.idle + self.ttl / 2 {
             self.term = Some(term);
             self.replying_since.clear();
             self.missed_since.clear();
@@ -82,7 +85,7 @@ impl LeaderReachability {
         self.last_poll = now;
         // Shorter than the ttl, so that a dead member is dropped in time. Otherwise it would look
         // like a member that replies but sends no requests.
-        let recent = self.ttl * 3 / 4;
+        let recent = self.idle + self.ttl * 3 / 4;
         let is_replying =
             |contact: &Contact| contact.last_reply.is_some_and(|at| now.since(at) < recent);
         self.replying_since = contacts
@@ -140,7 +143,8 @@ impl LeaderReachability {
         self.ttl
     }
 
-    /// Members that kept replying to the leader, but sent it no request for a whole ttl.
+    /// Members that kept replying to the leader, but sent it no request for a whole ttl. A member's
+    /// last request may be an idle interval older than its last reply.
     fn reply_only_members(
         &self,
         contacts: &BTreeMap<NodeId, Contact>,
@@ -150,7 +154,7 @@ impl LeaderReachability {
             |node: &NodeId| contacts.get(node).and_then(|contact| contact.last_request);
         let reply_only = self.replying_since.iter().filter(|(node, since)| {
             let last = last_request(node).map_or(**since, |at| at.max(**since));
-            now.since(last) >= self.ttl
+            now.since(last) >= self.ttl + self.idle * 2
         });
         reply_only.map(|(node, _)| *node).collect()
     }
@@ -178,7 +182,7 @@ mod tests {
     impl TestCluster {
         fn of(voters: u64) -> Self {
             Self {
-                reachability: LeaderReachability::new(TTL),
+                reachability: LeaderReachability::new(TTL, Duration::ZERO),
                 term: 1,
                 now_ms: 50_000,
                 voters: (1..=voters).map(NodeId).collect(),
@@ -229,6 +233,21 @@ mod tests {
         let (to, after_ms) = cluster.run(60_000).expect("somebody else leads");
         assert_ne!(to, NodeId(1));
         assert!((1000..1500).contains(&after_ms), "{after_ms}");
+    }
+
+    #[test]
+    fn in_an_idle_cluster_a_dead_member_is_not_mistaken_for_one_that_cannot_call() {
+        let idle = Duration::from_secs(1);
+        let mut cluster = TestCluster::of(3);
+        cluster.reachability = LeaderReachability::new(TTL, idle);
+        cluster.run(5000);
+        // The last requests come almost an idle interval before the last replies.
+        cluster.calling.clear();
+        assert_eq!(cluster.run(900), None);
+        cluster.answering.clear();
+        assert_eq!(cluster.run(10_000), None);
+        cluster.answering = [2, 3].into();
+        assert!(cluster.run(3200).is_some(), "they reply, but never call");
     }
 
     #[test]

@@ -9,11 +9,15 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
+
+use super::Pace;
+use crate::node::RaftSettings;
 
 /// A transport for requests to one peer. It is boxed, so that a whole cluster can run in one
 /// process without sockets.
@@ -111,15 +115,20 @@ pub(crate) struct Peers {
     runtime: Handle,
     /// Indexed by [`Lane`].
     lanes: [Connections; 4],
-    timeout: Duration,
+    settings: watch::Receiver<RaftSettings>,
 }
 
 impl Peers {
-    /// A connection is closed after `timeout` without a response. A peer that loses power does not
-    /// close its connections, and TCP alone would wait for minutes.
-    pub(crate) fn new(channels: Arc<dyn Channels>, timeout: Duration) -> Arc<Self> {
+    pub(crate) fn new(
+        channels: Arc<dyn Channels>,
+        settings: watch::Receiver<RaftSettings>,
+    ) -> Arc<Self> {
         let lane = |_| Connections::new(channels.clone(), tuned);
-        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), timeout })
+        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), settings })
+    }
+
+    pub(crate) fn pace(&self) -> Pace {
+        Pace::new(self.settings.borrow().timing.heartbeat)
     }
 
     pub(crate) fn channel(
@@ -129,7 +138,8 @@ impl Peers {
         lane: Lane,
     ) -> Result<Transport, ChannelError> {
         let _entered = self.runtime.enter();
-        self.lanes[lane as usize].to(node, address, self.timeout)
+        let timeout = self.settings.borrow().connection_timeout();
+        self.lanes[lane as usize].to(node, address, timeout)
     }
 
     /// Drops the connections to a node that has left the cluster.

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Response, Status};
 
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
-use super::{ChunkedUpload, Lane, Pace, Peers, Transport};
+use super::{ChunkedUpload, Lane, Peers, Transport};
 use crate::types::Peer;
 use crate::{Entry, TypeConfig};
 
@@ -39,7 +39,6 @@ pub(crate) struct Network {
     /// peer with a slow disk. A retry would resend the entries while the peer is still writing
     /// them.
     pub(crate) append_limit: Duration,
-    pub(crate) pace: Pace,
 }
 
 impl Network {
@@ -51,7 +50,6 @@ impl Network {
             lane,
             peers: Arc::clone(&self.peers),
             append_limit: self.append_limit,
-            pace: self.pace,
         }
     }
 }
@@ -81,7 +79,6 @@ pub(crate) struct Client {
     lane: Lane,
     peers: Arc<Peers>,
     append_limit: Duration,
-    pace: Pace,
 }
 
 impl Client {
@@ -107,12 +104,13 @@ impl Client {
         action: RPCTypes,
         payload: Vec<u8>,
     ) -> Result<RaftMessage, RpcError> {
-        if payload.len() <= self.pace.unpaced() {
+        if payload.len() <= self.peers.pace().unpaced() {
             return Ok(self.message(payload));
         }
         let failed = |status| self.rpc_error(action, self.append_limit, &status);
         let (chunked, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
-        let upload = chunked.upload(self.transport(self.lane)?, self.pace, self.append_limit);
+        let upload =
+            chunked.upload(self.transport(self.lane)?, self.peers.pace(), self.append_limit);
         Ok(match upload.await.map_err(failed)? {
             None => self.message(payload),
             id => RaftMessage { parcel: id, ..self.message(Vec::new()) },
@@ -144,7 +142,7 @@ impl Client {
             EntryPayload::Normal(proposal) => proposal.bytes(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
-        if rpc.entries[..earlier].iter().map(bytes).sum::<usize>() <= self.pace.unpaced() {
+        if rpc.entries[..earlier].iter().map(bytes).sum::<usize>() <= self.peers.pace().unpaced() {
             return Ok(());
         }
         let prev_log_id = Some(rpc.entries[earlier - 1].log_id);

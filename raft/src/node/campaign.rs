@@ -6,7 +6,6 @@
 //! as they have a leader.
 
 use std::sync::Weak;
-use std::time::Duration;
 
 use super::{Inner, RaftNode, status};
 use crate::clock::boot_now;
@@ -21,16 +20,17 @@ const SYNCS: u32 = 3;
 /// Runs until Raft stops.
 pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
     let (mut elections, mut last_vote) = (0, inner.upgrade()?.engines.borrow().vote_at_start);
-    let mut pause = Duration::ZERO;
     loop {
-        tokio::time::sleep(pause).await;
         let node = RaftNode { inner: inner.upgrade()? };
-        let (engine, timing) = (node.engine(), node.timing());
+        let (engine, settings) = (node.engine(), node.settings());
         let silence = boot_now().since(node.inner.acks.latest_before(u64::MAX));
         let leadership = node.leadership().borrow().clone();
-        let is_led = leadership.leader.is_some() && silence < engine.settings.election_limit();
-        if leadership.is_leader || is_led || !engine.settings.is_patient {
-            (elections, pause) = (0, engine.settings.election_limit());
+        let is_led = leadership.leader.is_some() && silence < node.leader_silence_limit();
+        if leadership.is_leader || is_led || !settings.is_patient {
+            elections = 0;
+            let pause = node.pause(settings.election_limit());
+            drop((node, engine));
+            pause.await;
             continue;
         }
         // This call queues behind a vote that is still being synced.
@@ -43,7 +43,8 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
             // An engine that is being replaced refuses, and the next round tries again.
             _ = engine.raft.trigger().elect(!status::votes_alone(&engine.raft)).await;
         }
-        let random = rand::random_range(timing.election_min..timing.election_max);
-        pause = random * (1 << elections) + LOG_SYNC.recent() * SYNCS;
+        let random = rand::random_range(settings.timing.election_min..settings.timing.election_max);
+        drop((node, engine));
+        tokio::time::sleep(random * (1 << elections) + LOG_SYNC.recent() * SYNCS).await;
     }
 }

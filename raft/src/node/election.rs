@@ -134,7 +134,7 @@ impl RaftNode {
     pub async fn is_still_in(&self, term: u64, elections: u32) -> bool {
         let engine = self.engine();
         if elections > 0 {
-            let each = engine.settings.timing.election_max + engine.settings.time_for_syncs(3);
+            let each = self.timing().election_max + self.settings().time_for_syncs(3);
             tokio::time::sleep(each * elections).await;
         }
         // This call queues behind a vote that is still being synced.
@@ -155,7 +155,7 @@ impl RaftNode {
         let state = self.inner.state.borrow();
         let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
         let others = self.members().voters.into_keys().filter(|id| *id != me && stays(id));
-        others.max_by_key(last_reply)
+        others.max_by_key(|id| (!self.is_silent(*id), last_reply(id)))
     }
 
     /// Transfers leadership to `to` and waits for a new leader. From this call on, this node
@@ -178,7 +178,7 @@ impl RaftNode {
     }
 
     async fn elected(&self, wanted: impl Fn(&Leadership) -> bool) -> Result<(), ElectionError> {
-        let settings = &self.engine().settings;
+        let settings = self.settings();
         let limit =
             settings.election_limit() + settings.time_for_syncs(3).min(settings.store_limit());
         let mut leadership = self.leadership();

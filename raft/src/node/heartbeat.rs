@@ -1,13 +1,11 @@
 //! Sends a leader's heartbeats. A leadership confirmation round counts as a heartbeat, so no extra
 //! heartbeats are sent while holders renew often enough.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Leadership, Raft};
+use super::{Inner, RaftNode};
 
 /// When this node last began a heartbeat or confirmation round.
 #[derive(Clone, Debug)]
@@ -28,20 +26,19 @@ impl LastRound {
 }
 
 /// Sends heartbeats while this node leads. Returns when Raft stops.
-pub(super) async fn run(
-    raft: Raft,
-    mut leadership: watch::Receiver<Leadership>,
-    last: LastRound,
-    every: Duration,
-) -> Option<()> {
+pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
+    let mut leadership = inner.upgrade()?.leadership.clone();
     loop {
         leadership.wait_for(|current| current.is_leader).await.map(drop).ok()?;
-        let due = *last.lock() + every;
-        if Instant::now() < due {
-            tokio::time::sleep_until(due).await;
-        } else {
+        let node = RaftNode { inner: inner.upgrade()? };
+        let (last, every) = (&node.inner.last_round, node.timing().round_interval());
+        if last.lock().elapsed() >= every {
             last.record();
-            raft.trigger().heartbeat().await.ok()?;
+            // An engine that is being replaced refuses, and the next round tries again.
+            _ = node.engine().raft.trigger().heartbeat().await;
         }
+        let pause = node.pause(every.saturating_sub(last.lock().elapsed()));
+        drop(node);
+        pause.await;
     }
 }

@@ -7,29 +7,27 @@
 //!
 //! The reply carries an elected leader's vote. The local Raft receives that vote in the form of a
 //! delayed heartbeat from that leader, which Raft tolerates. Raft's response is discarded. So no
-//! leader counts an acknowledgement, no lease depends on the response, and [`Acks`] records
+//! leader counts an acknowledgement, no lease depends on the response, and [`Acks`](crate::ack::Acks) records
 //! nothing. Each leader's vote is passed on only once. Otherwise two members could keep reporting a
 //! dead leader to each other, and it would seem alive.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::alias::VoteOf;
-use openraft::{Instant as _, ServerState};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::{Raft, RaftNode, RaftSettings, status};
+use super::{Inner, RaftNode};
 use crate::TypeConfig;
-use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::network::{LeaderReply, Peers, query_leader};
+use crate::network::{LeaderReply, query_leader};
 
 /// This member's record of connectivity between the members and the leader.
 #[derive(Debug, Default)]
@@ -57,10 +55,6 @@ impl LeaderDiscovery {
         self.queries().insert(node, now);
     }
 
-    fn record_leader_reply(&self) {
-        self.leader_replied_at.store(boot_now().0, Ordering::Relaxed);
-    }
-
     /// Makes this node ask its peers who leads, even while heartbeats arrive. Used when this node
     /// cannot reach the leader: the peers record the query and report it to the leader.
     pub(super) fn request_query(&self) {
@@ -77,88 +71,60 @@ impl LeaderDiscovery {
     }
 }
 
-/// The task that queries the peers. It sets `removed` if a peer reports that this node was removed.
-pub(super) fn watch(
-    raft: &Raft,
-    settings: &RaftSettings,
-    peers: &Arc<Peers>,
-    acks: &Arc<Acks>,
-    discovery: &Arc<LeaderDiscovery>,
-    removed: watch::Sender<bool>,
-) -> impl Future<Output = ()> + Send + 'static + use<> {
-    let asker = LeaderPoller {
-        raft: raft.clone(),
-        me: settings.node,
-        peers: Arc::clone(peers),
-        acks: Arc::clone(acks),
-        discovery: Arc::clone(discovery),
-        timeout: settings.election_limit(),
-    };
-    async move {
-        asker.run().await;
-        tracing::error!(
-            "this node was removed from the cluster, and holds no VIP and no vote; stop the \
-             daemon and wipe its data directory, which contains the cluster's keys"
-        );
-        removed.send_replace(true);
-    }
-}
-
-struct LeaderPoller {
-    raft: Raft,
-    me: NodeId,
-    peers: Arc<Peers>,
-    acks: Arc<Acks>,
-    discovery: Arc<LeaderDiscovery>,
-    /// A member starts asking its peers after this long without a message from a leader. It repeats
-    /// the query every `timeout / 2`.
-    timeout: Duration,
-}
-
-impl LeaderPoller {
-    /// Ends when this node has been removed.
-    async fn run(&self) {
-        loop {
-            let requested =
-                tokio::time::timeout(self.timeout / 2, self.discovery.query_requested.notified());
-            if requested.await.is_err()
-                && self.is_led()
-                && self.discovery.unresponsive.borrow().is_empty()
-            {
-                continue;
-            }
-            let (mut asking, mut unresponsive) = (self.ask_all(), BTreeSet::new());
-            while let Some(answer) = asking.join_next().await {
-                match answer {
-                    Ok((_, Some(LeaderReply::Removed))) => return,
-                    Ok((peer, Some(LeaderReply::Follows(vote)))) => self.follow(peer, vote).await,
-                    Ok((peer, None)) => drop(unresponsive.insert(peer)),
-                    Err(_) => {}
-                }
-            }
-            self.discovery.unresponsive.send_replace(unresponsive);
+/// Queries the peers until Raft stops. Sets `removed` if a peer reports that this node was removed.
+pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Option<()> {
+    let discovery = Arc::clone(&inner.upgrade()?.discovery);
+    loop {
+        let pause = {
+            let node = RaftNode { inner: inner.upgrade()? };
+            node.pause(node.settings().election_limit() / 2)
+        };
+        let is_requested = tokio::select! {
+            biased;
+            () = discovery.query_requested.notified() => true,
+            () = pause => false,
+        };
+        let node = RaftNode { inner: inner.upgrade()? };
+        if !is_requested && node.is_led() && discovery.unresponsive.borrow().is_empty() {
+            continue;
         }
+        let (mut asking, mut unresponsive) = (node.ask_all(), BTreeSet::new());
+        while let Some(answer) = asking.join_next().await {
+            match answer {
+                Ok((_, Some(LeaderReply::Removed))) => {
+                    tracing::error!(
+                        "this node was removed from the cluster, and holds no VIP and no vote; \
+                         stop the daemon and wipe its data directory, which contains the \
+                         cluster's keys"
+                    );
+                    removed.send_replace(true);
+                    return None;
+                }
+                Ok((peer, Some(LeaderReply::Follows(vote)))) => node.follow(peer, vote).await,
+                Ok((peer, None)) => drop(unresponsive.insert(peer)),
+                Err(_) => {}
+            }
+        }
+        discovery.unresponsive.send_replace(unresponsive);
     }
+}
 
+impl RaftNode {
     /// Whether this node leads with a quorum, or has recently received a message from a leader.
     fn is_led(&self) -> bool {
-        let alone = status::votes_alone(&self.raft);
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if metrics.state == ServerState::Leader {
-            let acked = metrics.last_quorum_acked;
-            return alone || acked.is_some_and(|at| at.into_inner().elapsed() < self.timeout);
+        if self.inner.leadership.borrow().is_leader {
+            return self.has_leader();
         }
-        boot_now().since(self.acks.latest_before(u64::MAX)) < self.timeout
+        boot_now().since(self.inner.acks.latest_before(u64::MAX)) < self.leader_silence_limit()
     }
 
     fn ask_all(&self) -> JoinSet<(NodeId, Option<LeaderReply>)> {
-        let metrics = self.raft.server_metrics();
+        let (engine, limit) = (self.engine(), self.settings().election_limit());
+        let metrics = engine.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let mut asking = JoinSet::new();
         for (id, peer) in metrics.membership_config.membership().nodes() {
-            let (peers, me, node, limit) =
-                (Arc::clone(&self.peers), self.me, NodeId(*id), self.timeout);
+            let (peers, me, node) = (Arc::clone(&engine.peers), self.node(), NodeId(*id));
             if node != me {
                 let address = peer.address.clone();
                 asking.spawn(async move {
@@ -171,18 +137,19 @@ impl LeaderPoller {
 
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {
         let leader = NodeId(vote.leader_id.voted_for);
-        if !vote.committed || leader == self.me {
+        if !vote.committed || leader == self.node() {
             return;
         }
         // Only the leader's own reply counts: other peers may still name a dead leader.
         if peer == leader {
-            self.discovery.record_leader_reply();
+            self.record_leader_reply();
         }
-        let known = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let raft = &self.engine().raft;
+        let known = raft.with_raft_state(|state| *state.vote_ref()).await;
         if known.is_ok_and(|known| vote <= known) {
             return;
         }
-        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let members = raft.server_metrics().borrow_watched().membership_config.clone();
         let name = members.membership().get_node(&leader.0).map(|member| member.name.as_str());
         tracing::info!(leader = name, "found the leader by asking another member");
         let heartbeat = AppendEntriesRequest {
@@ -192,11 +159,9 @@ impl LeaderPoller {
             leader_commit: None,
         };
         // The error can be ignored: if Raft has stopped, the process exits anyway.
-        let _ = self.raft.append_entries(heartbeat).await;
+        let _ = raft.append_entries(heartbeat).await;
     }
-}
 
-impl RaftNode {
     /// Becomes true when a peer reports that this node was removed. That is final, because ids are
     /// never reused.
     #[must_use]
@@ -212,7 +177,7 @@ impl RaftNode {
 
     /// Records that the leader has replied to a renewal from this node.
     pub fn record_leader_reply(&self) {
-        self.inner.discovery.record_leader_reply();
+        self.inner.discovery.leader_replied_at.store(boot_now().0, Ordering::Relaxed);
     }
 
     /// When a leader last replied to this node.
@@ -220,18 +185,21 @@ impl RaftNode {
         BootNanos(self.inner.discovery.leader_replied_at.load(Ordering::Relaxed))
     }
 
-    /// On the leader: whether `node` has replied during the last `within`.
+    /// On the leader: whether `node` has replied during the last `within`. While `node` renews, it
+    /// may also miss two [rare](Self::idle_interval) heartbeats.
     #[must_use]
     pub fn reaches(&self, node: NodeId, within: Duration) -> bool {
+        let limit = if self.is_silent(node) { within } else { within + self.idle_interval() * 2 };
         let answered = || self.last_replies().get(&node).copied();
-        node == self.node() || answered().is_some_and(|at| boot_now().since(at) < within)
+        node == self.node() || answered().is_some_and(|at| boot_now().since(at) < limit)
     }
 
-    /// Whether the leader of `term` has sent this node a message during the last `within`.
+    /// Whether the leader of `term` has sent this node a message during the last `within`, allowing
+    /// for [rare](Self::idle_interval) heartbeats.
     #[must_use]
     pub fn leader_sent_within(&self, term: u64, within: Duration) -> bool {
         let last_message = self.inner.acks.latest_of(term);
-        last_message.is_some_and(|at| boot_now().since(at) < within)
+        last_message.is_some_and(|at| boot_now().since(at) < within + self.idle_interval())
     }
 
     /// The members that have asked this node who leads since the time `from`.

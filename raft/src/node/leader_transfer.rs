@@ -28,20 +28,18 @@ impl RaftNode {
     }
 
     async fn stay_reachable_until_retimed(&self) {
-        let timing = self.timing();
+        let (timing, idle) = (self.timing(), self.idle_interval());
         let leadership = self.leadership();
-        let mut reachability = LeaderReachability::new(timing.ttl);
-        let mut ticks = tokio::time::interval(timing.renew_interval);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut reachability = LeaderReachability::new(timing.ttl, idle);
         loop {
-            ticks.tick().await;
-            if self.timing() != timing {
+            self.pause(timing.renew_interval).await;
+            if (self.timing(), self.idle_interval()) != (timing, idle) {
                 return;
             }
             let (now, leader) = (boot_now(), leadership.borrow().clone());
             if !leader.is_leader {
                 let answered = self.last_leader_reply().max(leader.since);
-                if now.since(answered) > timing.ttl && self.has_leader() {
+                if now.since(answered) > timing.ttl + idle && self.has_leader() {
                     self.inner.discovery.request_query();
                 }
                 continue;

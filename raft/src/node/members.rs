@@ -8,7 +8,6 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
-use tokio::sync::watch;
 
 use super::{Leadership, RaftNode};
 use crate::TypeConfig;
@@ -111,24 +110,13 @@ impl RaftNode {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
-    /// Records the index up to which revocations are cleared. A change of voters waits for it.
-    pub fn record_cleared(&self, index: u64) {
-        self.inner.cleared.send_if_modified(|known| std::mem::replace(known, index) != index);
-    }
-
-    /// Changes when [`voters_are_settled`](Self::voters_are_settled) may have become true.
-    #[must_use]
-    pub fn cleared(&self) -> watch::Receiver<u64> {
-        self.inner.cleared.subscribe()
-    }
-
     /// Whether the voters may change. That is so once no lease rests on the voters before the last
     /// change; the [lease protocol](crate::lease) has the reason.
     #[must_use]
     pub fn voters_are_settled(&self) -> bool {
         let state = self.inner.state.borrow().clone();
         state.voters == self.members().voter_sets
-            && state.rules_are_settled(*self.inner.cleared.borrow())
+            && state.rules_are_settled(self.liveness().borrow().cleared)
     }
 
     async fn change_voters(

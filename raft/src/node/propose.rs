@@ -82,7 +82,7 @@ impl RaftNode {
     /// Commits `command` through the current leader, and returns the outcome of applying it there.
     /// Attempts that certainly had no effect are retried until the timeout.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
-        let waited = self.engine().settings.propose_limit();
+        let waited = self.settings().propose_limit();
         let until = Instant::now() + waited;
         let mut leadership = self.leadership();
         let mut last = "no leader is known".to_owned();
@@ -125,14 +125,14 @@ impl RaftNode {
 
     /// Commits `command` if this node is the leader, without forwarding it.
     pub async fn propose_local(&self, command: Command) -> Result<Proposed, ProposeError> {
-        self.propose_until(command, Instant::now() + self.engine().settings.propose_limit()).await
+        self.propose_until(command, Instant::now() + self.settings().propose_limit()).await
     }
 
     /// Commits `command` if this node still leads in `term`. A decision is valid only in the term
     /// in which it was made. For example, a lease that was expired in that term may have been
     /// renewed since.
     pub async fn propose_in(&self, term: u64, command: Command) -> Result<Proposed, ProposeError> {
-        let until = Instant::now() + self.engine().settings.propose_limit();
+        let until = Instant::now() + self.settings().propose_limit();
         self.propose_as(Some(term), command, until).await
     }
 

@@ -38,7 +38,7 @@ impl RaftNode {
                 end => end,
             };
         }
-        let limit = self.engine().settings.part_bytes();
+        let limit = self.settings().part_bytes();
         let parts = blocking(move || Ok(base.parts(&next, note, limit))).await;
         let parts = parts.map_err(|error| ProposeError::Rejected(error.to_string()))?;
         let mut follows = None;
@@ -66,7 +66,7 @@ impl RaftNode {
         address: &str,
         message: Vec<u8>,
     ) -> Result<Option<u64>, Status> {
-        let settings = &self.engine().settings;
+        let settings = self.settings();
         let transport = self.engine().peers.channel(to, address, Lane::Snapshot);
         let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
         let (chunked, _) = ChunkedUpload::of(message, rand::random()).await?;

@@ -9,7 +9,7 @@ use openraft::error::{LinearizableReadError, RaftError};
 use tokio::sync::watch;
 
 use super::heartbeat::LastRound;
-use super::{NotLeader, Raft, progress, status};
+use super::{NotLeader, Raft, RaftSettings, progress, status};
 use crate::ack::Acks;
 use crate::clock::boot_now;
 
@@ -19,17 +19,18 @@ pub(super) struct Round {
     pub(super) raft: Raft,
     pub(super) acks: Arc<Acks>,
     pub(super) stalled: watch::Receiver<Option<progress::Stall>>,
-    pub(super) limit: Duration,
+    pub(super) settings: watch::Receiver<RaftSettings>,
     pub(super) last: LastRound,
 }
 
 impl Round {
     pub(super) async fn run(&self) -> Result<(), NotLeader> {
         self.check_progress()?;
+        let limit = self.settings.borrow().confirm_limit();
         // A leader counts itself in its quorum, so record that as an acknowledgement. The term read
         // here may be stale, which only makes the record more conservative.
         let ack = self.acks.begin(status::term(&self.raft), boot_now());
-        match tokio::time::timeout(self.limit, self.prove()).await {
+        match tokio::time::timeout(limit, self.prove(limit)).await {
             Ok(Ok(())) => {
                 drop(ack);
                 self.check_progress()
@@ -40,25 +41,24 @@ impl Round {
             }
             Err(_) => {
                 ack.refused();
-                Err(NotLeader::no_quorum(self.limit))
+                Err(NotLeader::no_quorum(limit))
             }
         }
     }
 
-    async fn prove(&self) -> Result<(), NotLeader> {
+    async fn prove(&self, limit: Duration) -> Result<(), NotLeader> {
         // A sole voter confirms itself without sending a message. Its round does not count as a
         // heartbeat, because the learners receive nothing.
         if !status::votes_alone(&self.raft) {
             self.last.record();
         }
-        let read_index =
-            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.limit);
+        let read_index = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(limit);
         let linearizer =
             self.raft.get_read_linearizer(read_index).await.map_err(|error| match error {
                 RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
                     NotLeader::Follows { leader: forward.leader_id.map(NodeId) }
                 }
-                RaftError::APIError(_) => NotLeader::no_quorum(self.limit),
+                RaftError::APIError(_) => NotLeader::no_quorum(limit),
                 RaftError::Fatal(_) => NotLeader::stopped(),
             })?;
         // Wait until the entries of earlier leaders are applied. With an older state, the leader

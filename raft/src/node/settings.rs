@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::state::State;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::latency::LOG_SYNC;
@@ -17,7 +18,8 @@ const ENTRIES_KEPT: u64 = 1000;
 /// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The range of a patient Raft's election timeout. It outlasts two syncs of a second each.
+/// The range of a patient Raft's election timeout. It outlasts two syncs of a second each. It does
+/// not depend on the timing, because openraft reads it only at startup.
 const PATIENT_ELECTION: (Duration, Duration) =
     (Duration::from_millis(2500), Duration::from_secs(3));
 
@@ -45,6 +47,15 @@ pub struct RaftSettings {
 pub struct SettingsError(String);
 
 impl RaftSettings {
+    /// These settings with the changes that `state` asks for.
+    pub(super) fn updated_by(&self, state: &State) -> Self {
+        Self {
+            timing: state.timing(self.timing).for_control(),
+            is_patient: self.is_patient || state.renews_with_voters(),
+            ..self.clone()
+        }
+    }
+
     pub(super) fn config(&self) -> Result<Config, SettingsError> {
         let (min, max) = self.election_timeout();
         let (min, max) = (millis(min), millis(max));
@@ -85,8 +96,8 @@ impl RaftSettings {
     }
 
     fn election_timeout(&self) -> (Duration, Duration) {
-        let own = (self.timing.election_min, self.timing.election_max);
-        if self.is_patient { own.max(PATIENT_ELECTION) } else { own }
+        let Timing { election_min, election_max, .. } = self.timing;
+        if self.is_patient { PATIENT_ELECTION } else { (election_min, election_max) }
     }
 
     /// How long a member may take to store an entry.
@@ -122,7 +133,8 @@ impl RaftSettings {
         self.timing.election_max * 2
     }
 
-    /// How long a connection may go without a response before it is closed.
+    /// How long a connection may go without a response before it is closed. A peer that loses power
+    /// does not close its connections, and TCP alone would wait for minutes.
     #[must_use]
     pub fn connection_timeout(&self) -> Duration {
         self.timing.election_max.max(self.timing.heartbeat * 4).max(CONNECTION_TIMEOUT_MIN)

@@ -44,15 +44,16 @@ impl RaftNode {
     /// leader until another is elected.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        self.since_leader_contact().is_some_and(|ago| ago < self.engine().settings.election_limit())
+        self.since_leader_contact().is_some_and(|ago| ago < self.leader_silence_limit())
     }
 
     /// On the leader: whether it was elected, or a quorum has replied to it, within the
-    /// [`reply_limit`](Self::reply_limit).
+    /// [`reply_limit`](Self::reply_limit) of its last heartbeat.
     #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         let elected = boot_now().since(self.inner.leadership.borrow().since);
-        self.since_leader_contact().map_or(elected, |ago| ago.min(elected)) < self.reply_limit()
+        let silence = self.since_leader_contact().map_or(elected, |ago| ago.min(elected));
+        silence < self.reply_limit() + self.idle_interval()
     }
 
     /// On a follower, the time since the last contact with the leader. On the leader, the time

@@ -55,12 +55,16 @@ impl Site {
         self.cluster.cli(0, &["drain", &self.cluster.nodes()[member].name]).map(drop)
     }
 
-    /// Asserts that the follower is not eligible, and that the reason is in `causes`. Then runs
+    /// Waits until the follower is not eligible, for a reason in `causes`. Then runs
     /// `heal`, and asserts that the follower catches up and gets the VIP.
     fn follower_returns(&self, causes: &[&str], heal: impl FnOnce() -> Result<()>) -> Result<()> {
-        let explained = self.cluster.cli(0, &["explain", INSTANCE])?;
-        let is_named = |cause| explained.contains(&format!("priority 120, not eligible: {cause}"));
-        assert!(causes.iter().any(is_named), "{explained}");
+        // A new leader needs several ttls to see that the follower makes no progress.
+        self.cluster.wait_for("the follower's fault in `explain`", |this| {
+            let explained = this.cli(0, &["explain", INSTANCE]).ok()?;
+            let is_named =
+                |cause| explained.contains(&format!("priority 120, not eligible: {cause}"));
+            causes.iter().any(is_named).then_some(())
+        })?;
         heal()?;
         let holds =
             |this: &Cluster| this.holder(INSTANCE).filter(|holder| *holder == self.follower);

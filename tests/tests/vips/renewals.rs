@@ -182,3 +182,32 @@ fn any_ttl_can_be_set_and_decides_how_long_a_power_loss_takes() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_new_timing_needs_no_election() -> Result<()> {
+    let cluster = serving(None)?;
+    let term = || cluster.status(0).and_then(|status| status["cluster"]["term"].as_u64());
+    let before = term().expect("ds1 replies");
+    assert_undisturbed(&cluster, || cluster.cli(1, &["timing", "relaxed"]).map(drop))?;
+    assert_eq!(term(), Some(before));
+    Ok(())
+}
+
+#[test]
+fn an_idle_leader_sends_few_tcp_segments() -> Result<()> {
+    let cluster = serving(None)?;
+    let leader = &cluster.nodes()[other_leader(&cluster)?].host;
+    let sent = || {
+        let counters = leader.run("cat", &["/proc/net/snmp"]).ok()?;
+        let mut tcp = counters.lines().filter(|line| line.starts_with("Tcp:"));
+        let mut pairs = tcp.next()?.split(' ').zip(tcp.next()?.split(' '));
+        pairs.find(|(name, _)| *name == "OutSegs")?.1.parse::<u64>().ok()
+    };
+    // Frequent heartbeats alone would take 36 segments in that time, and their acknowledgements more.
+    cluster.wait_for("fewer than 50 segments in two seconds", |_| {
+        let before = sent()?;
+        // Sleeps to measure a rate.
+        std::thread::sleep(Duration::from_secs(2));
+        (sent()? - before < 50).then_some(())
+    })
+}

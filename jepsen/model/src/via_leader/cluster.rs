@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_raft_core::lease::via_leader::{Acknowledgements, Grantor};
-use leasehold_raft_core::lease::{Holder, Timing};
+use leasehold_raft_core::lease::{Holder, Timing, via_leader};
 use leasehold_raft_core::model::{
     BootNanos, Config, Epoch, GroupId, Instance, NodeId, Role, Scope as Reach, Vip, Zoned,
 };
@@ -105,6 +105,7 @@ pub(super) struct Node {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Process {
     pub(super) holder: Holder,
+    pub(super) renewer: via_leader::Renewer,
     pub(super) grantor: Grantor,
     pub(super) acks: Acknowledgements<u64>,
     pub(super) leads: Option<u64>,

@@ -58,13 +58,11 @@ impl Lease {
             return;
         };
         let now = clock(node, cluster.time);
-        let timer = process.holder.poll_timeout();
+        let renewal = process.renewer.poll_timeout(&process.holder);
+        let due = process.holder.poll_timeout().into_iter().fold(renewal, Ord::min);
         // Skip a renewal that names no lease: it changes nothing.
         let spent = cluster.renewals >= budget.renewals;
-        if process.holder.leases().next().is_some()
-            && !spent
-            && timer.is_some_and(|(due, _)| due <= now)
-        {
+        if process.holder.leases().next().is_some() && !spent && due <= now {
             actions.push(Action::Timer(node));
         }
         if member.applied < cluster.log.len() && process.leads.is_none() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use leasehold_raft_core::lease::via_leader::{
     Acknowledgements, Grantor, GrantorCommand, LastAcknowledged, takeover,
 };
-use leasehold_raft_core::lease::{Holder, HolderCommand};
+use leasehold_raft_core::lease::{Holder, HolderCommand, via_leader};
 use leasehold_raft_core::model::{BootNanos, Epoch, GroupId};
 use leasehold_raft_core::state::Retiring;
 
@@ -80,7 +80,9 @@ impl Lease {
                 cluster.time += 1;
                 self.drop_stale_messages(cluster);
             }
-            Action::Timer(node) => self.holder(cluster, node, Holder::handle_timeout),
+            Action::Timer(node) => {
+                self.holder(cluster, node, |process, now| process.holder.handle_timeout(now))
+            }
             Action::Deliver { message, to } => {
                 let Some(message) = cluster.network.iter().nth(message).cloned() else { return };
                 cluster.network.remove(&message);
@@ -159,12 +161,13 @@ impl Lease {
         let first = cluster.nodes[node].incarnation == 0;
         let long_ago = first || self.fault == Fault::ForgetfulVoter;
         cluster.nodes[node].fence.clear();
-        let mut holder = Holder::new(timing(self.fault, true), now);
+        let mut holder = Holder::new(timing(self.fault, true));
         let ignores_kernel = self.fault == Fault::OpenUnprogrammed;
         let programmed = index(cluster.nodes[node].programmed);
         holder.handle_programmed(if ignores_kernel { u64::MAX } else { programmed });
         cluster.nodes[node].process = Some(Process {
             holder,
+            renewer: via_leader::Renewer::new(timing(self.fault, true)),
             grantor: Grantor::new(timing(self.fault, false)),
             acks: Acknowledgements::new(if long_ago { BootNanos(0) } else { now }),
             leads: None,
@@ -218,7 +221,9 @@ impl Lease {
     fn deliver(&self, cluster: &mut Cluster, message: Message, to: usize) {
         match message {
             Message::Renewed { sent, good, .. } => {
-                self.holder(cluster, to, |holder, now| holder.handle_confirmed(sent, &good, now));
+                self.holder(cluster, to, |Process { holder, renewer, .. }, now| {
+                    renewer.handle_confirmed(holder, sent, &good, now)
+                });
             }
             Message::Renew { from, sent, leases, programmed } => {
                 let now = clock(to, cluster.time);
@@ -351,11 +356,9 @@ impl Lease {
         }
         let asked: Vec<GroupId> =
             held.iter().filter(|lease| lease.handover.is_some()).map(|lease| lease.group).collect();
-        self.holder(cluster, node, |holder, now| {
-            holder.handle_applied(&names, now);
-            for group in &asked {
-                holder.handle_surrender(*group, now);
-            }
+        self.holder(cluster, node, |process, now| {
+            process.holder.handle_applied(&names, now);
+            process.holder.handle_surrender(asked, now);
         });
     }
 
@@ -363,23 +366,14 @@ impl Lease {
         &self,
         cluster: &mut Cluster,
         node: usize,
-        handle: impl FnOnce(&mut Holder, BootNanos),
+        handle: impl FnOnce(&mut Process, BootNanos),
     ) {
         let now = clock(node, cluster.time);
         let member = &mut cluster.nodes[node];
         let Some(process) = &mut member.process else { return };
-        handle(&mut process.holder, now);
+        handle(process, now);
         while let Some(command) = process.holder.poll_command() {
             match command {
-                HolderCommand::Renew { leases, .. }
-                    if leases.is_empty() || cluster.renewals >= self.scope.budget().renewals => {}
-                HolderCommand::Renew { sent, leases } => {
-                    let ahead = self.fault == Fault::ReportApplied;
-                    let programmed = index(if ahead { member.applied } else { member.programmed });
-                    let renew = Message::Renew { from: node, sent, leases, programmed };
-                    cluster.network.insert(renew);
-                    cluster.renewals += 1;
-                }
                 HolderCommand::OpenUntil { group, deadline, .. } => {
                     let late = self.fault == Fault::DeadlineFromReceipt;
                     let ttl = timing(self.fault, true).ttl;
@@ -396,6 +390,13 @@ impl Lease {
                     cluster.network.insert(Message::Release { group, epoch });
                 }
             }
+        }
+        let leases = process.renewer.poll_renewal(&process.holder, now).unwrap_or_default();
+        if !leases.is_empty() && cluster.renewals < self.scope.budget().renewals {
+            let ahead = self.fault == Fault::ReportApplied;
+            let programmed = index(if ahead { member.applied } else { member.programmed });
+            cluster.network.insert(Message::Renew { from: node, sent: now, leases, programmed });
+            cluster.renewals += 1;
         }
     }
 

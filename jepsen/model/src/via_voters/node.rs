@@ -32,8 +32,7 @@ pub(super) struct Node {
     pub(super) renewals: Option<Renewals>,
 }
 
-/// A `Holder` that is hashed by its leases. The rest of it only paces reports to the leader, or
-/// follows from the node's positions.
+/// A `Holder` that is hashed by its leases. The rest of it follows from the node's positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Leases(pub(super) Arc<Holder>);
 
@@ -63,7 +62,7 @@ impl Node {
             acted: 0,
             programmed: 0,
             fence: BTreeMap::new(),
-            holder: Leases(Arc::new(Holder::new(run.first_timing().for_control(), now))),
+            holder: Leases(Arc::new(Holder::new(run.first_timing().for_control()))),
             renewals: None,
         };
         node.act(run, now);
@@ -112,7 +111,7 @@ impl Node {
         }
         self.acted = self.applied;
         let holder = self.holder_mut();
-        holder.handle_timing(state.timing(run.first_timing()).for_control(), now);
+        holder.handle_timing(state.timing(run.first_timing()).for_control());
         holder.handle_applied(&leases, now);
         if run.has(Fault::OpenBeforeKernel) {
             holder.handle_programmed(state.applied);
@@ -187,13 +186,8 @@ impl Node {
     pub(super) fn renew_with_leader(&mut self, state: &State, now: BootNanos) {
         let node = self.name.id();
         let holder = self.holder_mut();
-        // The holder sends at most one renewal at an instant, and may have sent one at this tick.
-        let sent = BootNanos(now.0 + 1);
-        holder.handle_leader_changed(sent);
-        let leases = holder.leases().map(|lease| (lease.group, lease.epoch));
-        let good: Vec<_> =
-            leases.filter(|(group, epoch)| state.is_held(*group, *epoch, node)).collect();
-        holder.handle_confirmed(sent, &good, sent);
+        let deadline = holder.timing().holder_deadline(now);
+        holder.handle_deadline(deadline, |group, epoch| state.is_held(group, epoch, node), now);
     }
 
     pub(super) fn end_waits(&mut self, now: BootNanos) {
@@ -227,7 +221,7 @@ impl Node {
                 HolderCommand::Close { group, .. } => {
                     self.fence.remove(&group);
                 }
-                HolderCommand::Renew { .. } | HolderCommand::Release { .. } => {}
+                HolderCommand::Release { .. } => {}
             }
         }
     }

@@ -87,7 +87,9 @@ impl Run<'_> {
                 cluster.network.extend(reply);
             }
             Action::Surrender { name, group, entry } => {
-                self.at(cluster, name, |node| node.holder_mut().handle_surrender(group, now(name)));
+                self.at(cluster, name, |node| {
+                    node.holder_mut().handle_surrender([group], now(name))
+                });
                 cluster.proposed |= 1 << entry;
             }
             Action::Guard { name, entry } => {

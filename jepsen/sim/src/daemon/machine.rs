@@ -42,7 +42,7 @@ pub(super) async fn run(
     };
     let left = parts.world.lock().kernels[parts.host()].vips.clone();
     let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
-    let member = Member::new(settings, adopted.collect(), boot_now());
+    let member = Member::new(settings, adopted.collect());
     let fit = Eligibility {
         interfaces_up: [INTERFACE, "lo"].map(str::to_owned).into(),
         without_neighbours: ["lo".to_owned()].into(),

@@ -107,7 +107,6 @@ async fn serve(
             raft: raft.clone(),
             governor: governor.clone(),
             voter,
-            disk: None,
         }),
     });
     if parts.plant != Some(Plant::LeaderUnreached) {

@@ -21,12 +21,6 @@ pub struct Lapses {
 }
 
 impl Lapses {
-    /// Whether `open` equals the leases last passed to `handle_open`. `open` must be sorted by
-    /// group.
-    pub fn is_unchanged(&self, open: impl Iterator<Item = (GroupId, Epoch)>) -> bool {
-        open.eq(self.open.iter().map(|(group, epoch)| (*group, *epoch)))
-    }
-
     /// Records the leases that are open on `node`. Returns events for the leases that reopened.
     pub fn handle_open(
         &mut self,

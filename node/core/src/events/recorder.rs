@@ -155,8 +155,9 @@ impl EventRecorder {
             return;
         };
         // A late release, as after an election, does not show when the outage began.
+        let limit = self.timing.ttl + self.state.idle_interval();
         let since = match term.last_served(Some(from)) {
-            OutageStart::At(served) if now.since(served) < self.timing.ttl => OutageStart::At(now),
+            OutageStart::At(served) if now.since(served) < limit => OutageStart::At(now),
             earlier @ (OutageStart::At(_) | OutageStart::BeforeTerm) => earlier,
         };
         for (group, _) in leases.iter().filter(|lease| self.state.is_held(lease.0, lease.1, from)) {

@@ -88,6 +88,19 @@ impl Leader {
             && self.state.leases.values().any(|lease| lease.holder == Some(node))
     }
 
+    /// Drops the reports of members that have gone silent. Returns whether any were dropped.
+    ///
+    /// Stopped renewals show that within a ttl. Otherwise a member may miss two rare reports, so a
+    /// leader that is cut off notices its own isolation first.
+    pub(super) fn expire_reports(&mut self, now: BootNanos) -> bool {
+        let (ttl, idle) = (self.timing.ttl, self.state.idle_interval());
+        let Liveness { failed, silent, .. } = &self.failures.liveness;
+        self.reports.expire(|node, received_at| match failed.get(&node) {
+            Some(renewed) if silent.contains(&node) => now.since(received_at.max(*renewed)) > ttl,
+            Some(_) | None => now.since(received_at) > ttl + idle * 2,
+        })
+    }
+
     pub(super) fn is_over(&self, group: GroupId, now: BootNanos) -> bool {
         self.group_over_at(group).is_some_and(|over| over <= now)
     }

@@ -27,6 +27,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
@@ -80,6 +81,8 @@ pub struct Leader {
     schedule: PlacementSchedule,
     /// When the loop is to wake up. A much later wake-up is a stall.
     wake: BootNanos,
+    /// When the loop's current step began.
+    step_began: BootNanos,
     /// When Raft last showed that no quorum was replying to this leader.
     unacknowledged_at: BootNanos,
     last_stall: BootNanos,
@@ -110,6 +113,7 @@ impl Leader {
             in_flight: InFlight::default(),
             schedule: PlacementSchedule::default(),
             wake: now,
+            step_began: now,
             unacknowledged_at: BootNanos::default(),
             last_stall: now,
             stalls: 0,
@@ -243,11 +247,11 @@ impl Leader {
         self.grantor.handle_timeout(now);
         self.progress.handle_timeout(now);
         self.overdue.update(&self.state, &self.reports.programmed(), now);
-        self.wake = now.after(self.timing.renew_interval);
+        self.step_began = now;
         if self.term.is_none() {
             return;
         }
-        if self.reports.expire(self.timing.ttl, now) {
+        if self.expire_reports(now) {
             self.publish();
         }
         self.update_lags(now);
@@ -260,8 +264,8 @@ impl Leader {
             self.schedule.handle_started(Some(until), now);
         } else if self.schedule.is_due(now) {
             let again = self.decide(now);
-            self.balance_leadership(now);
-            self.schedule.handle_started(again, now);
+            let balanced = self.balance_leadership(now);
+            self.schedule.handle_started(again.into_iter().chain(balanced).min(), now);
         }
     }
 
@@ -284,8 +288,8 @@ impl Leader {
         let placement = self.term.map(|_| self.schedule.due());
         let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
         // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
-        let begun = self.wake.before(self.timing.renew_interval);
-        self.wake = placement.into_iter().chain(grantor).fold(self.wake, Ord::min).max(begun);
+        let tick = self.step_began.after(self.tick_interval());
+        self.wake = placement.into_iter().chain(grantor).fold(tick, Ord::min).max(self.step_began);
     }
 
     /// When the event loop must wake up if no event arrives before.
@@ -303,6 +307,15 @@ impl Leader {
         let input =
             PlacementInput::new(&self.state, &self.reports, is_over).with_wall_clock(unix_ms);
         self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
+    }
+
+    /// How often lags and the age of reports are checked.
+    fn tick_interval(&self) -> Duration {
+        let is_idle = self.failures.liveness.failed.is_empty()
+            && !self.progress.has_recent_entries()
+            && self.reports.all_keep_up();
+        let idle = if is_idle { self.state.idle_interval() } else { Duration::ZERO };
+        self.timing.renew_interval.max(idle)
     }
 
     fn handle_state(&mut self, now: BootNanos) {
@@ -372,17 +385,17 @@ impl Leader {
     }
 
     /// Moves the leadership to the voter with the fewest leases. A single crash is then unlikely to
-    /// take down both a holder and the leader.
-    fn balance_leadership(&mut self, now: BootNanos) {
-        let quiet = self.timing.election_max * 8;
-        if now.since(self.last_transfer) < quiet || self.in_flight.any() {
-            return;
+    /// take down both a holder and the leader. Returns when to try again, if it is too early.
+    fn balance_leadership(&mut self, now: BootNanos) -> Option<BootNanos> {
+        let earliest = self.last_transfer.after(self.timing.election_max * 8);
+        if now < earliest || self.in_flight.any() {
+            return (now < earliest).then_some(earliest);
         }
         let state = &self.state;
         // Wait until all handovers are finished. Otherwise the next leader might receive a release
         // before it has a report from the intended successor.
         if state.leases.values().any(|lease| lease.handover.is_some()) {
-            return;
+            return None;
         }
         let load = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
         let voters = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
@@ -393,6 +406,7 @@ impl Leader {
             self.last_transfer = now;
             self.commands.push_back(LeaderCommand::Transfer { to });
         }
+        None
     }
 
     /// Publishes the members' reports after a change, and schedules a placement round.

@@ -68,6 +68,11 @@ impl Progress {
         }
     }
 
+    /// Whether a member could still fall behind without another entry.
+    pub(super) fn has_recent_entries(&self) -> bool {
+        !self.recent.is_empty()
+    }
+
     /// Restarts the member's progress timer, so that time without contact does not count as being
     /// stuck.
     pub(super) fn handle_return(&mut self, node: NodeId) {

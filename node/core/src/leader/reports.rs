@@ -1,7 +1,6 @@
 //! Each member's latest report, as sent with its renewals. Kept in the leader's memory only.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, NodeId};
 
@@ -72,14 +71,19 @@ impl Reports {
             && !self.0.iter().any(is_cut)
     }
 
+    pub(super) fn all_keep_up(&self) -> bool {
+        self.0.values().all(|report| report.lag == Lag::None)
+    }
+
     pub(super) fn forget(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    /// Drops reports that are older than `limit`. Returns whether any were dropped.
-    pub(super) fn expire(&mut self, limit: Duration, now: BootNanos) -> bool {
+    /// Drops the reports that `is_expired` accepts, by their member and arrival time. Returns whether
+    /// any were dropped.
+    pub(super) fn expire(&mut self, is_expired: impl Fn(NodeId, BootNanos) -> bool) -> bool {
         let before = self.0.len();
-        self.0.retain(|_, report| now.since(report.received_at) <= limit);
+        self.0.retain(|node, report| !is_expired(*node, report.received_at));
         self.0.len() != before
     }
 

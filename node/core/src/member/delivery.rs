@@ -1,4 +1,4 @@
-//! Tracks whether a member's reports reach a leader.
+//! Decides when a member reports, and tracks whether its reports reach a leader.
 //!
 //! Renewals may pass where calls to the leader don't. A holder that is cut off in this way keeps its
 //! leases, but only for as long as it has nothing to say that could move them.
@@ -6,6 +6,11 @@
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility};
+use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
+
+/// After a fault, reports stay frequent for this long. By then the leader's heartbeats arrive again,
+/// and the leader sees that with a report.
+const FREQUENT_FOR: Duration = IDLE_INTERVAL.saturating_mul(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
@@ -14,6 +19,13 @@ pub(super) struct Delivery {
     news_at: Option<BootNanos>,
     /// When the first report was sent since a leader last replied.
     unanswered_since: Option<BootNanos>,
+    last_sent: BootNanos,
+    /// The log index in the last report.
+    programmed: u64,
+    is_requested: bool,
+    /// When a call failed, if no report has been sent since.
+    failed_at: Option<BootNanos>,
+    frequent_until: BootNanos,
 }
 
 impl Delivery {
@@ -24,14 +36,46 @@ impl Delivery {
         self.report = report;
     }
 
-    pub(super) fn handle_sent(&mut self, sent: BootNanos) {
-        self.unanswered_since.get_or_insert(sent);
+    /// Makes a report due at once.
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
     }
 
-    /// Records that a leader has received the report that was sent at `sent`.
-    pub(super) fn handle_delivered(&mut self, sent: BootNanos) {
-        self.unanswered_since = None;
-        self.news_at.take_if(|news| *news <= sent);
+    /// Records that this member's renewals or reports have got no reply.
+    pub(super) fn handle_fault(&mut self, now: BootNanos) {
+        self.frequent_until = now.after(FREQUENT_FOR);
+    }
+
+    pub(super) fn handle_sent(&mut self, sent: BootNanos, programmed: u64) {
+        self.unanswered_since.get_or_insert(sent);
+        (self.last_sent, self.programmed) = (sent, programmed);
+        (self.is_requested, self.failed_at) = (false, None);
+    }
+
+    /// Records whether a leader has received the report that was sent at `sent`.
+    pub(super) fn handle_reply(&mut self, sent: BootNanos, is_delivered: bool, now: BootNanos) {
+        if is_delivered {
+            self.unanswered_since = None;
+            self.news_at.take_if(|news| *news <= sent);
+        } else {
+            self.failed_at.get_or_insert(now);
+            self.handle_fault(now);
+        }
+    }
+
+    /// When the next report is due. `programmed` is the log index that the kernel reflects now.
+    pub(super) fn next_report(&self, timing: &Timing, programmed: u64) -> BootNanos {
+        let due = self.last_sent.after(if self.is_requested {
+            // The send time identifies a report, so it must differ.
+            Duration::from_nanos(1)
+        } else if programmed != self.programmed {
+            timing.renew_interval
+        } else if self.unanswered_since.is_some() || self.last_sent < self.frequent_until {
+            timing.report_interval()
+        } else {
+            timing.report_interval().max(IDLE_INTERVAL)
+        });
+        self.failed_at.map_or(due, |at| due.min(at.after(timing.heartbeat)))
     }
 
     pub(super) fn is_cut_off(&self, patience: Duration, now: BootNanos) -> bool {

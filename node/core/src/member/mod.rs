@@ -11,6 +11,7 @@ mod desired;
 mod handover;
 mod pending_releases;
 mod release;
+mod reports;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -19,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Cause, Eligibility, Epoch, GroupId, NodeId, Zoned};
-use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Renewal, Timing};
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Zoned};
+use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Renewal, Timing, via_leader};
 use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
@@ -130,6 +131,8 @@ pub struct Member {
     holder: Holder,
     /// `None` until the daemon's start is applied, and while the cluster renews with the leader.
     renewals: Option<Renewals>,
+    /// `Some` for as long as `renewals` is `None`.
+    via_leader: Option<via_leader::Renewer>,
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
     delivery: Delivery,
@@ -164,10 +167,11 @@ impl Member {
     /// `adopted` has the VIPs that an earlier run of the daemon left in the fence. They may still
     /// be bound.
     #[must_use]
-    pub fn new(settings: Settings, adopted: Fenced, now: BootNanos) -> Self {
+    pub fn new(settings: Settings, adopted: Fenced) -> Self {
         Self {
-            holder: Holder::new(settings.timing.for_control(), now),
+            holder: Holder::new(settings.timing.for_control()),
             renewals: None,
+            via_leader: Some(via_leader::Renewer::new(settings.timing.for_control())),
             extended: None,
             delivery: Delivery::default(),
             settings,
@@ -199,6 +203,8 @@ impl Member {
         let is_unchecked = self.renewals.is_none();
         if is_unchecked {
             self.act_on(state, now);
+        } else {
+            self.via_leader = None;
         }
         self.advance(is_unchecked, now);
     }
@@ -214,7 +220,9 @@ impl Member {
             && !state.config.instances.values().any(yields);
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
-        self.holder.handle_timing(self.state.timing(self.settings.timing).for_control(), now);
+        let timing = self.state.timing(self.settings.timing).for_control();
+        self.holder.handle_timing(timing);
+        self.via_leader.iter_mut().for_each(|renewer| renewer.handle_timing(timing));
         if !same_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
@@ -222,14 +230,13 @@ impl Member {
         let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
         let leases: Leases = held.iter().map(|lease| (lease.group, lease.epoch)).collect();
         self.holder.handle_applied(&leases, now);
-        for lease in &held {
-            if lease.handover.is_some() || self.causes.contains_key(&(lease.group, lease.epoch)) {
-                self.holder.handle_surrender(lease.group, now);
-            }
-        }
+        let given_up = held.iter().filter(|lease| {
+            lease.handover.is_some() || self.causes.contains_key(&(lease.group, lease.epoch))
+        });
+        self.holder.handle_surrender(given_up.map(|lease| lease.group), now);
         if self.is_started() && !was_started {
             // This node can take leases from now on: report at once, so that the leader knows.
-            self.holder.handle_leader_changed(now);
+            self.request_report();
         }
     }
 
@@ -247,31 +254,6 @@ impl Member {
         self.advance(false, now);
     }
 
-    /// Handles the leader's reply to the report sent at `sent`. `good` has the leases that the
-    /// leader confirmed, or is `None` if the call failed.
-    pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
-        if good.is_some() {
-            self.delivery.handle_delivered(sent);
-        }
-        match good {
-            Some(good) => self.holder.handle_confirmed(sent, &good, now),
-            None => self.holder.handle_failed(sent, now),
-        }
-        self.advance(false, now);
-    }
-
-    /// Records this node's new report, and sends it at once.
-    pub fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
-        self.delivery.handle_report(report, now);
-        self.report_now(now);
-    }
-
-    /// Reports at once. Call this when the leader has changed.
-    pub fn report_now(&mut self, now: BootNanos) {
-        self.holder.handle_leader_changed(now);
-        self.advance(false, now);
-    }
-
     /// Gives up the leases of these groups.
     pub fn handle_surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         self.surrender(groups, now);
@@ -285,8 +267,8 @@ impl Member {
             let leases =
                 newest.into_iter().chain([&self.state]).filter_map(|state| state.leases.get(group));
             self.causes.extend(leases.map(|lease| ((*group, lease.epoch), *cause)));
-            self.holder.handle_surrender(*group, now);
         }
+        self.holder.handle_surrender(groups.iter().map(|(group, _)| *group), now);
     }
 
     /// Gives up all leases because the daemon stops. Returns the serial that unbinds every address.
@@ -301,7 +283,8 @@ impl Member {
     /// Handles a suspend of the machine: closes every lease until it is renewed.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
         self.renewals.iter_mut().for_each(|renewals| renewals.handle_clock_jump(now));
-        self.holder.handle_clock_jump(now);
+        self.via_leader.iter_mut().for_each(via_leader::Renewer::handle_clock_jump);
+        self.holder.handle_clock_jump();
         self.advance(false, now);
     }
 
@@ -316,13 +299,12 @@ impl Member {
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
-    pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
+    pub fn poll_timeout(&self, now: BootNanos) -> BootNanos {
         let renewals = self.renewals.as_ref().map(|renewals| renewals.poll_timeout(now));
-        let holder = self.holder.poll_timeout().map(|(due, _)| due);
-        [holder, renewals, self.postponed, self.handovers.poll_timeout()]
+        [self.holder.poll_timeout(), renewals, self.postponed, self.handovers.poll_timeout()]
             .into_iter()
             .flatten()
-            .min()
+            .fold(self.next_report(), Ord::min)
     }
 
     #[must_use]
@@ -396,19 +378,20 @@ impl Member {
         if self.extend_leases(now) {
             self.drain_holder(false, now);
         }
+        self.report(now);
     }
 
     /// Turns the [`Holder`]'s output into commands: first the fence, then addresses, then messages.
     fn drain_holder(&mut self, mut rebind: bool, now: BootNanos) {
-        let (mut reports, mut released) = (Vec::new(), Vec::new());
+        let mut released = Vec::new();
         let queued = self.commands.len();
         while let Some(command) = self.holder.poll_command() {
             match command {
                 HolderCommand::OpenUntil { group, epoch, deadline, first } => {
                     rebind |= first;
-                    if first && self.renewals.is_some() {
+                    if first {
                         // The leader measures the outage by this report.
-                        self.holder.handle_leader_changed(now);
+                        self.delivery.request();
                     }
                     let lease = OpenLease { epoch, until: deadline };
                     self.open.insert(group, lease);
@@ -423,7 +406,6 @@ impl Member {
                     }
                     self.kernel(KernelCommand::Close { group, why });
                 }
-                HolderCommand::Renew { sent, leases } => reports.push((sent, leases)),
                 HolderCommand::Release { group, epoch } => released.push((group, epoch)),
             }
         }
@@ -439,14 +421,6 @@ impl Member {
             self.pending_releases.add(group, epoch, self.desired.serial);
         }
         self.handle_kernel_progress(now);
-        let programmed = if self.is_started() { self.reflected } else { 0 };
-        for (sent, mut leases) in reports {
-            self.delivery.handle_sent(sent);
-            if self.renewals.is_some() {
-                leases = self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
-            }
-            self.commands.push_back(MemberCommand::Report { sent, leases, programmed });
-        }
     }
 
     /// Publishes a new desired state: at once if addresses changed, and at most once per

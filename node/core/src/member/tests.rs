@@ -21,11 +21,8 @@ impl Bench {
         let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Relaxed));
         let settings = Settings { node: NODE, name: name.clone(), incarnation: 1, timing, fencing };
         let now = BootNanos(1_000_000_000);
-        let mut bench = Self {
-            member: Member::new(settings, Fenced::new(), now),
-            state: State::default(),
-            now,
-        };
+        let mut bench =
+            Self { member: Member::new(settings, Fenced::new()), state: State::default(), now };
         let found = Command::Found { cluster: "c".to_owned(), name, address: String::new() };
         assert_eq!(bench.apply(found), "renew@0", "it has not applied its start");
         assert_eq!(
@@ -147,7 +144,7 @@ fn a_release_waits_for_connections_for_half_a_ttl_at_most() {
     let (half, instant) = (bench.member.timing().ttl / 2, Duration::from_nanos(1));
     bench.surrender();
     assert!(!bench.wait(half - instant).contains("release"));
-    assert_eq!(bench.member.poll_timeout(bench.now), Some(bench.now.after(instant)));
+    assert_eq!(bench.member.poll_timeout(bench.now), bench.now.after(instant));
     assert_eq!(bench.wait(instant), "release");
 }
 
@@ -222,7 +219,7 @@ fn the_cause_of_a_release_does_not_outlive_its_epoch() {
 fn a_restarted_member_opens_no_lease_of_its_earlier_start() {
     let mut bench = Bench::holding(Fencing::Program);
     let settings = Settings { incarnation: 2, ..bench.member.settings.clone() };
-    bench.member = Member::new(settings, Fenced::new(), bench.now);
+    bench.member = Member::new(settings, Fenced::new());
     bench.member.handle_applied(Arc::new(bench.state.clone()), bench.now);
     assert_eq!(bench.member.holder.leases().count(), 0);
     bench.member.handle_answer(bench.now, Some(vec![(GROUP, Epoch(4))]), bench.now);
@@ -247,7 +244,7 @@ fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
 fn adopted_vips_stay_fenced_until_the_log_has_this_start() {
     let mut bench = Bench::holding(Fencing::Program);
     let settings = Settings { incarnation: 2, ..bench.member.settings.clone() };
-    bench.member = Member::new(settings, bench.member.fenced.clone(), bench.now);
+    bench.member = Member::new(settings, bench.member.fenced.clone());
     // The log is applied again from a state without the VIP.
     bench.configure("192.0.2.2");
     bench.programmed();

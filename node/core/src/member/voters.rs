@@ -46,6 +46,9 @@ impl Member {
         // With no lease left to keep, further promises would only delay the next holder.
         let is_silent = cannot_release && surrendered().all(|is_surrendered| is_surrendered);
         let Some(renewals) = &mut self.renewals else { return };
+        if !renewals.has_quorum(now) {
+            self.delivery.handle_fault(now);
+        }
         if let Some(renewal) = renewals.poll_renewal(can_report, now).filter(|_| !is_silent) {
             self.commands.push_back(MemberCommand::Renew { renewal, voters: renewals.voters() });
         }

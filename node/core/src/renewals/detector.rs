@@ -82,6 +82,11 @@ impl FailureDetector {
         suspects.filter(has_failed).map(|node| (*node, self.last_good(*node))).collect()
     }
 
+    /// Whether `node` has sent no renewal at all for a ttl.
+    pub(super) fn is_silent(&self, node: NodeId, now: BootNanos) -> bool {
+        self.suspects_of.get(&node).is_none_or(|(_, at)| now.since(*at) >= self.timeout)
+    }
+
     /// When the next member becomes a suspect or a failed member, unless it renews.
     pub(super) fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let starts =

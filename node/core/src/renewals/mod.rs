@@ -21,20 +21,9 @@ use leasehold_raft_core::state::State;
 
 use detector::FailureDetector;
 
+pub use leasehold_raft_core::lease::Liveness;
 pub use links::SharedLinks;
 pub use paths::{Path, PathStatus, PeerPaths};
-
-/// What the renewals show about the cluster. The leader decides by it which leases to revoke.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Liveness {
-    /// A quorum has replied to this member within the ttl.
-    pub has_quorum: bool,
-    /// The members that a quorum of voters suspects, each with the time of its last good renewal.
-    /// Only a voter knows them.
-    pub failed: BTreeMap<NodeId, BootNanos>,
-    /// See [`Renewer::cleared`].
-    pub cleared: u64,
-}
 
 #[derive(Debug)]
 pub struct Renewals {
@@ -204,14 +193,14 @@ impl Renewals {
 
     #[must_use]
     pub fn liveness(&self, now: BootNanos) -> Liveness {
-        Liveness {
-            has_quorum: self.has_quorum(now),
-            failed: self.detector.failed(&self.state.voters, now),
-            cleared: self.renewer.cleared(),
-        }
+        let failed = self.detector.failed(&self.state.voters, now);
+        let silent = failed.keys().copied().filter(|node| self.detector.is_silent(*node, now));
+        let (silent, cleared) = (silent.collect(), self.renewer.cleared());
+        Liveness { has_quorum: self.has_quorum(now), failed, silent, cleared }
     }
 
-    fn has_quorum(&self, now: BootNanos) -> bool {
+    #[must_use]
+    pub fn has_quorum(&self, now: BootNanos) -> bool {
         now < self.deadline()
     }
 

@@ -226,3 +226,31 @@ fn replayed_renewals_do_not_keep_a_dead_holder_alive() {
     }
     assert_eq!(cluster.answerer(), Some(DS2));
 }
+
+#[test]
+fn an_idle_member_reports_once_a_second_but_at_once_after_a_new_entry() {
+    let mut cluster = Cluster::serving();
+    cluster.run(5000);
+    cluster.reports_sent = 0;
+    cluster.run(10_000);
+    assert_eq!((cluster.reports_sent, cluster.reports.get(DS2).is_some()), (30, true));
+    cluster.commit(Command::Retired { items: Vec::new() });
+    cluster.run(101);
+    assert_eq!(cluster.reports_sent, 33);
+}
+
+#[test]
+fn the_leader_misses_a_dead_member_within_a_ttl_and_one_without_raft_after_two_reports() {
+    for (is_dead, kept_ms, missed_ms) in [(true, 350, TTL_MS + 10), (false, 1500, TTL_MS + 2010)] {
+        let mut cluster = Cluster::serving();
+        cluster.run(5000);
+        if is_dead {
+            cluster.members.remove(&DS2);
+        }
+        cluster.without_raft.insert(DS2);
+        cluster.run(kept_ms);
+        assert!(cluster.reports.get(DS2).is_some(), "dead: {is_dead}");
+        assert_eq!(cluster.run(missed_ms - kept_ms), 0);
+        assert!(cluster.reports.get(DS2).is_none(), "dead: {is_dead}");
+    }
+}

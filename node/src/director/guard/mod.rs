@@ -53,6 +53,12 @@ pub(crate) fn hung_after(timing: &Timing) -> Duration {
     timing.ttl.max(Duration::from_secs(1))
 }
 
+/// The longest pause between two heartbeats. It is shorter than one of the guard's poll timeouts, so
+/// only heartbeats wake the guard.
+pub(crate) fn heartbeat_interval(timing: &Timing) -> Duration {
+    hung_after(timing) / (MAX_POLL_TIMEOUTS + 1)
+}
+
 pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     // Signals from the terminal or the service manager are meant for the daemon, not its guard.
     nix::unistd::setsid().context("guard: setsid")?;
@@ -100,7 +106,7 @@ fn disarm(watchdog: Option<Watchdog>) {
 /// Timeouts are counted because elapsed time is misleading after a pause of the whole machine, such
 /// as a VM migration. Such a pause costs only one timeout, so the daemon has time to send another
 /// heartbeat.
-const MAX_POLL_TIMEOUTS: u32 = 8;
+const MAX_POLL_TIMEOUTS: u32 = 3;
 
 enum End {
     /// The daemon stopped normally.

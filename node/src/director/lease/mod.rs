@@ -12,14 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::{FenceError, Gate, boot_now};
-use leasehold_model::BootNanos;
+use leasehold_model::{BootNanos, GroupId};
 use leasehold_node_core::member::{
-    Desired, Fencing, Handover, KernelCommand, Member, OpenLeases, Settings,
+    Desired, Fencing, Handover, KernelCommand, Member, OpenLease, OpenLeases, Settings,
 };
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
+use crate::director::guard;
 use crate::director::guard::pipe::GuardPipe;
 use crate::member::datagrams::Sockets;
 use crate::support::priority;
@@ -51,7 +52,7 @@ pub(crate) async fn run(mut machine: Machine, inputs: Inputs<Sockets>) {
     priority::make_real_time(priority::Rank::Lease);
     let adopted =
         machine.gate.as_ref().map(|gate| gate.vips().unwrap_or_else(|error| fatal(&error)));
-    let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default(), boot_now());
+    let member = Member::new(machine.settings.clone(), adopted.unwrap_or_default());
     let mut programmed = inputs.programmed.clone();
     let Some(serial) = holding::run(member, &mut machine, inputs).await else { return };
     let unbound = tokio::time::timeout(UNBIND_WITHIN, programmed.wait_for(|done| *done >= serial));
@@ -75,7 +76,7 @@ impl Host for Machine {
                 self.write(|gate| gate.open_until(group, lease.until))
             }
             KernelCommand::Close { group, .. } => self.write(|gate| gate.close(group)),
-            KernelCommand::Show(open) => drop(self.open.send_replace(open)),
+            KernelCommand::Show(open) => self.show(open),
             KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
             KernelCommand::HandOver(handover) => drop(self.handover.send_replace(handover)),
         }
@@ -85,10 +86,10 @@ impl Host for Machine {
         self.settings.timing = *member.timing();
         self.guard.handle_timing(member.timing());
         self.load.poll();
-        let every = self.settings.timing.report_interval();
+        let every = guard::heartbeat_interval(member.timing());
         let farewells = self.farewells.borrow().clone();
         self.guard.update_cleanup(member.state(), member.fenced(), leading, farewells);
-        self.guard.beat(boot_now(), every / 4);
+        self.guard.beat(boot_now(), every / 2);
         self.guard.last_beat().max(boot_now().before(every)).after(every)
     }
 
@@ -110,6 +111,17 @@ impl Machine {
             self.guard.beat(boot_now(), Duration::ZERO);
             tokio::time::sleep(self.settings.timing.renew_interval).await;
         }
+    }
+
+    /// Publishes the open leases. A later deadline wakes no reader, unless the kernel thread must
+    /// turn it into address lifetimes.
+    fn show(&self, open: OpenLeases) {
+        let name = |(group, lease): (&GroupId, &OpenLease)| (*group, lease.epoch);
+        self.open.send_if_modified(|shown| {
+            let is_same = shown.iter().map(name).eq(open.iter().map(name));
+            *shown = open;
+            !is_same || self.settings.fencing == Fencing::Lifetime
+        });
     }
 
     fn write(&mut self, write: impl FnOnce(&mut Gate) -> Result<(), FenceError>) {

@@ -5,22 +5,15 @@
 //! arm one timer with [`poll_timeout`](Holder::poll_timeout). A single thread owns the `Holder` and
 //! writes the fence.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
 
 use super::Timing;
 
-/// The limit on unanswered renewals. Beyond it the oldest renewal is dropped, because it would give
-/// the earliest deadline.
-const IN_FLIGHT_MAX: usize = 8;
-
 /// An action that the caller must execute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum HolderCommand {
-    /// Ask the leader to confirm these leases, and pass `sent` back with its reply. The list may be
-    /// empty: the message also reports which groups this node is eligible to hold.
-    Renew { sent: BootNanos, leases: Vec<(GroupId, Epoch)> },
     /// Let the kernel pass the group's traffic until `deadline`. `first` means that the fence was
     /// closed, so the VIPs must be bound and announced.
     OpenUntil { group: GroupId, epoch: Epoch, deadline: BootNanos, first: bool },
@@ -42,14 +35,6 @@ pub enum Closed {
     ClockJump,
 }
 
-/// The reason for the next timeout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum HolderWake {
-    Renew,
-    Expire,
-    RepeatRelease,
-}
-
 /// The local state of one lease on its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HolderLease {
@@ -66,16 +51,8 @@ pub struct Holder {
     leases: BTreeMap<GroupId, Holding>,
     /// For each group, the last epoch that was surrendered or revoked. That epoch never reopens.
     ended: BTreeMap<GroupId, Epoch>,
-    /// The leases requested by each unanswered renewal, keyed by its send time.
-    in_flight: BTreeMap<BootNanos, BTreeSet<(GroupId, Epoch)>>,
-    /// Whether this node still renews [with the leader](super::via_leader).
-    asks_leader: bool,
-    last_sent: Option<BootNanos>,
-    renew_at: BootNanos,
     /// The log index that this node's addresses and fence reflect.
     programmed: u64,
-    /// Whether a confirmed lease is kept closed until `programmed` reaches the lease's epoch.
-    withheld: bool,
     commands: VecDeque<HolderCommand>,
     /// How many of `commands` are [`HolderCommand::OpenUntil`].
     openings: usize,
@@ -101,22 +78,9 @@ enum Phase {
 
 impl Holder {
     #[must_use]
-    pub fn new(timing: Timing, now: BootNanos) -> Self {
-        let mut holder = Self {
-            timing,
-            leases: BTreeMap::new(),
-            ended: BTreeMap::new(),
-            in_flight: BTreeMap::new(),
-            asks_leader: true,
-            last_sent: None,
-            renew_at: now,
-            programmed: 0,
-            withheld: false,
-            commands: VecDeque::new(),
-            openings: 0,
-        };
-        holder.renew_if_due(now);
-        holder
+    pub fn new(timing: Timing) -> Self {
+        let (leases, ended, programmed, commands, openings) = Default::default();
+        Self { timing, leases, ended, programmed, commands, openings }
     }
 
     /// Sets the leases that this node holds according to the applied state.
@@ -136,10 +100,8 @@ impl Holder {
             let ended = self.ended.get(&group).is_some_and(|last| *last >= epoch);
             if !ended && !self.leases.contains_key(&group) {
                 self.leases.insert(group, Holding { epoch, phase: Phase::Closed });
-                self.renew_at = now;
             }
         }
-        self.renew_if_due(now);
     }
 
     /// Records that the fence's map from addresses to groups reflects the log up to `index`.
@@ -148,89 +110,65 @@ impl Holder {
     /// address that left the group while another node held the group. The new holder of that
     /// address does not wait for this node.
     pub fn handle_programmed(&mut self, index: u64) {
-        if index > self.programmed {
-            self.programmed = index;
-            if std::mem::take(&mut self.withheld) {
-                self.renew_at = BootNanos::default();
-            }
-        }
+        self.programmed = index.max(self.programmed);
+    }
+
+    /// The highest index passed to [`handle_programmed`](Self::handle_programmed).
+    #[must_use]
+    pub fn programmed(&self) -> u64 {
+        self.programmed
     }
 
     /// Opens or extends each lease until `deadline`, which is from
     /// [`Renewer::deadline`](super::Renewer::deadline). Leases that `is_current` rejects keep their
     /// old deadline: the log has revoked them, in a state that this node may not act on yet.
-    ///
-    /// From the first call on, [`HolderCommand::Renew`] asks for no lease, and only paces this
-    /// node's reports to the leader.
     pub fn handle_deadline(
         &mut self,
         deadline: BootNanos,
         is_current: impl Fn(GroupId, Epoch) -> bool,
         now: BootNanos,
     ) {
-        self.asks_leader = false;
         self.close_expired(now);
-        let leases = self.leases.iter().map(|(group, holding)| (*group, holding.epoch));
-        let current: Vec<_> = leases.filter(|(group, epoch)| is_current(*group, *epoch)).collect();
-        for (group, epoch) in current {
-            self.confirm(group, epoch, deadline, now);
+        if deadline <= now {
+            return;
+        }
+        for (&group, Holding { epoch, phase }) in &mut self.leases {
+            let first = match *phase {
+                _ if epoch.0 > self.programmed || !is_current(group, *epoch) => continue,
+                Phase::Surrendered { .. } => continue,
+                Phase::Closed => true,
+                // A reply that arrives out of order never shortens a lease.
+                Phase::Open { until } if until >= deadline => continue,
+                Phase::Open { .. } => false,
+            };
+            *phase = Phase::Open { until: deadline };
+            self.openings += 1;
+            let epoch = *epoch;
+            self.commands.push_back(HolderCommand::OpenUntil { group, epoch, deadline, first });
         }
     }
 
-    /// The leader replied to the renewal sent at `sent`, and approved the leases in `good`.
-    pub fn handle_confirmed(&mut self, sent: BootNanos, good: &[(GroupId, Epoch)], now: BootNanos) {
-        self.close_expired(now);
-        // Ignore a reply to a renewal that is not in flight: a duplicate, or one sent before a
-        // clock jump.
-        let Some(asked) = self.in_flight.remove(&sent) else { return };
-        // Count from the send time, so that a delayed reply does not extend the lease.
-        let deadline = self.timing.holder_deadline(sent);
-        let good: BTreeSet<(GroupId, Epoch)> = good.iter().copied().collect();
-        for (group, epoch) in asked {
-            if good.contains(&(group, epoch)) {
-                self.confirm(group, epoch, deadline, now);
-            } else if self.is_closed(group, epoch) {
-                // Usually the leader has not applied the grant yet, so retry soon.
-                self.renew_at = self.renew_at.min(now.after(self.timing.heartbeat));
-            }
-        }
-        self.renew_if_due(now);
-    }
-
-    /// The renewal sent at `sent` has failed and will get no reply.
-    pub fn handle_failed(&mut self, sent: BootNanos, now: BootNanos) {
-        self.close_expired(now);
-        if self.in_flight.remove(&sent).is_some() {
-            self.renew_at = self.renew_at.min(now.after(self.timing.heartbeat));
-        }
-        self.renew_if_due(now);
-    }
-
-    /// Gives up the group's lease, on request or because this node cannot serve the group. Only a
-    /// new grant can open the group again.
-    pub fn handle_surrender(&mut self, group: GroupId, now: BootNanos) {
+    /// Gives up the leases of these groups, on request or because this node cannot serve them. Only
+    /// a new grant can open such a group again.
+    pub fn handle_surrender(&mut self, groups: impl IntoIterator<Item = GroupId>, now: BootNanos) {
         self.close_expired(now);
         let repeat_at = now.after(self.timing.renew_interval);
-        let Some(holding) = self.leases.get_mut(&group) else { return };
-        match holding.phase {
-            Phase::Surrendered { .. } => return,
-            Phase::Closed | Phase::Open { .. } => {}
+        for group in groups {
+            let Some(holding) = self.leases.get_mut(&group) else { continue };
+            if matches!(holding.phase, Phase::Surrendered { .. }) {
+                continue;
+            }
+            holding.phase = Phase::Surrendered { repeat_at };
+            let epoch = holding.epoch;
+            self.end(group, epoch);
+            self.close(group, epoch, Closed::Surrendered);
+            self.commands.push_back(HolderCommand::Release { group, epoch });
         }
-        holding.phase = Phase::Surrendered { repeat_at };
-        let epoch = holding.epoch;
-        self.end(group, epoch);
-        self.close(group, epoch, Closed::Surrendered);
-        self.commands.push_back(HolderCommand::Release { group, epoch });
-        self.renew_if_due(now);
     }
 
-    /// Sets the timing from the applied state. If it changed, renewals in flight are discarded: a
-    /// leader may have approved them for a shorter ttl.
-    pub fn handle_timing(&mut self, timing: Timing, now: BootNanos) {
-        if std::mem::replace(&mut self.timing, timing) != timing {
-            self.in_flight.clear();
-            self.renew_at = now;
-        }
+    /// Sets the timing by which releases are repeated.
+    pub fn handle_timing(&mut self, timing: Timing) {
+        self.timing = timing;
     }
 
     #[must_use]
@@ -238,30 +176,10 @@ impl Holder {
         &self.timing
     }
 
-    /// The leader has changed, so renew immediately.
-    pub fn handle_leader_changed(&mut self, now: BootNanos) {
-        self.close_expired(now);
-        self.renew_at = now;
-        self.renew_if_due(now);
-    }
-
-    /// The machine was suspended or its clocks were stopped. Renewals in flight are discarded,
-    /// because they may be older than the clock shows.
-    pub fn handle_clock_jump(&mut self, now: BootNanos) {
-        self.commands.retain(|command| !matches!(command, HolderCommand::Renew { .. }));
-        self.in_flight.clear();
-        let mut open = Vec::new();
-        for (group, holding) in &mut self.leases {
-            if let Phase::Open { .. } = holding.phase {
-                holding.phase = Phase::Closed;
-                open.push((*group, holding.epoch));
-            }
-        }
-        for (group, epoch) in open {
-            self.close(group, epoch, Closed::ClockJump);
-        }
-        self.renew_at = now;
-        self.renew_if_due(now);
+    /// The machine was suspended or its clocks were stopped, so every deadline may have passed. The
+    /// leases close until they are renewed.
+    pub fn handle_clock_jump(&mut self) {
+        self.close_open(|_| true, Closed::ClockJump);
     }
 
     pub fn handle_timeout(&mut self, now: BootNanos) {
@@ -276,7 +194,6 @@ impl Holder {
                 self.commands.push_back(HolderCommand::Release { group, epoch });
             }
         }
-        self.renew_if_due(now);
     }
 
     pub fn poll_command(&mut self) -> Option<HolderCommand> {
@@ -285,21 +202,14 @@ impl Holder {
         command
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout), and why.
+    /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
-    pub fn poll_timeout(&self) -> Option<(BootNanos, HolderWake)> {
-        let mut first = (self.next_renewal(), HolderWake::Renew);
-        for holding in self.leases.values() {
-            let wake = match holding.phase {
-                Phase::Closed => continue,
-                Phase::Open { until } => (until, HolderWake::Expire),
-                Phase::Surrendered { repeat_at } => (repeat_at, HolderWake::RepeatRelease),
-            };
-            if wake.0 < first.0 {
-                first = wake;
-            }
-        }
-        Some(first)
+    pub fn poll_timeout(&self) -> Option<BootNanos> {
+        let due = |holding: &Holding| match holding.phase {
+            Phase::Closed => None,
+            Phase::Open { until: due } | Phase::Surrendered { repeat_at: due } => Some(due),
+        };
+        self.leases.values().filter_map(due).min()
     }
 
     pub fn leases(&self) -> impl Iterator<Item = HolderLease> + '_ {
@@ -313,44 +223,21 @@ impl Holder {
         })
     }
 
-    fn confirm(&mut self, group: GroupId, epoch: Epoch, deadline: BootNanos, now: BootNanos) {
-        let Some(holding) = self.leases.get_mut(&group) else { return };
-        if holding.epoch != epoch || deadline <= now {
-            return;
-        }
-        if epoch.0 > self.programmed {
-            self.withheld = true;
-            return;
-        }
-        let first = match holding.phase {
-            Phase::Surrendered { .. } => return,
-            Phase::Closed => true,
-            // A reply that arrives out of order never shortens a lease.
-            Phase::Open { until } if until >= deadline => return,
-            Phase::Open { .. } => false,
-        };
-        holding.phase = Phase::Open { until: deadline };
-        self.openings += 1;
-        self.commands.push_back(HolderCommand::OpenUntil { group, epoch, deadline, first });
-    }
-
-    fn is_closed(&self, group: GroupId, epoch: Epoch) -> bool {
-        let found = self.leases.get(&group);
-        found.is_some_and(|holding| holding.epoch == epoch && holding.phase == Phase::Closed)
-    }
-
     fn close_expired(&mut self, now: BootNanos) {
-        let mut expired = Vec::new();
+        self.close_open(|until| until <= now, Closed::Expired);
+    }
+
+    /// Closes the open leases whose deadline `is_over` accepts.
+    fn close_open(&mut self, is_over: impl Fn(BootNanos) -> bool, why: Closed) {
+        let mut over = Vec::new();
         for (group, holding) in &mut self.leases {
-            if let Phase::Open { until } = holding.phase
-                && until <= now
-            {
+            if matches!(holding.phase, Phase::Open { until } if is_over(until)) {
                 holding.phase = Phase::Closed;
-                expired.push((*group, holding.epoch));
+                over.push((*group, holding.epoch));
             }
         }
-        for (group, epoch) in expired {
-            self.close(group, epoch, Closed::Expired);
+        for (group, epoch) in over {
+            self.close(group, epoch, why);
         }
     }
 
@@ -388,33 +275,5 @@ impl Holder {
         self.commands.retain(
             |command| !matches!(command, HolderCommand::Release { group, .. } if *group == gone),
         );
-    }
-
-    /// When the next renewal is due. The send time identifies a renewal, so it must be unique.
-    fn next_renewal(&self) -> BootNanos {
-        self.last_sent.map_or(self.renew_at, |last| self.renew_at.max(BootNanos(last.0 + 1)))
-    }
-
-    fn renew_if_due(&mut self, now: BootNanos) {
-        if now < self.next_renewal() {
-            return;
-        }
-        let leases: Vec<(GroupId, Epoch)> = self
-            .leases
-            .iter()
-            .filter(|_| self.asks_leader)
-            .filter(|(_, holding)| !matches!(holding.phase, Phase::Surrendered { .. }))
-            .map(|(group, holding)| (*group, holding.epoch))
-            .collect();
-        self.in_flight.retain(|sent, _| self.timing.holder_deadline(*sent) > now);
-        while self.in_flight.len() >= IN_FLIGHT_MAX {
-            self.in_flight.pop_first();
-        }
-        self.in_flight.insert(now, leases.iter().copied().collect());
-        self.last_sent = Some(now);
-        let Timing { renew_interval, .. } = self.timing;
-        let pause = if leases.is_empty() { self.timing.report_interval() } else { renew_interval };
-        self.renew_at = now.after(pause);
-        self.commands.push_back(HolderCommand::Renew { sent: now, leases });
     }
 }

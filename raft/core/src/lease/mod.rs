@@ -111,6 +111,7 @@
 //! [`State::rules_are_settled`]: crate::state::State::rules_are_settled
 
 mod holder;
+mod liveness;
 mod message;
 mod quorum;
 mod renewer;
@@ -121,9 +122,10 @@ mod voter;
 #[cfg(test)]
 mod tests;
 
-pub use holder::{Closed, Holder, HolderCommand, HolderLease, HolderWake};
+pub use holder::{Closed, Holder, HolderCommand, HolderLease};
+pub use liveness::Liveness;
 pub use message::{Clearance, Promise, Renewal, RenewalId};
 pub use quorum::reached_by_quorum;
 pub use renewer::Renewer;
-pub use timing::{Profile, Timing, UnknownProfile, UnsafeTiming};
+pub use timing::{IDLE_INTERVAL, Profile, Timing, UnknownProfile, UnsafeTiming};
 pub use voter::Voter;

@@ -18,6 +18,10 @@ const TTL_MIN: Duration = Duration::from_millis(30);
 /// A longer ttl is taken for a mistake: a failover and a return to a shorter ttl each last a ttl.
 const TTL_MAX: Duration = Duration::from_secs(600);
 
+/// While the renewals show no fault, the leader sends heartbeats this often, and members repeat an
+/// unchanged report this often.
+pub const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The lease and Raft timeouts of a cluster.
 ///
 /// No holder may use a longer ttl than the voters wait for. Otherwise the holder would still answer

@@ -2,11 +2,13 @@
 //! [lease protocol](crate::lease) explains how they are waited out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, State};
+use crate::lease::IDLE_INTERVAL;
 
 /// The log index of the latest revocation of each kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -41,6 +43,13 @@ impl State {
     #[must_use]
     pub fn renews_with_voters(&self) -> bool {
         self.revocations.is_some()
+    }
+
+    /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while
+    /// renewals depend on them.
+    #[must_use]
+    pub fn idle_interval(&self) -> Duration {
+        if self.renews_with_voters() { IDLE_INTERVAL } else { Duration::ZERO }
     }
 
     /// Applies Raft's membership entry at `index`.

@@ -9,7 +9,7 @@ use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{self, Command, Entry, FORMAT, State};
 
-use crate::leader::{Contact, Leader, LeaderCommand, Renewal, Reply, Settled};
+use crate::leader::{Contact, Leader, LeaderCommand, Renewal, Reply, Reports, Settled};
 use crate::member::{Fenced, Fencing, KernelCommand, Member, MemberCommand, Settings};
 
 pub(super) const DS1: NodeId = NodeId(1);
@@ -38,6 +38,9 @@ pub(super) struct Cluster {
     /// These members get no log entries, but still report.
     pub(super) without_log: BTreeSet<NodeId>,
     pub(super) renewals_sent: usize,
+    pub(super) reports_sent: usize,
+    /// The reports that the leader has published.
+    pub(super) reports: Arc<Reports>,
     leader: Leader,
     fences: BTreeMap<NodeId, BootNanos>,
     applied: BTreeMap<NodeId, u64>,
@@ -67,6 +70,8 @@ impl Cluster {
             without_raft: BTreeSet::new(),
             without_log: BTreeSet::new(),
             renewals_sent: 0,
+            reports_sent: 0,
+            reports: Arc::default(),
             leader: Leader::new(DS3, Timing::profile(Profile::Default), now),
             fences: BTreeMap::new(),
             applied: BTreeMap::new(),
@@ -149,6 +154,7 @@ impl Cluster {
                     }
                 }
                 MemberCommand::Report { sent, leases, programmed } if has_raft => {
+                    self.reports_sent += 1;
                     let eligibility = Box::new(healthy());
                     let report = Renewal { sent, leases, programmed, eligibility };
                     self.leader.handle_renew(
@@ -182,6 +188,8 @@ impl Cluster {
                 self.leader.handle_applied(self.state.clone(), self.now);
                 let reply = Reply::Committed(self.state.applied);
                 self.leader.handle_settled(proposal, Settled { definite: true, reply });
+            } else if let LeaderCommand::Publish(reports) = command {
+                self.reports = reports;
             }
         }
         self.leader.handle_idle(self.now);
@@ -191,7 +199,7 @@ impl Cluster {
 fn start(node: NodeId, incarnation: u64, now: BootNanos) -> Member {
     let (name, timing) = (format!("ds{node}"), Timing::profile(Profile::Default));
     let settings = Settings { node, name, incarnation, timing, fencing: Fencing::Program };
-    let mut member = Member::new(settings, Fenced::new(), now);
+    let mut member = Member::new(settings, Fenced::new());
     member.handle_report(healthy(), now);
     member
 }

@@ -7,7 +7,6 @@ use anyhow::Context;
 use futures::FutureExt;
 use leasehold_proto::control::DESCRIPTORS;
 use leasehold_proto::control::control_server::SERVICE_NAME;
-use tokio::time::MissedTickBehavior;
 use tonic_health::ServingStatus;
 use tonic_health::pb::FILE_DESCRIPTOR_SET;
 use tonic_health::pb::health_server::{Health, HealthServer};
@@ -19,8 +18,10 @@ use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The health service. It reports the control API as serving while this node has a leader.
-pub(crate) fn health(
+/// `pause` sleeps between two polls.
+pub(crate) fn health<F: Future + Send>(
     has_leader: impl Fn() -> bool + Send + Sync + 'static,
+    pause: impl Fn(Duration) -> F + Send + 'static,
 ) -> HealthServer<impl Health> {
     let (reporter, server) = tonic_health::server::health_reporter();
     let update = async move || {
@@ -32,11 +33,9 @@ pub(crate) fn health(
     // future completes at once.
     let updated = update().now_or_never();
     debug_assert!(updated.is_some(), "the first health update had to wait");
-    let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::spawn(async move {
         loop {
-            ticks.tick().await;
+            pause(POLL_INTERVAL).await;
             update().await;
         }
     });
@@ -71,7 +70,7 @@ mod tests {
     #[tokio::test]
     async fn the_status_is_serving_while_there_is_a_leader() {
         let (sender, led) = watch::channel(false);
-        let mut client = HealthClient::new(health(move || *led.borrow()));
+        let mut client = HealthClient::new(health(move || *led.borrow(), tokio::time::sleep));
         let request = Request::new(HealthCheckRequest { service: SERVICE_NAME.to_owned() });
         let mut watch = client.watch(request).await.expect("a stream").into_inner();
         let mut wait_for = async |wanted: &str| {

@@ -1,35 +1,37 @@
-//! Tests of when a holder renews, opens, closes and releases a lease.
+//! Tests of when a holder opens, closes and releases a lease, and when it renews with the leader.
 
 use leasehold_model::{BootNanos, Epoch};
 
-use super::super::{Closed, Holder, HolderCommand, HolderWake, Profile, Timing};
+use super::super::{Closed, HolderCommand, Profile, Timing};
+use super::holder_bench::{Command, Holder};
 use super::{G, at, lease, timing};
-use HolderCommand::{Close, OpenUntil, Release, Renew};
+use Command::{Held, Renew};
+use HolderCommand::{Close, OpenUntil, Release};
 
-fn drain(holder: &mut Holder) -> Vec<HolderCommand> {
-    std::iter::from_fn(|| holder.poll_command()).collect()
+fn drain(holder: &mut Holder) -> Vec<Command> {
+    std::mem::take(&mut holder.commands)
 }
 
-fn renew(sent: BootNanos, epochs: &[u64]) -> HolderCommand {
+fn renew(sent: BootNanos, epochs: &[u64]) -> Command {
     Renew { sent, leases: epochs.iter().map(|epoch| lease(*epoch)).collect() }
 }
 
-fn open(epoch: u64, deadline: BootNanos, first: bool) -> HolderCommand {
-    OpenUntil { group: G, epoch: Epoch(epoch), deadline, first }
+fn open(epoch: u64, deadline: BootNanos, first: bool) -> Command {
+    Held(OpenUntil { group: G, epoch: Epoch(epoch), deadline, first })
 }
 
-fn close(epoch: u64, why: Closed) -> HolderCommand {
-    Close { group: G, epoch: Epoch(epoch), why }
+fn close(epoch: u64, why: Closed) -> Command {
+    Held(Close { group: G, epoch: Epoch(epoch), why })
 }
 
-fn release(epoch: u64) -> HolderCommand {
-    Release { group: G, epoch: Epoch(epoch) }
+fn release(epoch: u64) -> Command {
+    Held(Release { group: G, epoch: Epoch(epoch) })
 }
 
 /// A holder that was granted epoch 7, and has sent its first renewal at 1000 ms without a reply.
 fn granted() -> Holder {
     let mut holder = Holder::new(timing(), at(0));
-    holder.handle_programmed(7);
+    holder.holder.handle_programmed(7);
     holder.handle_applied(&[lease(7)], at(1000));
     drain(&mut holder);
     holder
@@ -53,18 +55,18 @@ fn surrendered() -> Holder {
 #[test]
 fn a_lease_opens_only_once_the_kernel_follows_the_log_to_its_grant() {
     let mut holder = Holder::new(timing(), at(0));
-    holder.handle_programmed(6);
+    holder.holder.handle_programmed(6);
     holder.handle_applied(&[lease(7)], at(1000));
     drain(&mut holder);
     holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
     assert_eq!(drain(&mut holder), []);
-    assert_eq!(holder.poll_timeout(), Some((at(1150), HolderWake::Renew)));
+    assert_eq!(holder.poll_timeout(), at(1150));
     // The holder renews again as soon as the kernel reflects the grant.
     let soon = at(1020);
-    holder.handle_programmed(7);
-    assert!(holder.poll_timeout().is_some_and(|(due, _)| due <= soon));
+    holder.holder.handle_programmed(7);
+    assert!(holder.poll_timeout() <= soon);
     // A late report of a lower index is ignored.
-    holder.handle_programmed(5);
+    holder.holder.handle_programmed(5);
     holder.handle_timeout(soon);
     assert_eq!(drain(&mut holder), [renew(soon, &[7])]);
     holder.handle_confirmed(soon, &[lease(7)], soon);
@@ -76,7 +78,7 @@ fn a_lease_opens_only_once_the_kernel_follows_the_log_to_its_grant() {
 fn a_node_that_holds_nothing_renews_half_as_often() {
     let mut holder = Holder::new(timing(), at(0));
     assert_eq!(drain(&mut holder), [renew(at(0), &[])]);
-    assert_eq!(holder.poll_timeout(), Some((at(300), HolderWake::Renew)));
+    assert_eq!(holder.poll_timeout(), at(300));
     holder.handle_timeout(at(300));
     assert_eq!(drain(&mut holder), [renew(at(300), &[])]);
 }
@@ -88,7 +90,7 @@ fn a_grant_alone_opens_nothing_and_renews_at_once() {
     // The renewal sent at time 0 is still in flight.
     holder.handle_applied(&[lease(7)], at(1));
     assert_eq!(drain(&mut holder), [renew(at(1), &[7])]);
-    assert_eq!(holder.leases().next().unwrap().open_until, None);
+    assert_eq!(holder.holder.leases().next().unwrap().open_until, None);
 }
 
 #[test]
@@ -98,7 +100,7 @@ fn two_renewals_never_share_an_instant() {
     holder.handle_applied(&[lease(7)], at(0));
     assert_eq!(drain(&mut holder), []);
     let next = BootNanos(at(0).0 + 1);
-    assert_eq!(holder.poll_timeout(), Some((next, HolderWake::Renew)));
+    assert_eq!(holder.poll_timeout(), next);
     holder.handle_timeout(next);
     assert_eq!(drain(&mut holder), [renew(next, &[7])]);
 }
@@ -114,7 +116,7 @@ fn a_deadline_counts_from_sending() {
 fn a_late_answer_opens_nothing() {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[lease(7)], at(1980));
-    assert!(!drain(&mut holder).iter().any(|command| matches!(command, OpenUntil { .. })));
+    assert!(!drain(&mut holder).iter().any(|command| matches!(command, Held(OpenUntil { .. }))));
 }
 
 #[test]
@@ -124,7 +126,7 @@ fn answers_out_of_order_never_shorten_a_lease() {
     holder.handle_confirmed(at(1150), &[lease(7)], at(1160));
     holder.handle_confirmed(at(1000), &[lease(7)], at(1170));
     assert_eq!(drain(&mut holder), [renew(at(1150), &[7]), open(7, at(2130), true)]);
-    assert_eq!(holder.leases().next().unwrap().open_until, Some(at(2130)));
+    assert_eq!(holder.holder.leases().next().unwrap().open_until, Some(at(2130)));
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn an_answer_for_another_epoch_opens_nothing() {
 fn an_unapproved_lease_is_retried_soon() {
     let mut holder = granted();
     holder.handle_confirmed(at(1000), &[], at(1010));
-    assert_eq!(holder.poll_timeout(), Some((at(1060), HolderWake::Renew)));
+    assert_eq!(holder.poll_timeout(), at(1060));
 }
 
 #[test]
@@ -171,15 +173,15 @@ fn a_failed_renewal_is_repeated_soon_but_not_at_once() {
     drain(&mut holder);
     holder.handle_failed(at(1150), at(1151));
     assert_eq!(drain(&mut holder), []);
-    assert_eq!(holder.poll_timeout(), Some((at(1201), HolderWake::Renew)));
+    assert_eq!(holder.poll_timeout(), at(1201));
     // The failed renewal does not change the deadline.
-    assert_eq!(holder.leases().next().unwrap().open_until, Some(at(1980)));
+    assert_eq!(holder.holder.leases().next().unwrap().open_until, Some(at(1980)));
 }
 
 #[test]
 fn an_expired_lease_is_closed_before_it_is_renewed() {
     let mut holder = opened();
-    assert!(holder.poll_timeout().unwrap().0 < at(1980));
+    assert!(holder.poll_timeout() < at(1980));
     holder.handle_timeout(at(1980));
     assert_eq!(drain(&mut holder), [close(7, Closed::Expired), renew(at(1980), &[7])]);
     holder.handle_confirmed(at(1980), &[lease(7)], at(1990));
@@ -202,7 +204,7 @@ fn expiry_wakes_the_holder_when_it_comes_before_the_next_renewal() {
     for ms in (1150..1980).step_by(150) {
         holder.handle_timeout(at(ms));
     }
-    assert_eq!(holder.poll_timeout(), Some((at(1980), HolderWake::Expire)));
+    assert_eq!(holder.poll_timeout(), at(1980));
 }
 
 #[test]
@@ -217,7 +219,7 @@ fn a_revoked_lease_is_closed() {
 #[test]
 fn a_close_cancels_a_queued_open() {
     let mut holder = granted();
-    holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
+    holder.holder.handle_deadline(at(1980), |_, _| true, at(1010));
     holder.handle_applied(&[], at(1020));
     assert_eq!(drain(&mut holder), [close(7, Closed::Revoked)]);
 }
@@ -237,7 +239,7 @@ fn a_surrendered_lease_never_opens_again() {
     holder.handle_applied(&[lease(7)], at(1195));
     holder.handle_leader_changed(at(1200));
     assert_eq!(drain(&mut holder), [renew(at(1200), &[])]);
-    assert_eq!(holder.leases().count(), 0);
+    assert_eq!(holder.holder.leases().count(), 0);
     holder.handle_applied(&[lease(8)], at(1210));
     assert_eq!(drain(&mut holder), [renew(at(1210), &[8])]);
 }
@@ -247,7 +249,7 @@ fn a_release_is_repeated_until_the_log_has_it() {
     let mut holder = surrendered();
     holder.handle_timeout(at(1150));
     assert_eq!(drain(&mut holder), [renew(at(1150), &[])]);
-    assert_eq!(holder.poll_timeout(), Some((at(1250), HolderWake::RepeatRelease)));
+    assert_eq!(holder.poll_timeout(), at(1250));
     for (ms, report) in [(1300, None), (1450, Some(renew(at(1450), &[]))), (1600, None)] {
         holder.handle_timeout(at(ms));
         assert_eq!(drain(&mut holder), [release(7)].into_iter().chain(report).collect::<Vec<_>>());
@@ -262,8 +264,8 @@ fn a_clock_jump_closes_first_forgets_answers_and_renews_second() {
     let mut holder = opened();
     holder.handle_timeout(at(1150));
     holder.handle_timeout(at(1300));
+    drain(&mut holder);
     holder.handle_clock_jump(at(1400));
-    // Renewals that were queued before the clock jump are dropped.
     assert_eq!(drain(&mut holder), [close(7, Closed::ClockJump), renew(at(1400), &[7])]);
     holder.handle_confirmed(at(1300), &[lease(7)], at(1410));
     assert_eq!(drain(&mut holder), []);
@@ -375,16 +377,16 @@ fn summary(holder: &mut Holder) -> String {
         .iter()
         .filter_map(|command| match command {
             Renew { .. } => None,
-            OpenUntil { first: true, .. } => Some("opens"),
-            OpenUntil { first: false, .. } => Some("extends"),
-            Close { why: Closed::Expired, .. } => Some("expired"),
-            Close { why: Closed::Revoked, .. } => Some("revoked"),
-            Close { why: Closed::Surrendered, .. } => Some("surrendered"),
-            Close { why: Closed::ClockJump, .. } => Some("clock-jump"),
-            Release { .. } => Some("releases"),
+            Held(OpenUntil { first: true, .. }) => Some("opens"),
+            Held(OpenUntil { first: false, .. }) => Some("extends"),
+            Held(Close { why: Closed::Expired, .. }) => Some("expired"),
+            Held(Close { why: Closed::Revoked, .. }) => Some("revoked"),
+            Held(Close { why: Closed::Surrendered, .. }) => Some("surrendered"),
+            Held(Close { why: Closed::ClockJump, .. }) => Some("clock-jump"),
+            Held(Release { .. }) => Some("releases"),
         })
         .collect();
-    let phase = match holder.leases().next() {
+    let phase = match holder.holder.leases().next() {
         None => "none".to_owned(),
         Some(lease) => {
             let phase = match (lease.open_until, lease.surrendered) {
@@ -408,8 +410,7 @@ fn a_renewal_sent_under_a_shorter_ttl_does_not_count_for_a_longer_one() {
     let mut holder = granted();
     holder.handle_timing(Timing::profile(Profile::Wan), at(1005));
     holder.handle_confirmed(at(1000), &[lease(7)], at(1010));
-    holder.handle_timeout(at(1010));
-    assert_eq!(drain(&mut holder), [renew(at(1010), &[7])]);
-    holder.handle_confirmed(at(1010), &[lease(7)], at(1020));
-    assert_eq!(drain(&mut holder), [open(7, at(6910), true)]);
+    assert_eq!(drain(&mut holder), [renew(at(1005), &[7])]);
+    holder.handle_confirmed(at(1005), &[lease(7)], at(1020));
+    assert_eq!(drain(&mut holder), [open(7, at(6905), true)]);
 }

@@ -3,6 +3,7 @@
 
 mod grantor;
 mod holder;
+mod holder_bench;
 mod takeover;
 mod timing;
 

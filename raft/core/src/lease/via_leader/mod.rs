@@ -6,8 +6,8 @@
 //!
 //! `Grant` and `Release` are log entries; a grant's index is its epoch. Renewals are not logged.
 //!
-//! 1. The [`Holder`](super::Holder) reads its clock, `t0`, before it sends a renewal. If a leader approves the
-//!    renewal, the holder may answer until `t0 + ttl - margin` by its own clock.
+//! 1. The holder's [`Renewer`] reads its clock, `t0`, before it sends a renewal. If a leader approves
+//!    the renewal, the holder may answer until `t0 + ttl - margin` by its own clock.
 //! 2. The leader's [`Grantor`] approves only if a quorum confirmed its leadership in a round that
 //!    began after the renewal arrived, and the epoch is in its state after it has applied every
 //!    entry committed when that round began. It records the time of approval as `last_ok`.
@@ -83,7 +83,9 @@
 //!   ends the wait. The holder of a later epoch applies the change before its grant.
 
 mod grantor;
+mod renewer;
 mod takeover;
 
 pub use grantor::{Grantor, GrantorCommand, GrantorWake};
+pub use renewer::Renewer;
 pub use takeover::{Acknowledgements, LastAcknowledged, takeover};

@@ -15,7 +15,7 @@ use crate::store::StateMachine;
 pub(crate) struct LentStateMachine(Option<(StateMachine, oneshot::Sender<StateMachine>)>);
 
 impl LentStateMachine {
-    pub(super) fn new(machine: StateMachine) -> (Self, oneshot::Receiver<StateMachine>) {
+    pub(crate) fn new(machine: StateMachine) -> (Self, oneshot::Receiver<StateMachine>) {
         let (owner, returned) = oneshot::channel();
         (Self(Some((machine, owner))), returned)
     }

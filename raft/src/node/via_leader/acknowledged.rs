@@ -10,11 +10,11 @@ use openraft::type_config::alias::VoteOf;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use super::members::is_quorum;
-use super::{NotLeader, RaftNode};
 use crate::TypeConfig;
 use crate::clock::boot_now;
 use crate::network::Lane;
+use crate::node::members::is_quorum;
+use crate::node::{NotLeader, RaftNode};
 
 /// The pause before retrying a voter that could not reply yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -93,7 +93,7 @@ impl RaftNode {
     /// Returns as soon as a majority of each voter set has replied. On timeout it returns the
     /// replies so far, so check [`Acknowledged::has_quorum`].
     pub async fn ask_last_acknowledged(&self) -> Result<Acknowledged, NotLeader> {
-        let limit = self.engine().settings.election_limit();
+        let limit = self.settings().election_limit();
         let leadership = self.inner.leadership.borrow().clone();
         if !leadership.is_leader {
             return Err(NotLeader::Follows { leader: leadership.leader });

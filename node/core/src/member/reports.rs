@@ -1,0 +1,61 @@
+//! Sends a member's reports to the leader. In a cluster that renews with the leader, a report is
+//! also the renewal.
+
+use leasehold_model::{BootNanos, Eligibility};
+
+use super::{Member, MemberCommand};
+use crate::leader::Leases;
+
+impl Member {
+    /// Handles the leader's reply to the report sent at `sent`. `good` has the leases that the
+    /// leader confirmed, or is `None` if the call failed.
+    pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
+        self.delivery.handle_reply(sent, good.is_some(), now);
+        match (&mut self.via_leader, good) {
+            (Some(renewer), Some(good)) => {
+                renewer.handle_confirmed(&mut self.holder, sent, &good, now);
+            }
+            (Some(renewer), None) => renewer.handle_failed(sent, now),
+            (None, _) => {}
+        }
+        self.advance(false, now);
+    }
+
+    /// Records this node's new report, and sends it at once.
+    pub fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
+        self.delivery.handle_report(report, now);
+        self.report_now(now);
+    }
+
+    /// Reports at once. Call this when the leader has changed.
+    pub fn report_now(&mut self, now: BootNanos) {
+        self.request_report();
+        self.advance(false, now);
+    }
+
+    pub(super) fn request_report(&mut self) {
+        self.delivery.request();
+        self.via_leader.iter_mut().for_each(|renewer| renewer.renew_now());
+    }
+
+    pub(super) fn next_report(&self) -> BootNanos {
+        match &self.via_leader {
+            Some(renewer) => renewer.poll_timeout(&self.holder),
+            None => self.delivery.next_report(self.timing(), self.reflected),
+        }
+    }
+
+    /// Queues a report, if one is due.
+    pub(super) fn report(&mut self, now: BootNanos) {
+        let open = || self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
+        let is_due = now >= self.next_report();
+        let leases = match &mut self.via_leader {
+            Some(renewer) => renewer.poll_renewal(&self.holder, now),
+            None => is_due.then(open),
+        };
+        let Some(leases) = leases else { return };
+        let programmed = if self.is_started() { self.reflected } else { 0 };
+        self.delivery.handle_sent(now, programmed);
+        self.commands.push_back(MemberCommand::Report { sent: now, leases, programmed });
+    }
+}

@@ -1,0 +1,19 @@
+//! What a member's renewals show about the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{BootNanos, NodeId};
+
+/// The leader decides by this which leases to revoke. Safety does not depend on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Liveness {
+    /// A quorum has replied to this member within the ttl.
+    pub has_quorum: bool,
+    /// The members that a quorum of voters suspects, each with the time of its last good renewal.
+    /// Only a voter knows them.
+    pub failed: BTreeMap<NodeId, BootNanos>,
+    /// The failed members from which no renewal arrives, not even a bad one.
+    pub silent: BTreeSet<NodeId>,
+    /// See [`Renewer::cleared`](super::Renewer::cleared).
+    pub cleared: u64,
+}
