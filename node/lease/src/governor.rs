@@ -147,8 +147,10 @@ impl Governor {
                 self.leader.handle_leadership(term, now);
             }
             Event::Renew(from, renewal, answer) => {
+                // Allow for two rare heartbeats, so that a leader notices its own isolation first.
+                let limit = self.raft.reply_limit() + self.raft.idle_interval() * 2;
                 let contact = Contact {
-                    answers: self.raft.reaches(from, self.raft.reply_limit()),
+                    answers: self.raft.reaches(from, limit),
                     votes: self.raft.members().voters.contains_key(&from),
                 };
                 let request = self.register_request(from, answer);

@@ -54,6 +54,7 @@ pub struct Inputs<D> {
     pub programmed: watch::Receiver<u64>,
     /// The serial of the last completed [`KernelCommand::HandOver`].
     pub handed_over: watch::Receiver<u64>,
+    /// Made on Raft's runtime, to keep JSON and TLS off the lease thread.
     pub to_leader: ToLeader,
     pub to_voters: ToVoters<D>,
     pub liveness: watch::Sender<Liveness>,
@@ -68,13 +69,16 @@ pub async fn run(
 ) -> Option<u64> {
     inputs.state.mark_changed();
     inputs.eligibility.mark_changed();
-    Holding { member, host, inputs, reports: JoinSet::new() }.run().await
+    let via_leader = inputs.to_leader.on_this_runtime();
+    Holding { member, host, inputs, via_leader, reports: JoinSet::new() }.run().await
 }
 
 struct Holding<'a, H, D> {
     member: Member,
     host: &'a mut H,
     inputs: Inputs<D>,
+    /// Replaces `inputs.to_leader` while reports are renewals, which must not wait for Raft's runtime.
+    via_leader: ToLeader,
     /// The reports in flight. Each returns its send time and the leader's reply.
     reports: JoinSet<(BootNanos, Option<Leases>)>,
 }
@@ -171,7 +175,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
         let beat = self.host.heartbeat(&self.member, leading);
-        let to_leader = &self.inputs.to_leader;
+        let with_voters = self.member.state().renews_with_voters();
+        let to_leader = if with_voters { &self.inputs.to_leader } else { &self.via_leader };
         while let Some(command) = self.member.poll_command() {
             match command {
                 MemberCommand::Kernel(command) => self.host.execute(command),

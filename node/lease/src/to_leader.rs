@@ -17,12 +17,12 @@ use tonic::transport::Endpoint;
 use crate::governor::Handle;
 use crate::service::pair;
 
-/// A client for the current leader. Its calls run on the runtime that made it, which keeps their JSON
-/// and TLS off the lease thread.
+/// A client for the current leader. Its calls and connections run on the runtime that made it.
 #[derive(Clone)]
 pub struct ToLeader {
     node: NodeId,
     governor: Handle,
+    channels: Arc<dyn Channels>,
     connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
     raft: RaftNode,
@@ -34,11 +34,17 @@ impl ToLeader {
         Self {
             node: raft.node(),
             governor,
-            connections: Arc::new(Connections::new(channels, tuned_for_reports)),
+            connections: Arc::new(Connections::new(channels.clone(), tuned_for_reports)),
+            channels,
             leadership: raft.leadership(),
             raft: raft.clone(),
             runtime: tokio::runtime::Handle::current(),
         }
+    }
+
+    /// Another client, with connections of its own on the caller's runtime.
+    pub(crate) fn on_this_runtime(&self) -> Self {
+        Self::new(self.governor.clone(), &self.raft, self.channels.clone())
     }
 
     /// Sends a renewal. Returns the confirmed leases, or `None` if no leader replied in time.
@@ -59,7 +65,9 @@ impl ToLeader {
         let Renewal { sent, leases, programmed, mut eligibility } = renewal;
         eligibility.silent_peers = self.raft.unreachable_peers();
         eligibility.avoids_leading = self.raft.avoids_leading();
-        let hears = self.raft.asked_for_leader(boot_now().before(self.limit()));
+        // An idle member asks, and reports, only once in an idle interval.
+        let recent = self.limit() + self.raft.idle_interval() * 2;
+        let hears = self.raft.asked_for_leader(boot_now().before(recent));
         let request = RenewRequest {
             node: self.node.0,
             sent: sent.0,
@@ -106,8 +114,8 @@ impl ToLeader {
 }
 
 /// Like [`tuned`], but sends the first ping later. Detecting a hung connection takes the same total
-/// time. Without this delay, a member that has no leases would send one ping per report in the
-/// default profile.
+/// time. Without this delay, a member that has no leases would send one ping with each of its
+/// frequent calls in the default profile.
 pub(crate) fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
     let (ping_after, answer_within) = (idle * 9 / 8, idle * 5 / 8);
     tuned(endpoint, idle).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)

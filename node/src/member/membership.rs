@@ -35,7 +35,7 @@ pub(crate) async fn reconcile(raft: RaftNode) {
     loop {
         let steps = {
             let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
-            let state = state.borrow_and_update();
+            let state = state.borrow_and_update().clone();
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
             if now.is_leader && is_settled {
@@ -44,6 +44,9 @@ pub(crate) async fn reconcile(raft: RaftNode) {
                 Steps::default()
             }
         };
+        if !steps.waiting.is_empty() {
+            raft.end_idle();
+        }
         log_blocked(&raft, &steps, &mut waiting);
         let keeps_voters = |step: &Step| matches!(step, Step::Learn(_) | Step::Settle);
         let ready =

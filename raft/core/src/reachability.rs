@@ -67,7 +67,7 @@ impl LeaderReachability {
         }
     }
 
-    /// Call several times per ttl while this node leads. A quorum is a majority of each of
+    /// Call several times per ttl while this node leads, or once per idle interval. A quorum is a majority of each of
     /// `voter_sets`. Returns the voter to transfer the leadership to, if a transfer is needed.
     pub fn poll(
         &mut self,
@@ -83,7 +83,7 @@ impl LeaderReachability {
             self.missed_since.clear();
         }
         self.last_poll = now;
-        // Shorter than the ttl, so that a dead member is dropped in time. Otherwise it would look
+        // Short enough that a dead member is dropped in time. Otherwise it would look
         // like a member that replies but sends no requests.
         let recent = self.idle + self.ttl * 3 / 4;
         let is_replying =

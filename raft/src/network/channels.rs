@@ -160,8 +160,7 @@ impl std::fmt::Debug for Peers {
 pub fn tuned(endpoint: Endpoint, timeout: Duration) -> Endpoint {
     endpoint
         .connect_timeout(timeout)
-        // Longer than the heartbeat interval, so a connection that carries heartbeats needs no
-        // pings.
+        // A connection that carries frequent heartbeats needs no pings.
         .http2_keep_alive_interval(timeout * 3 / 4)
         .keep_alive_timeout(timeout)
         .tcp_nodelay(true)

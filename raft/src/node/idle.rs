@@ -3,6 +3,7 @@
 //! Renewals detect a failed member within a ttl. Raft's messages only need to detect the faults that
 //! renewals pass by, so they are [rare](IDLE_INTERVAL), and the limits on silence allow for that.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
@@ -17,13 +18,16 @@ use crate::clock::boot_now;
 pub(super) struct RenewalStatus {
     pub(super) liveness: watch::Sender<Liveness>,
     well_since: watch::Sender<Option<BootNanos>>,
+    /// The voters have answered a renewal, so the cluster does not renew with the leader.
+    has_renewed: AtomicBool,
 }
 
 impl RaftNode {
     /// Records what this member's renewals show about the cluster.
     pub fn record_liveness(&self, liveness: Liveness) {
-        let RenewalStatus { liveness: known, well_since } = &self.inner.renewals;
+        let RenewalStatus { liveness: known, well_since, has_renewed } = &self.inner.renewals;
         let is_well = liveness.has_quorum && liveness.failed.is_empty();
+        has_renewed.fetch_or(liveness.has_quorum, Ordering::Relaxed);
         known.send_replace(liveness);
         if well_since.borrow().is_some() != is_well {
             well_since.send_replace(is_well.then(boot_now));
@@ -68,9 +72,21 @@ impl RaftNode {
         self.inner.renewals.liveness.borrow().silent.contains(&node)
     }
 
-    /// See [`State::idle_interval`](leasehold_raft_core::state::State::idle_interval).
+    /// Makes heartbeats frequent for [`IDLE_INTERVAL`], so that [`reaches`](Self::reaches) is exact.
+    pub fn end_idle(&self) {
+        let restart = |since: &mut BootNanos| *since = boot_now();
+        self.inner
+            .renewals
+            .well_since
+            .send_if_modified(|since| since.as_mut().map(restart).is_some());
+    }
+
+    /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while
+    /// renewals depend on them.
     #[must_use]
     pub fn idle_interval(&self) -> Duration {
-        self.inner.state.borrow().idle_interval()
+        let may_idle = self.inner.settings.borrow().is_patient
+            || self.inner.renewals.has_renewed.load(Ordering::Relaxed);
+        IDLE_INTERVAL * u32::from(may_idle)
     }
 }

@@ -185,13 +185,12 @@ impl RaftNode {
         BootNanos(self.inner.discovery.leader_replied_at.load(Ordering::Relaxed))
     }
 
-    /// On the leader: whether `node` has replied during the last `within`. While `node` renews, it
-    /// may also miss two [rare](Self::idle_interval) heartbeats.
+    /// On the leader: whether `node` has replied during the last `within`. An idle leader sends too
+    /// few messages for a short `within`; see [`end_idle`](Self::end_idle).
     #[must_use]
     pub fn reaches(&self, node: NodeId, within: Duration) -> bool {
-        let limit = if self.is_silent(node) { within } else { within + self.idle_interval() * 2 };
         let answered = || self.last_replies().get(&node).copied();
-        node == self.node() || answered().is_some_and(|at| boot_now().since(at) < limit)
+        node == self.node() || answered().is_some_and(|at| boot_now().since(at) < within)
     }
 
     /// Whether the leader of `term` has sent this node a message during the last `within`, allowing

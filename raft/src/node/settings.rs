@@ -18,7 +18,7 @@ const ENTRIES_KEPT: u64 = 1000;
 /// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The range of a patient Raft's election timeout. It outlasts two syncs of a second each. It does
+/// The range of a patient Raft's election timeout. It outlasts a rare heartbeat and a slow sync. It does
 /// not depend on the timing, because openraft reads it only at startup.
 const PATIENT_ELECTION: (Duration, Duration) =
     (Duration::from_millis(2500), Duration::from_secs(3));
@@ -137,7 +137,10 @@ impl RaftSettings {
     /// does not close its connections, and TCP alone would wait for minutes.
     #[must_use]
     pub fn connection_timeout(&self) -> Duration {
-        self.timing.election_max.max(self.timing.heartbeat * 4).max(CONNECTION_TIMEOUT_MIN)
+        let Timing { election_max, heartbeat, .. } = self.timing;
+        let timeout = election_max.max(heartbeat * 4).max(CONNECTION_TIMEOUT_MIN);
+        // A rare call is pinged at once, so the time before a ping does not add to its timeout.
+        if self.is_patient { timeout * 7 / 4 } else { timeout }
     }
 }
 

@@ -157,13 +157,14 @@ impl Timing {
         Profile::ALL.into_iter().find(|profile| Self::profile(*profile) == *self)
     }
 
-    /// The longest interval between two heartbeat rounds of a leader.
+    /// The interval between two heartbeat rounds of a leader that is not [idle](IDLE_INTERVAL).
     #[must_use]
     pub fn round_interval(&self) -> Duration {
         self.idle_heartbeat.unwrap_or(self.heartbeat)
     }
 
-    /// How often a member that holds no lease reports to the leader.
+    /// How often a member that holds no lease reports to the leader, unless it is
+    /// [idle](IDLE_INTERVAL).
     #[must_use]
     pub fn report_interval(&self) -> Duration {
         self.renew_interval.saturating_mul(2)

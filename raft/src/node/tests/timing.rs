@@ -1,4 +1,4 @@
-//! A change of the timing restarts Raft on every member.
+//! A change of the timing restarts Raft on every member, unless Raft is patient.
 
 use std::time::{Duration, Instant};
 

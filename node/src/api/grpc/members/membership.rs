@@ -102,6 +102,7 @@ impl ControlService {
         if !self.raft.members().voters.contains_key(&node) {
             return Ok(());
         }
+        self.raft.end_idle();
         match membership::quorum_error(&self.raft, since, node) {
             Some(why) => Err(Status::failed_precondition(why)),
             None => Ok(()),
