@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use super::RaftNode;
 use crate::clock::boot_now;
 
-/// The last [`Liveness`], and since when it has shown no fault.
 #[derive(Debug, Default)]
 pub(super) struct RenewalStatus {
     pub(super) liveness: watch::Sender<Liveness>,
-    well_since: watch::Sender<Option<BootNanos>>,
+    /// Whether `liveness` shows no fault, and since when that is so or not so.
+    is_well: watch::Sender<(bool, BootNanos)>,
     /// The voters have answered a renewal, so the cluster does not renew with the leader.
     has_renewed: AtomicBool,
 }
@@ -25,12 +25,13 @@ pub(super) struct RenewalStatus {
 impl RaftNode {
     /// Records what this member's renewals show about the cluster.
     pub fn record_liveness(&self, liveness: Liveness) {
-        let RenewalStatus { liveness: known, well_since, has_renewed } = &self.inner.renewals;
-        let is_well = liveness.has_quorum && liveness.failed.is_empty();
-        has_renewed.fetch_or(liveness.has_quorum, Ordering::Relaxed);
-        known.send_replace(liveness);
-        if well_since.borrow().is_some() != is_well {
-            well_since.send_replace(is_well.then(boot_now));
+        let status = &self.inner.renewals;
+        let is_well =
+            liveness.has_quorum && !liveness.has_bad_renewal && liveness.failed.is_empty();
+        status.has_renewed.fetch_or(liveness.has_quorum, Ordering::Relaxed);
+        status.liveness.send_replace(liveness);
+        if status.is_well.borrow().0 != is_well {
+            status.is_well.send_replace((is_well, boot_now()));
         }
     }
 
@@ -43,14 +44,14 @@ impl RaftNode {
     /// Sleeps between two polls: for `span` or, in an idle cluster, for up to [`IDLE_INTERVAL`] more.
     /// A fault in the renewals ends the longer sleep at once.
     pub fn pause(&self, span: Duration) -> impl Future<Output = ()> + use<> {
-        let (now, mut well_since) = (boot_now(), self.inner.renewals.well_since.subscribe());
-        let is_idle = self.has_leader()
-            && well_since.borrow().is_some_and(|since| now.since(since) > IDLE_INTERVAL);
+        let (now, mut status) = (boot_now(), self.inner.renewals.is_well.subscribe());
+        let (is_well, since) = *status.borrow();
+        let is_idle = is_well && now.since(since) > IDLE_INTERVAL && self.has_leader();
         async move {
             if is_idle && span < IDLE_INTERVAL {
                 // All tasks wake at the same instant, which costs the process one wake-up.
                 let due = now.after(span).next_multiple_of(IDLE_INTERVAL);
-                _ = tokio::time::timeout(due.since(now), well_since.changed()).await;
+                _ = tokio::time::timeout(due.since(now), status.changed()).await;
             } else {
                 tokio::time::sleep(span).await;
             }
@@ -74,11 +75,18 @@ impl RaftNode {
 
     /// Makes heartbeats frequent for [`IDLE_INTERVAL`], so that [`reaches`](Self::reaches) is exact.
     pub fn end_idle(&self) {
-        let restart = |since: &mut BootNanos| *since = boot_now();
-        self.inner
-            .renewals
-            .well_since
-            .send_if_modified(|since| since.as_mut().map(restart).is_some());
+        self.inner.renewals.is_well.send_if_modified(|(is_well, since)| {
+            *since = if *is_well { boot_now() } else { *since };
+            *is_well
+        });
+    }
+
+    /// How much older than usual the last reply to a heartbeat may be. A fault in the renewals makes
+    /// heartbeats frequent, and this is zero before that fault can end a lease.
+    pub(super) fn heartbeat_allowance(&self) -> Duration {
+        let (is_well, since) = *self.inner.renewals.is_well.borrow();
+        let was_idle = is_well || boot_now().since(since) < self.settings().election_limit();
+        if was_idle { self.idle_interval() } else { Duration::ZERO }
     }
 
     /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while

@@ -53,7 +53,7 @@ impl RaftNode {
     pub fn is_acknowledged(&self) -> bool {
         let elected = boot_now().since(self.inner.leadership.borrow().since);
         let silence = self.since_leader_contact().map_or(elected, |ago| ago.min(elected));
-        silence < self.reply_limit() + self.idle_interval()
+        silence < self.reply_limit() + self.heartbeat_allowance()
     }
 
     /// On a follower, the time since the last contact with the leader. On the leader, the time

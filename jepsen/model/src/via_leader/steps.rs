@@ -165,9 +165,12 @@ impl Lease {
         let ignores_kernel = self.fault == Fault::OpenUnprogrammed;
         let programmed = index(cluster.nodes[node].programmed);
         holder.handle_programmed(if ignores_kernel { u64::MAX } else { programmed });
+        let mut renewer = via_leader::Renewer::new(timing(self.fault, true));
+        // A daemon's first renewal comes before any state, so it names no lease.
+        renewer.poll_renewal(&holder, now);
         cluster.nodes[node].process = Some(Process {
             holder,
-            renewer: via_leader::Renewer::new(timing(self.fault, true)),
+            renewer,
             grantor: Grantor::new(timing(self.fault, false)),
             acks: Acknowledgements::new(if long_ago { BootNanos(0) } else { now }),
             leads: None,

@@ -82,6 +82,12 @@ impl FailureDetector {
         suspects.filter(has_failed).map(|node| (*node, self.last_good(*node))).collect()
     }
 
+    /// Whether a member that is not silent has sent a bad renewal since its last good renewal.
+    pub(super) fn has_bad_renewal(&self, now: BootNanos) -> bool {
+        let mut recent = self.suspects_of.iter().filter(|(node, _)| !self.is_silent(**node, now));
+        recent.any(|(node, (_, at))| self.last_good(*node) < *at)
+    }
+
     /// Whether `node` has sent no renewal at all for a ttl.
     pub(super) fn is_silent(&self, node: NodeId, now: BootNanos) -> bool {
         self.suspects_of.get(&node).is_none_or(|(_, at)| now.since(*at) >= self.timeout)

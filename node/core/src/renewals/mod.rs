@@ -196,7 +196,8 @@ impl Renewals {
         let failed = self.detector.failed(&self.state.voters, now);
         let silent = failed.keys().copied().filter(|node| self.detector.is_silent(*node, now));
         let (silent, cleared) = (silent.collect(), self.renewer.cleared());
-        Liveness { has_quorum: self.has_quorum(now), failed, silent, cleared }
+        let has_bad_renewal = self.detector.has_bad_renewal(now);
+        Liveness { has_quorum: self.has_quorum(now), has_bad_renewal, failed, silent, cleared }
     }
 
     #[must_use]

@@ -254,3 +254,24 @@ fn the_leader_misses_a_dead_member_within_a_ttl_and_one_without_raft_after_two_r
         assert!(cluster.reports.get(DS2).is_none(), "dead: {is_dead}");
     }
 }
+
+#[test]
+fn a_bad_renewal_shows_before_its_sender_has_failed() {
+    let mut cluster = Cluster::serving();
+    let seen = |cluster: &Cluster| {
+        let liveness = cluster.members[&DS3].liveness(cluster.now);
+        (liveness.has_bad_renewal, liveness.failed.len(), liveness.silent.len())
+    };
+    assert_eq!(seen(&cluster), (false, 0, 0));
+    cluster.without_raft.insert(DS2);
+    let impaired = [("web".to_owned(), "no route".to_owned())].into();
+    let report = Eligibility { impaired, ..healthy() };
+    cluster.members.get_mut(&DS2).unwrap().handle_report(report, cluster.now);
+    cluster.run(100);
+    assert_eq!(seen(&cluster), (true, 0, 0));
+    cluster.run(TTL_MS);
+    assert_eq!(seen(&cluster), (true, 1, 0));
+    cluster.members.remove(&DS2);
+    cluster.run(TTL_MS);
+    assert_eq!(seen(&cluster), (false, 1, 1));
+}

@@ -9,6 +9,8 @@ use leasehold_model::{BootNanos, NodeId};
 pub struct Liveness {
     /// A quorum has replied to this member within the ttl.
     pub has_quorum: bool,
+    /// Some member's last renewal was not good, so that member may be about to fail.
+    pub has_bad_renewal: bool,
     /// The members that a quorum of voters suspects, each with the time of its last good renewal.
     /// Only a voter knows them.
     pub failed: BTreeMap<NodeId, BootNanos>,
