@@ -151,6 +151,21 @@ fn the_holder_keeps_its_vip_when_the_leader_is_frozen_or_cut_off() -> Result<()>
 }
 
 #[test]
+fn the_holder_keeps_its_vip_when_it_is_cut_off_from_the_leader_alone() -> Result<()> {
+    let cluster = serving(None)?;
+    let [holder, leader] = [0, other_leader(&cluster)?].map(|index| &cluster.nodes()[index].host);
+    // Sleeps until the directors have listened for long enough to report whom they hear.
+    std::thread::sleep(Duration::from_secs(3));
+    assert_undisturbed(&cluster, || {
+        cluster.lan.cut(&[holder], &[leader], Traffic::All)?;
+        cluster.lan.cut(&[leader], &[holder], Traffic::All)?;
+        // Sleeps until the holder has missed the leader's hellos, which changes its report.
+        std::thread::sleep(Duration::from_secs(3));
+        Ok(())
+    })
+}
+
+#[test]
 fn junk_on_the_members_port_changes_nothing() -> Result<()> {
     let cluster = serving(None)?;
     let socket = cluster.client.enter(|| UdpSocket::bind("0.0.0.0:0"))?.expect("a free port");

@@ -1,11 +1,12 @@
 //! Decides when a member reports, and tracks whether its reports reach a leader.
 //!
 //! Renewals may pass where calls to the leader don't. A holder that is cut off in this way keeps its
-//! leases, but only for as long as it has nothing to say that could move them.
+//! leases, but only for as long as it has nothing to say that could cost it a lease.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility};
+use leasehold_model::{BootNanos, Connectivity, Eligibility};
 use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
 
 /// After a fault, reports stay frequent for this long. By then the leader's heartbeats arrive again,
@@ -15,7 +16,7 @@ const FREQUENT_FOR: Duration = IDLE_INTERVAL.saturating_mul(2);
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
     report: Eligibility,
-    /// When the report last changed in a way that matters, if no leader has received that yet.
+    /// When the report last got worse, if no leader has received that yet.
     news_at: Option<BootNanos>,
     /// When the first report was sent since a leader last replied.
     unanswered_since: Option<BootNanos>,
@@ -30,7 +31,7 @@ pub(super) struct Delivery {
 
 impl Delivery {
     pub(super) fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
-        if health(&report) != health(&self.report) {
+        if is_worse(&report, &self.report) {
             self.news_at = Some(now);
         }
         self.report = report;
@@ -91,10 +92,53 @@ impl Delivery {
     }
 }
 
-/// The parts of a report that say how well the director serves. The list of interfaces is left out,
-/// because it changes with the members' own network too.
-fn health(report: &Eligibility) -> impl PartialEq {
-    let Eligibility { priority_delta, faults, unable, impaired, down, ways, .. } = report;
-    let ways = ways.as_ref().map(|ways| (&ways.lacks, &ways.hearing));
-    (priority_delta, faults, unable, impaired, down, ways)
+/// Whether `new` has a reason to take a lease from the director that `old` lacks. An interface that
+/// is down does not count: the holder gives up the groups that need it, and keeps the others.
+fn is_worse(new: &Eligibility, old: &Eligibility) -> bool {
+    let has_more = |list: fn(&Eligibility) -> &BTreeMap<String, String>| {
+        list(new).keys().any(|instance| !list(old).contains_key(instance))
+    };
+    let delta = |report: &Eligibility, name| report.priority_delta.get(name).copied().unwrap_or(0);
+    let mut tracked = new.priority_delta.keys().chain(old.priority_delta.keys());
+    let unknown = Connectivity::default();
+    let [new_ways, old_ways] = [new, old].map(|report| report.ways.as_ref().unwrap_or(&unknown));
+    let is_alone = |ways: &Connectivity, link| {
+        ways.hearing.get(link).is_some_and(|own| own.directors.is_empty() && !own.lost.is_empty())
+    };
+    has_more(|report| &report.faults)
+        || has_more(|report| &report.unable)
+        || has_more(|report| &report.impaired)
+        || tracked.any(|instance| delta(new, instance) < delta(old, instance))
+        || new_ways.lacks.iter().any(|lack| !old_ways.lacks.contains(lack))
+        || new_ways.hearing.keys().any(|link| is_alone(new_ways, link) && !is_alone(old_ways, link))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_model::{Down, HelloResults, NodeId};
+
+    use super::*;
+
+    fn hearing(directors: &[u64], lost: &[u64]) -> Eligibility {
+        let [directors, lost] =
+            [directors, lost].map(|nodes| nodes.iter().copied().map(NodeId).collect());
+        let hearing = [("eth0".to_owned(), HelloResults { directors, lost, never: false })].into();
+        let ways = Some(Connectivity { hearing, ..Connectivity::default() });
+        Eligibility { ways, ..Eligibility::default() }
+    }
+
+    #[test]
+    fn only_a_change_that_can_cost_a_lease_is_news() {
+        let well = || hearing(&[2, 3], &[]);
+        let delta = |by| Eligibility { priority_delta: [("a".to_owned(), by)].into(), ..well() };
+        let fault = Eligibility { faults: [("a".to_owned(), String::new())].into(), ..well() };
+        for worse in [fault, delta(-5), hearing(&[], &[2, 3])] {
+            assert!(is_worse(&worse, &well()) && !is_worse(&well(), &worse), "{worse:?}");
+        }
+        assert!(is_worse(&well(), &delta(5)), "the director has lost a bonus");
+        let real_server = Eligibility { down: Some(Down::default()), ..well() };
+        for harmless in [real_server, delta(5), hearing(&[2], &[3])] {
+            assert!(!is_worse(&harmless, &well()), "{harmless:?}");
+        }
+    }
 }
