@@ -392,7 +392,7 @@ mod tests {
             epoch,
             holder: Some(mac),
             earliest_ns: at * MS,
-            applied_ns: at * MS,
+            cleared_ns: at * MS,
         };
         let grants = [grant(1, OLD, 0), grant(2, NEW, 5), grant(3, OLD, 15), grant(4, NEW, 25)];
         assert_eq!(within(&seen, vip, &BTreeSet::from([NEW]), &grants), (0, 0));

@@ -72,7 +72,7 @@ fn channels(reports: &[LeaseReport], violations: &mut Vec<Violation>) {
         *newest = report.epoch.max(*newest);
         let again = match report.word {
             LeaseEvent::Serves => served.insert(key, report.epoch) == Some(report.epoch),
-            LeaseEvent::Holds | LeaseEvent::Ended => false,
+            LeaseEvent::Holds | LeaseEvent::Cleared | LeaseEvent::Ended => false,
         };
         if again {
             let what = format!(

@@ -6,7 +6,7 @@
 //! 1. Two directors reply to the same probe.
 //! 2. No grant explains a reply. Replies that are certainly ordered must have their epochs in the
 //!    same order. No reply may use an epoch after its holder has reported its end, or after any
-//!    member has reported a newer one. Each reply is assigned the oldest epoch of its director that
+//!    member has acted on a newer one. Each reply is assigned the oldest epoch of its director that
 //!    these rules allow. The rules only give lower bounds, so if that choice fails, all choices do.
 //! 3. A director replies again, after another director did, sooner than a VIP can move away and
 //!    back. This proof is for records that lack grants.

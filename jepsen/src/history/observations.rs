@@ -43,7 +43,7 @@ pub struct Source {
     /// Counts the starts of the member's daemon. A restarted daemon applies its log again, and may
     /// therefore report old epochs again.
     pub run: u64,
-    /// `status`, `log` or `notify`. Reports are ordered within a channel, but not across channels.
+    /// `status`, `log`, `cleared` or `notify`. Reports are ordered within a channel, but not across channels.
     pub channel: String,
 }
 
@@ -53,6 +53,8 @@ pub struct Source {
 pub enum LeaseEvent {
     /// A member reports a grant that it has applied. The report may be repeated.
     Holds,
+    /// A member has acted on the grant, so it takes all older epochs to have ended.
+    Cleared,
     /// The holder began to serve, at its first confirmed renewal. Reported once per epoch.
     Serves,
     /// The holder reports that it has stopped serving.

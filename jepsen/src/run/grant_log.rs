@@ -20,20 +20,33 @@ pub(super) fn all(folder: &Path) -> io::Result<Vec<LeaseReport>> {
             continue;
         };
         let Ok(run) = start.parse() else { continue };
-        let source = Source { node: node.to_owned(), run, channel: "log".to_owned() };
         // The log of a killed daemon may end in the middle of a UTF-8 character.
         let text = fs::read(&path)?;
         let text = String::from_utf8_lossy(&text);
-        reports.extend(first(text.lines().filter_map(|line| grant(line, &source))));
+        reports.extend(of_log(&text, node, run));
     }
     reports.sort_by_key(|report| report.seen_ns);
     Ok(reports)
 }
 
-/// Keeps only the first report of each grant.
-fn first(all: impl Iterator<Item = LeaseReport>) -> impl Iterator<Item = LeaseReport> {
+/// Reports when one run of a daemon first applied each grant, and when the grant was cleared.
+fn of_log(text: &str, node: &str, run: u64) -> Vec<LeaseReport> {
     let mut known = BTreeSet::new();
-    all.filter(move |report| known.insert(name(report)))
+    let mut reports = Vec::new();
+    for grant in LoggedGrant::all(text.lines()) {
+        let LoggedGrant { applied_ns, cleared_ns, instance, epoch, holder } = grant;
+        let report = |word, channel: &str, seen_ns| {
+            let source = Source { node: node.to_owned(), run, channel: channel.to_owned() };
+            let (group, holder) = (instance.clone(), holder.clone());
+            LeaseReport { seen_ns, source, word, group, epoch, holder }
+        };
+        let applied = report(LeaseEvent::Holds, "log", applied_ns);
+        if known.insert(name(&applied)) {
+            reports.push(applied);
+            reports.extend(cleared_ns.map(|at_ns| report(LeaseEvent::Cleared, "cleared", at_ns)));
+        }
+    }
+    reports
 }
 
 fn name(report: &LeaseReport) -> (String, u64, String) {
@@ -47,38 +60,32 @@ pub(super) fn has_all(grants: &[LeaseReport], reports: &[LeaseReport]) -> bool {
     !known.is_empty() && reports.iter().all(|report| known.contains(&name(report)))
 }
 
-fn grant(line: &str, source: &Source) -> Option<LeaseReport> {
-    let LoggedGrant { applied_ns, instance: group, epoch, holder } = LoggedGrant::parse(line)?;
-    let (seen_ns, source) = (applied_ns, source.clone());
-    Some(LeaseReport { seen_ns, source, word: LeaseEvent::Holds, group, epoch, holder })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_grant_is_read_as_a_daemon_writes_it() {
-        let source = Source { node: "ds2".to_owned(), run: 3, channel: "log".to_owned() };
         let line = "2026-11-21T22:08:20.400422Z DEBUG leasehold::grants: granted boot_ns=87 \
-                    epoch=30 holder=\"ds1\" group=\"VI_1\"";
+                    epoch=30 waits=true holder=\"ds1\" group=\"VI_1\"";
+        let cleared = "DEBUG leasehold::grants: cleared boot_ns=95 index=31";
+        let read = |lines: &[&str]| of_log(&lines.join("\n"), "ds2", 3);
         let report = LeaseReport {
             seen_ns: 87,
-            source: source.clone(),
+            source: Source { node: "ds2".to_owned(), run: 3, channel: "log".to_owned() },
             word: LeaseEvent::Holds,
             group: "VI_1".to_owned(),
             epoch: 30,
             holder: "ds1".to_owned(),
         };
-        assert_eq!(grant(line, &source), Some(report));
-        let read = grant(line, &source).into_iter().collect::<Vec<_>>();
-        let twice = [read.clone(), read.clone()].concat();
-        assert_eq!(first(twice.into_iter()).collect::<Vec<_>>(), read);
-        assert!(has_all(&read, &read) && has_all(&read, &[]));
+        assert_eq!(read(&[line, line]), [report]);
+        let both = read(&[line, cleared]);
+        assert_eq!((both[1].word, both[1].seen_ns, both[1].epoch), (LeaseEvent::Cleared, 95, 30));
+        assert!(has_all(&both, &both) && has_all(&both, &[]));
         assert!(
-            !has_all(&[], &[]) && !has_all(&read, &[LeaseReport { epoch: 31, ..read[0].clone() }])
+            !has_all(&[], &[]) && !has_all(&both, &[LeaseReport { epoch: 31, ..both[0].clone() }])
         );
-        assert_eq!(grant(&line[..line.len() - 20], &source), None, "cut short");
-        assert_eq!(grant(&line.replace("leasehold::grants", "leasehold::api"), &source), None);
+        assert_eq!(read(&[&line[..line.len() - 2]]), [], "cut short");
+        assert_eq!(read(&[&line.replace("leasehold::grants", "leasehold::api")]), []);
     }
 }

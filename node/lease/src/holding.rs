@@ -70,7 +70,7 @@ pub async fn run(
     inputs.state.mark_changed();
     inputs.eligibility.mark_changed();
     let via_leader = inputs.to_leader.on_this_runtime();
-    Holding { member, host, inputs, via_leader, reports: JoinSet::new() }.run().await
+    Holding { member, host, inputs, via_leader, reports: JoinSet::new(), cleared: 0 }.run().await
 }
 
 struct Holding<'a, H, D> {
@@ -81,6 +81,8 @@ struct Holding<'a, H, D> {
     via_leader: ToLeader,
     /// The reports in flight. Each returns its send time and the leader's reply.
     reports: JoinSet<(BootNanos, Option<Leases>)>,
+    /// The last index that was logged as cleared.
+    cleared: u64,
 }
 
 impl<H: Host, D: Datagrams> Holding<'_, H, D> {
@@ -195,6 +197,11 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             }
         }
         let now = boot_now();
+        let (boot_ns, index) = (now.0, self.member.state().applied);
+        if self.member.is_started() && index > self.cleared {
+            self.cleared = index;
+            tracing::debug!(target: "leasehold::grants", boot_ns, index, "cleared");
+        }
         let liveness = self.member.liveness(now);
         self.inputs.liveness.send_if_modified(|known| {
             let differs = *known != liveness;

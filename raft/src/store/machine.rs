@@ -216,7 +216,8 @@ pub(super) fn apply_entry(state: &mut State, entry: &Entry) -> Answer {
     Answer(None)
 }
 
-/// Logs every grant and release, because watchers see only the state at the end of a batch.
+/// Logs every grant and release, because watchers see only the state at the end of a batch. `waits`
+/// says that an earlier holder may go on answering until the entry is cleared.
 fn log_grants(state: &State, index: u64) {
     if !tracing::enabled!(target: GRANTS, tracing::Level::DEBUG) {
         return;
@@ -228,7 +229,8 @@ fn log_grants(state: &State, index: u64) {
         let holder = lease.holder.and_then(|holder| state.members.get(&holder));
         // An empty holder means that the lease was released and no node serves the group.
         let (boot_ns, holder) = (boot_now().0, holder.map_or("", |member| &member.name));
-        tracing::debug!(target: GRANTS, boot_ns, epoch = index, holder, group = name, "granted");
+        let (epoch, group, waits) = (index, name, state.renews_with_voters());
+        tracing::debug!(target: GRANTS, boot_ns, epoch, waits, holder, group, "granted");
     }
 }
 

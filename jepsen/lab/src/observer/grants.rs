@@ -10,13 +10,13 @@ pub struct Grant {
     pub holder: Option<Mac>,
     /// The holder can't have used the grant before this instant.
     pub earliest_ns: u64,
-    /// When the first member applied the grant. All older epochs had ended by then.
-    pub applied_ns: u64,
+    /// When the first member could act on the grant. All older epochs had ended by then.
+    pub cleared_ns: u64,
 }
 
-/// The newest grant that was applied before `at_ns`.
+/// The newest grant that was cleared before `at_ns`.
 pub(super) fn current_grant(grants: &[Grant], at_ns: u64) -> Option<&Grant> {
-    grants.iter().filter(|grant| grant.applied_ns < at_ns).max_by_key(|grant| grant.epoch)
+    grants.iter().filter(|grant| grant.cleared_ns < at_ns).max_by_key(|grant| grant.epoch)
 }
 
 /// The oldest epoch that allowed `mac` to send a frame between `from_ns` and `until_ns`.

@@ -49,7 +49,7 @@ fn grants(script: &str) -> Vec<Grant> {
         let holder = [('A', Some(A)), ('B', Some(B)), ('-', None)];
         let (_, holder) = holder.into_iter().find(|(name, _)| *name == letter)?;
         let applied_ns = (epoch * 2 * MS).saturating_sub(MS);
-        Some(Grant { epoch, holder, earliest_ns: applied_ns, applied_ns })
+        Some(Grant { epoch, holder, earliest_ns: applied_ns, cleared_ns: applied_ns })
     };
     (0..).zip(script.chars()).filter_map(grant).collect()
 }

@@ -34,9 +34,10 @@ impl Grants {
                 let first = grants.applied.entry(report.epoch).or_insert(report.seen_ns);
                 *first = report.seen_ns.min(*first);
             }
-            // A reported grant proves that all older grants had ended.
             let floor = match report.word {
-                LeaseEvent::Holds | LeaseEvent::Serves => report.epoch,
+                // A revoked holder may answer until the revocation is cleared.
+                LeaseEvent::Holds => continue,
+                LeaseEvent::Cleared | LeaseEvent::Serves => report.epoch,
                 LeaseEvent::Ended => report.epoch + 1,
             };
             grants.floors.push((report.seen_ns + error_ns, floor));

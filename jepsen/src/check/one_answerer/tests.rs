@@ -16,7 +16,7 @@ fn judged(answers: &[(Nanos, Nanos, u8)], reports: Vec<LeaseReport>) -> Judged {
 fn moved() -> Vec<LeaseReport> {
     vec![
         lease_report(0, "ds1", LeaseEvent::Holds, 5, "ds1"),
-        lease_report(200 * MS, "ds2", LeaseEvent::Holds, 8, "ds2"),
+        lease_report(200 * MS, "ds2", LeaseEvent::Cleared, 8, "ds2"),
     ]
 }
 
@@ -128,7 +128,13 @@ fn an_overlap_within_the_timestamp_error_is_valid() {
 }
 
 #[test]
-fn a_reply_after_a_newer_grant_is_a_violation_even_if_the_new_holder_never_replies() {
+fn a_revoked_holder_may_reply_until_the_grant_is_cleared() {
+    let revoked = [moved(), vec![lease_report(50 * MS, "ds2", LeaseEvent::Holds, 8, "ds2")]];
+    assert_eq!(judged(&reign(1, 10 * MS, 190 * MS), revoked.concat()).verdict, Verdict::Valid);
+}
+
+#[test]
+fn a_reply_after_a_cleared_grant_is_a_violation_even_if_the_new_holder_never_replies() {
     let (until, error) = (210 * MS, MS);
     let judged_until = judged(&reign(1, 10 * MS, until), moved());
     let [violation] = violations(&judged_until) else {
@@ -295,7 +301,7 @@ fn simulate(scenario: &Scenario, overstay_ns: Nanos) -> Judged {
         all_reports.push(lease_report(
             seen_ns,
             "ds1",
-            LeaseEvent::Holds,
+            LeaseEvent::Cleared,
             epoch,
             &format!("ds{by}"),
         ));

@@ -330,7 +330,9 @@ impl Member {
         self.settings.fencing != Fencing::Nothing
     }
 
-    fn is_started(&self) -> bool {
+    /// Whether [`state`](Self::state) has this daemon's start. Such a state is cleared.
+    #[must_use]
+    pub fn is_started(&self) -> bool {
         let own = self.state.members.get(&self.settings.node);
         own.is_some_and(|own| own.incarnation == self.settings.incarnation)
     }
