@@ -118,6 +118,9 @@ fn faults_of_the_leader(mut cluster: Cluster, count: usize) -> Result<Runs> {
     let faults = [Fault::KillAll, Fault::Freeze(LEADER_FAULT_LASTS), Fault::Partition];
     let mut results = Runs::default();
     for fault in faults.into_iter().cycle().take(count) {
+        if cluster.leader() == cluster.holder(INSTANCE) {
+            measure_fault(&mut cluster, Fault::Move, INSTANCE, VIP)?;
+        }
         let leader = cluster.wait_for("a leader other than the holder", |this| {
             let holder = this.holder(INSTANCE)?;
             this.leader().filter(|leader| *leader != holder)
@@ -132,9 +135,20 @@ fn faults_of_the_leader(mut cluster: Cluster, count: usize) -> Result<Runs> {
             cluster.mark_down(leader);
             cluster.run(leader)?;
         }
-        cluster.wait_for_voters()?;
+        wait_for_renewals(&cluster)?;
     }
     Ok(results)
+}
+
+/// Waits until every member renews with every other. Before that, the next fault would be a second.
+fn wait_for_renewals(cluster: &Cluster) -> Result<()> {
+    cluster.wait_for_voters()?;
+    let renews = |index| {
+        let status = cluster.status(index)?;
+        let paths = status["node"]["paths"].as_array()?;
+        (!paths.is_empty() && paths.iter().all(|path| path["up"] == true)).then_some(())
+    };
+    cluster.wait_for("all paths to work", |_| (0..cluster.nodes().len()).try_for_each(renews))
 }
 
 /// Adds to `results` what `client` sees of the VIP while `fault` runs.

@@ -53,11 +53,12 @@ fn name(report: &LeaseReport) -> (String, u64, String) {
     (report.group.clone(), report.epoch, report.holder.clone())
 }
 
-/// Whether the logs contain every grant that status polling saw. False if the logs contain no grant
-/// at all, which means that the daemon does not log grants.
+/// Whether the logs contain every grant that status polling saw. False if the logs contain no
+/// cleared grant at all, which means that the daemon does not log them.
 pub(super) fn has_all(grants: &[LeaseReport], reports: &[LeaseReport]) -> bool {
     let known: BTreeSet<_> = grants.iter().map(name).collect();
-    !known.is_empty() && reports.iter().all(|report| known.contains(&name(report)))
+    grants.iter().any(|grant| grant.word == LeaseEvent::Cleared)
+        && reports.iter().all(|report| known.contains(&name(report)))
 }
 
 #[cfg(test)]
@@ -81,7 +82,7 @@ mod tests {
         assert_eq!(read(&[line, line]), [report]);
         let both = read(&[line, cleared]);
         assert_eq!((both[1].word, both[1].seen_ns, both[1].epoch), (LeaseEvent::Cleared, 95, 30));
-        assert!(has_all(&both, &both) && has_all(&both, &[]));
+        assert!(has_all(&both, &both) && has_all(&both, &[]) && !has_all(&both[..1], &[]));
         assert!(
             !has_all(&[], &[]) && !has_all(&both, &[LeaseReport { epoch: 31, ..both[0].clone() }])
         );

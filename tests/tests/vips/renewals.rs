@@ -86,7 +86,10 @@ fn the_holder_renews_over_the_vips_link_while_the_members_port_is_blocked() -> R
     let cluster = serving(None)?;
     assert_undisturbed(&cluster, || block(&cluster, &[Traffic::Tcp(PORT), Traffic::Udp(PORT)]))?;
     wait_for_paths(&cluster, "link")?;
-    let status = cluster.cli(0, &["status"])?;
+    // The quorum counts as lost only when an election would have ended.
+    let status = cluster.wait_for("the lost quorum", |this| {
+        this.cli(0, &["status"]).ok().filter(|status| status.contains("NO QUORUM"))
+    })?;
     assert!(status.contains("Holders keep their VIPs, but no VIP can move"), "{status}");
     assert!(
         status.contains("reach ds2 over UDP 192.168.1.2:7400, only over link eth0"),
@@ -137,6 +140,27 @@ fn the_holder_keeps_its_vip_while_all_disks_stall_under_a_change() -> Result<()>
     });
     let thawed = assert_undisturbed(&cluster, || disks().try_for_each(|disk| disk.thaw()));
     stalled.and(thawed)
+}
+
+#[test]
+fn with_slow_disks_a_failover_to_the_leader_takes_few_syncs() -> Result<()> {
+    const SYNC: Duration = Duration::from_secs(1);
+    let cluster = serving(Some((Make::Layer, 64)))?;
+    let leader = &cluster.nodes()[other_leader(&cluster)?];
+    let priorities =
+        format!("director.ds1.priority = 150\ndirector.{}.priority = 120\n", leader.name);
+    cluster.apply("toml", &(instance(INSTANCE, 88, &[VIP]) + &priorities))?;
+    let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
+    // Sleeps until the leader would move the leadership as soon as it holds a lease.
+    std::thread::sleep(Duration::from_secs(2));
+    let mut disks = cluster.nodes().iter().filter_map(|node| node.disk());
+    disks.try_for_each(|disk| disk.slow_syncs(SYNC))?;
+    let begun = now_ns();
+    Fault::Partition.inject(&cluster, INSTANCE, 0)?;
+    observer.wait_for(VIP, Some(leader.port.mac), SOON)?;
+    let took = Duration::from_nanos(now_ns() - begun);
+    assert!(took < TTL + SYNC * 4, "the leader served after {took:?}");
+    Ok(())
 }
 
 #[test]

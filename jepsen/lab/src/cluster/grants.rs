@@ -36,7 +36,7 @@ impl LoggedGrant {
             }
         }
         for grant in &mut grants {
-            let first = cleared.range(grant.epoch..).next().map(|(_, at_ns)| *at_ns);
+            let first = cleared.range(grant.epoch..).map(|(_, at_ns)| *at_ns).min();
             grant.cleared_ns = grant.cleared_ns.or(first);
         }
         grants
@@ -82,11 +82,15 @@ impl Cluster {
         let unlogged = || LabError::Argument("grants are not logged; set `logs_grants`".to_owned());
         let outputs = self.outputs.as_ref().ok_or_else(unlogged)?;
         let newest = self.wait_for("a member's status", Cluster::newest_epoch)?;
-        let logged = self.wait_for(&format!("epoch {newest} to be logged"), |_| {
-            let logged: Vec<_> =
-                outputs.iter().map(Capture::lines).flat_map(LoggedGrant::all).collect();
-            (logged.iter().map(|grant| grant.epoch).max().unwrap_or(0) >= newest).then_some(logged)
-        })?;
+        let logged =
+            self.wait_for(&format!("epoch {newest} and a clearance to be logged"), |_| {
+                let logged: Vec<_> =
+                    outputs.iter().map(Capture::lines).flat_map(LoggedGrant::all).collect();
+                // Without a cleared grant, a former holder's frames would all pass.
+                let has_cleared = logged.iter().any(|grant| grant.cleared_ns.is_some());
+                let last = logged.iter().map(|grant| grant.epoch).max().unwrap_or(0);
+                (last >= newest && (has_cleared || logged.is_empty())).then_some(logged)
+            })?;
         let members = self.nodes.iter().map(|node| (node.name.as_str(), node.port.mac));
         let macs: BTreeMap<&str, Mac> = members.chain(further.iter().copied()).collect();
         let grant = |LoggedGrant { applied_ns, cleared_ns, epoch, holder, .. }| Grant {

@@ -397,6 +397,12 @@ impl Leader {
         if state.leases.values().any(|lease| lease.handover.is_some()) {
             return None;
         }
+        // The voters clear a revocation only once a leader has told them that it is committed, so
+        // an election now would prolong the outage.
+        let revoked = state.revocations.as_ref().map_or(0, |all| all.last_of_leases());
+        if revoked > self.failures.liveness.cleared {
+            return None;
+        }
         let load = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
         let voters = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
         let fit = voters.filter(|node| self.reports.can_lead(*node));

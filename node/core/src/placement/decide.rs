@@ -332,7 +332,7 @@ impl Round<'_> {
             return;
         }
         let Some(own) = self.board.standing(index, holder).cloned() else { return };
-        // An unreachable holder can't be asked to hand over. Its lease will expire.
+        // An unreachable holder can't be asked to hand over. It keeps its lease while it renews.
         let Some((to, cause)) = (match why_not(&own) {
             Some(Unfit::Silent) => None,
             Some(Unfit::Because(cause)) => {

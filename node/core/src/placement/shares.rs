@@ -80,7 +80,7 @@ impl Board<'_> {
                 None if !own.is_sound() => {
                     (serving().find(|share| share.is_sound()), Cause::Unserviceable)
                 }
-                // An unreachable holder can't be asked to leave. Its lease will expire.
+                // An unreachable holder can't be asked to leave. It keeps its share while it renews.
                 Some(Unfit::Silent) | None => return Step::Stay,
             };
             return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
