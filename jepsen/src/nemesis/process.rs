@@ -169,6 +169,7 @@ impl Injector for Stop {
                 world.hold(member);
             }
         }
+        world.stopped.extend(self.stopped.iter().flat_map(|(_, pids)| pids));
         match doubt {
             Some(error) => Ok(InjectionResult::in_doubt(names, &error)),
             None if names.is_empty() => Err(Skipped::because("no targeted process is running")),
@@ -181,7 +182,14 @@ impl Injector for Stop {
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
         let mut members = Vec::new();
-        for (member, pids) in std::mem::take(&mut self.stopped) {
+        for (member, mut pids) in std::mem::take(&mut self.stopped) {
+            for pid in &pids {
+                if let Some(index) = world.stopped.iter().position(|stopped| stopped == pid) {
+                    world.stopped.swap_remove(index);
+                }
+            }
+            // The checkers count a process as down until the last fault that stopped it is healed.
+            pids.retain(|pid| !world.stopped.contains(pid));
             if let Ok(daemon) = world.cluster.daemon(member) {
                 daemon.signal_some(&pids, Signal::SIGCONT);
             }

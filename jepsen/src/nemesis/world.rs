@@ -70,6 +70,8 @@ pub struct World {
     pub pending_commands: Vec<Vec<String>>,
     /// The queue of configuration changes for the clients.
     pub orders: Option<ChangeQueue>,
+    /// The stopped processes, once for each fault that keeps them stopped.
+    pub(super) stopped: Vec<i32>,
     /// For each member, how many faults keep its daemon from running.
     held: BTreeMap<usize, usize>,
     /// For each directed path, how many faults cut it.
@@ -93,6 +95,7 @@ impl World {
             runs: Arc::new(runs),
             pending_commands: Vec::new(),
             orders: None,
+            stopped: Vec::new(),
             held: BTreeMap::new(),
             cuts: BTreeMap::new(),
         }
