@@ -25,14 +25,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no quorum, so its VIPs are down or cannot move."
 
+      # Only the holder's checks decide where clients go.
       - alert: LeaseholdVirtualServerDown
         expr: |
-          max by (cluster, virtual_server) (leasehold_virtual_server_quorum) == 0
+          min by (cluster, virtual_server) (
+            leasehold_virtual_server_quorum unless leasehold_virtual_server_held == 0
+          ) == 0
           unless on (cluster) cluster:leasehold_alerts_silenced:max
         for: 30s
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.virtual_server }} has too few real servers."
+
+      # These two rules cover every condition that has no rule of its own.
+      - alert: LeaseholdDown
+        expr: |
+          max by (cluster, code) (leasehold_condition{code!~"instance_unserved|no_quorum|too_few_real_servers"}) == 2
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Clients are refused ({{ $labels.code }}): see `leasehold health`."
+
+      - alert: LeaseholdDegraded
+        expr: |
+          max by (cluster, code) (leasehold_condition{code!~"no_quorum|member_unreachable|disk_full"}) == 1
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster is degraded ({{ $labels.code }}): see `leasehold health`."
 
       - alert: LeaseholdNotScraped
         expr: |
@@ -62,7 +84,9 @@ groups:
 
       - alert: LeaseholdRealServerDown
         expr: |
-          max by (cluster, virtual_server, real_server) (leasehold_real_server_up) == 0
+          min by (cluster, virtual_server, real_server) (
+            leasehold_real_server_up unless ignoring (real_server) leasehold_virtual_server_held == 0
+          ) == 0
           unless on (cluster) cluster:leasehold_alerts_silenced:max
         for: 5m
         labels: { severity: warning }

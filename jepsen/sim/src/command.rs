@@ -33,6 +33,9 @@ pub struct Args {
     /// Timing profile of the cluster.
     #[arg(long, default_value = "default")]
     profile: Profile,
+    /// Test placement: inject failing links, binds, scripts and services instead of the usual faults.
+    #[arg(long)]
+    placement: bool,
     /// Bug to plant on purpose, to test that the simulation detects it.
     #[arg(long)]
     plant: Option<Plant>,
@@ -62,6 +65,7 @@ pub fn main(args: &Args) -> ExitCode {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "hours")]
         span: (args.hours * HOUR) as u64,
         plant: args.plant,
+        tests_placement: args.placement,
     };
     let begun = Instant::now();
     panics::watch();
@@ -122,6 +126,7 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--directors").arg(args.directors.to_string());
         command.arg("--profile").arg(args.profile.to_string());
         command.arg("--keep").arg(&args.keep);
+        command.args(args.placement.then_some("--placement"));
         if let Some(plant) = args.plant.and_then(|plant| clap::ValueEnum::to_possible_value(&plant))
         {
             command.arg("--plant").arg(plant.get_name());

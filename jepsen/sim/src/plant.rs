@@ -25,4 +25,10 @@ pub enum Plant {
     MovedAddressEarly,
     /// A leader does not step down, although no other member can reach it.
     LeaderUnreached,
+    /// With --placement: a director reports a new configuration as checked before it has results.
+    ChecksClaimedEarly,
+    /// With --placement: a starting director runs no bind probe before it takes VIPs.
+    BindNotTested,
+    /// With --placement: a director reports late services after every takeover.
+    LateServicesAlwaysReported,
 }

@@ -2,6 +2,7 @@
 //! invariants.
 
 mod healing;
+mod placement;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::sys;
 use crate::trace::Trace;
 use crate::world::{Shared, Violation};
 use healing::Handicap;
+use placement::Trial;
 
 const TICK: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
@@ -42,6 +44,7 @@ pub struct Settings {
     /// The length of the run, in nanoseconds of simulation time.
     pub span: u64,
     pub plant: Option<Plant>,
+    pub tests_placement: bool,
 }
 
 /// The result of a run.
@@ -80,6 +83,7 @@ enum Phase {
     Forming,
     Chaos { until: u64, next: u64 },
     Healing { since: u64, asked: u64 },
+    Placement(Trial),
 }
 
 /// A deferred action on a host. It applies only to the daemon run for which it was scheduled.
@@ -130,6 +134,7 @@ impl Simulation {
         // Start the clocks far apart, so that no two hosts have similar readings.
         let clocks = (1..=hosts as u64).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
         let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
+        world.lock().tests_placement = settings.tests_placement;
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         let plant = settings.plant;
@@ -192,7 +197,8 @@ impl Simulation {
             if self.now.is_multiple_of(SECOND) {
                 self.site.network.sweep();
             }
-            let over = self.now >= self.settings.span && matches!(self.phase, Phase::Chaos { .. });
+            let over = self.now >= self.settings.span
+                && matches!(self.phase, Phase::Chaos { .. } | Phase::Placement(_));
             if over || self.site.world.lock().violation.is_some() {
                 return;
             }
@@ -311,7 +317,9 @@ impl Simulation {
         match self.phase {
             Phase::Forming => {
                 let formed = self.site.ledger.lock().is_ok_and(|ledger| ledger.formed);
-                if formed {
+                if formed && self.settings.tests_placement {
+                    self.phase = Phase::Placement(Trial::settling(self.now));
+                } else if formed {
                     self.phase = Phase::Healing { since: self.now, asked: 0 };
                 } else if self.now > FORMS_WITHIN {
                     self.site.world.lock().report_violation("the cluster did not form".to_owned());
@@ -330,6 +338,7 @@ impl Simulation {
                 }
             }
             Phase::Healing { since, asked } => self.follow_healing(since, asked),
+            Phase::Placement(trial) => self.follow_trial(trial),
         }
     }
 

@@ -19,6 +19,29 @@ pub(crate) const QUICK: Duration = Duration::ZERO;
 /// A clock's reading when the daemon starts after a reboot, in nanoseconds.
 const BOOTED: u64 = 10_000_000_000;
 
+/// A fault of a director's machine. The daemon keeps running, and has to report it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MachineFault {
+    /// The link to the clients is down. The members' network works.
+    LinkDown,
+    BindFails,
+    ScriptFails(&'static str),
+    ScriptCannotStart,
+    ServicesFail,
+    /// The services of a new lease are programmed late.
+    ServicesSlow,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MachineState {
+    pub(crate) fault: Option<MachineFault>,
+    /// The number of the configuration change that brings `fault`, and the fault until then.
+    pub(crate) from_change: u64,
+    pub(crate) before: Option<MachineFault>,
+    /// How long the daemon needs to check a new configuration.
+    pub(crate) checks_take: Duration,
+}
+
 /// The state of one host's kernel.
 #[derive(Debug)]
 pub(crate) struct Kernel {
@@ -32,6 +55,7 @@ pub(crate) struct Kernel {
     pub(crate) binds_in: Duration,
     /// Whether the host's daemon believes that it is the leader.
     pub(crate) leads: bool,
+    pub(crate) machine: MachineState,
 }
 
 /// A violated guarantee.
@@ -49,8 +73,10 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) violation: Option<Violation>,
     plant: Option<Plant>,
+    /// The run injects faults of machines instead of faults of daemons and the network.
+    pub(crate) tests_placement: bool,
     /// For each group: the latest epoch under which a host opened its fence, and that host.
-    opened: BTreeMap<GroupId, (Epoch, usize)>,
+    pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
     pub(crate) shares: BTreeSet<GroupId>,
     pub(crate) events: u64,
@@ -70,6 +96,7 @@ impl Shared {
             bound: BTreeSet::new(),
             binds_in: QUICK,
             leads: false,
+            machine: MachineState::default(),
         });
         Self(Arc::new(Mutex::new(World {
             now: 0,
@@ -77,6 +104,7 @@ impl Shared {
             trace,
             violation: None,
             plant,
+            tests_placement: false,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
             events: 0,
@@ -175,7 +203,9 @@ impl World {
 
     fn answers(&self, host: usize, address: IpAddr) -> bool {
         let kernel = &self.kernels[host];
-        if !kernel.bound.contains(&address) {
+        let is_cut =
+            matches!(kernel.machine.fault, Some(MachineFault::LinkDown | MachineFault::BindFails));
+        if is_cut || !kernel.bound.contains(&address) {
             return false;
         }
         match kernel.vips.get(&address) {

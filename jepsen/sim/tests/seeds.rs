@@ -79,3 +79,21 @@ fn an_ignored_revocation_is_found() {
     let run = simulate(&["--seed", "4", "--hours", "0.3", "--plant", "revocation-ignored"]);
     assert!(!run.status.success() && text(&run).contains("FAILED at"), "{}", text(&run));
 }
+
+#[test]
+fn placement_settles_under_failing_links_binds_scripts_and_services() {
+    let run = simulate(&["--placement", "--seed", "1", "--seeds", "2", "--hours", "0.2"]);
+    assert!(run.status.success(), "{}", text(&run));
+}
+
+#[test]
+fn planted_placement_bugs_are_found() {
+    for (plant, scenario) in [
+        ("checks-claimed-early", " All("),
+        ("bind-not-tested", " Restart("),
+        ("late-services-always-reported", " AllSlow("),
+    ] {
+        let run = simulate(&["--placement", "--seed", "1", "--hours", "1", "--plant", plant]);
+        assert!(!run.status.success() && text(&run).contains(scenario), "{}", text(&run));
+    }
+}

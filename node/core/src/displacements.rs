@@ -5,13 +5,10 @@
 //! when the daemon is killed.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-/// Two displacements at the same hook within this time count as a problem. The report is withdrawn
-/// this long after the last displacement.
-const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+use crate::timers::DISPLACEMENT_LASTS;
 
 #[derive(Clone, Debug, Default)]
 pub struct Displacements {
@@ -31,7 +28,7 @@ impl Displacements {
     /// Records that `program` ran before the fence at `place`, the ingress or egress of an
     /// interface.
     pub fn handle_displaced(&mut self, place: String, program: &str, now: BootNanos) {
-        let until = now.after(REMEMBERED_FOR);
+        let until = now.after(DISPLACEMENT_LASTS);
         if self.recent.contains_key(&place) {
             // Keep the first message. Otherwise each reload of the program would cause a new
             // report.
@@ -55,6 +52,8 @@ impl Displacements {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     /// Whether a problem is reported at second `asked`. Each displacement is given as its second

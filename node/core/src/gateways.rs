@@ -84,7 +84,7 @@ fn tracked(instance: &Instance, director: &str) -> impl Iterator<Item = (String,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hello::ROUNDS;
+    use crate::timers::HELLO_ROUNDS;
     use leasehold_node_config::document;
 
     const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
@@ -109,14 +109,14 @@ mod tests {
             }
             gateways.faults(&config, "ds2").into_iter().map(|fault| fault.why).collect::<Vec<_>>()
         };
-        assert_eq!(rounds(ROUNDS, true, false), [""; 0], "one of them is enough");
-        assert_eq!(rounds(ROUNDS - 1, false, false), [""; 0]);
+        assert_eq!(rounds(HELLO_ROUNDS, true, false), [""; 0], "one of them is enough");
+        assert_eq!(rounds(HELLO_ROUNDS - 1, false, false), [""; 0]);
         assert_eq!(
             rounds(1, false, false),
             ["the gateways 192.0.2.1 and 192.0.2.2 do not answer on lan0; check the cable, \
               switch port and VLAN"]
         );
-        assert_eq!(rounds(ROUNDS - 1, true, false).len(), 1);
+        assert_eq!(rounds(HELLO_ROUNDS - 1, true, false).len(), 1);
         assert_eq!(rounds(1, true, false), [""; 0]);
     }
 
@@ -124,7 +124,7 @@ mod tests {
     fn a_gateway_that_was_not_probed_is_not_down() {
         let (config, mut gateways) = (config(), Gateways::default());
         gateways.handle_config(&config, "ds1");
-        (0..ROUNDS * 2).for_each(|_| gateways.handle_round(|_, _| None));
+        (0..HELLO_ROUNDS * 2).for_each(|_| gateways.handle_round(|_, _| None));
         assert_eq!(gateways.faults(&config, "ds1"), []);
         gateways.handle_config(&Config::default(), "ds1");
         assert_eq!(gateways.all().count(), 0);

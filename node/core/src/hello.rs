@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use leasehold_model::{HelloResults, NodeId};
 
-/// The number of consecutive rounds after which a director counts as lost, or as reachable again.
-pub const ROUNDS: u32 = 5;
+use crate::timers::HELLO_ROUNDS;
 
 /// After this many consecutive rounds without a hello, a director is reported neither as reachable
 /// nor as lost.
@@ -36,7 +35,7 @@ struct Neighbour {
     reachable: Debounced,
 }
 
-/// A flag that changes only after [`ROUNDS`] consecutive results with the opposite value.
+/// A flag that changes only after [`HELLO_ROUNDS`] consecutive results with the opposite value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Debounced {
     pub(crate) value: bool,
@@ -51,7 +50,7 @@ impl Debounced {
 
     pub(crate) fn handle_round(&mut self, now: bool) {
         self.contrary = if now == self.value { 0 } else { self.contrary + 1 };
-        if self.contrary >= ROUNDS {
+        if self.contrary >= HELLO_ROUNDS {
             *self = Self::new(now);
         }
     }
@@ -76,7 +75,7 @@ impl HelloMonitor {
         self.has_received
     }
 
-    /// Ends a round, and forgets directors that `members` rejects. Returns `None` until [`ROUNDS`]
+    /// Ends a round, and forgets directors that `members` rejects. Returns `None` until [`HELLO_ROUNDS`]
     /// rounds have passed.
     pub fn handle_round(&mut self, members: impl Fn(NodeId) -> bool) -> Option<HelloResults> {
         self.neighbours.retain(|node, _| members(*node));
@@ -91,7 +90,7 @@ impl HelloMonitor {
             }
         }
         self.rounds = self.rounds.saturating_add(1);
-        (self.rounds >= ROUNDS).then_some(results)
+        (self.rounds >= HELLO_ROUNDS).then_some(results)
     }
 }
 
@@ -124,31 +123,31 @@ mod tests {
     #[test]
     fn senders_of_hellos_are_reported_only_after_the_first_rounds() {
         let mut monitor = HelloMonitor::default();
-        assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), None);
+        assert_eq!(rounds(&mut monitor, 7, HELLO_ROUNDS - 1, &PEERS), None);
         assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), expected(&PEERS, &[]));
     }
 
     #[test]
     fn loss_and_recovery_are_reported_after_several_rounds() {
         let mut monitor = HelloMonitor::default();
-        rounds(&mut monitor, 7, ROUNDS, &PEERS);
+        rounds(&mut monitor, 7, HELLO_ROUNDS, &PEERS);
         assert_eq!(
             rounds(&mut monitor, 7, UNCERTAIN_AFTER - 1, &PEERS[..1]),
             expected(&PEERS, &[])
         );
         let doubt = expected(&PEERS[..1], &[]);
-        let left = ROUNDS - UNCERTAIN_AFTER;
+        let left = HELLO_ROUNDS - UNCERTAIN_AFTER;
         assert_eq!(rounds(&mut monitor, 7, left, &PEERS[..1]), doubt);
         assert_eq!(rounds(&mut monitor, 7, 1, &PEERS[..1]), expected(&PEERS[..1], &PEERS[1..]));
-        assert_eq!(rounds(&mut monitor, 7, ROUNDS - 1, &PEERS), doubt);
+        assert_eq!(rounds(&mut monitor, 7, HELLO_ROUNDS - 1, &PEERS), doubt);
         assert_eq!(rounds(&mut monitor, 7, 1, &PEERS), expected(&PEERS, &[]));
     }
 
     #[test]
     fn a_restarted_director_is_reachable_at_once_and_a_removed_director_is_forgotten() {
         let mut monitor = HelloMonitor::default();
-        rounds(&mut monitor, 7, ROUNDS, &PEERS);
-        assert_eq!(rounds(&mut monitor, 7, ROUNDS, &[]), expected(&[], &PEERS));
+        rounds(&mut monitor, 7, HELLO_ROUNDS, &PEERS);
+        assert_eq!(rounds(&mut monitor, 7, HELLO_ROUNDS, &[]), expected(&[], &PEERS));
         assert_eq!(rounds(&mut monitor, 8, 1, &PEERS[..1]), expected(&PEERS[..1], &PEERS[1..]));
         assert_eq!(monitor.handle_round(|_| false), expected(&[], &[]));
     }

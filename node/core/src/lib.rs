@@ -3,6 +3,7 @@
 //! Nothing here opens a file, reads a clock or uses the network. States, reports and times are
 //! arguments, and results are return values.
 
+pub mod cluster_health;
 pub mod displacements;
 pub mod events;
 pub mod gateways;
@@ -17,5 +18,7 @@ pub mod placement;
 pub mod plan;
 pub mod real_servers;
 pub mod renewals;
+pub mod report;
+pub mod timers;
 pub mod timing_measurement;
 pub mod tracking;

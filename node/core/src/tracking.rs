@@ -6,8 +6,9 @@
 //! - Weight 10 adds 10 while the item is healthy; weight -10 subtracts 10 while it is unhealthy.
 //! - With weight 0, an unhealthy item is a fault.
 //! - `reverse` negates the change; with weight 0 it makes a healthy item the fault.
-//! - A script that can't be started at all is ignored.
 //! - A file adds its number times its weight; a product of -254 or less is a fault.
+//!
+//! A script that can't be started at all has no result. Placement compares the directors for it.
 //!
 //! A script does not affect the priority before its first result. If the script's weight is 0, a
 //! new instance waits for that result. An existing instance without a fault stays eligible, as it
@@ -21,7 +22,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Eligibility, Instance, OWNER, Revision, Tracking, Weight};
+use leasehold_model::{
+    Code, Condition, Config, Eligibility, Instance, OWNER, Revision, Severity, Tracking, Weight,
+};
 
 pub use debounce::{Quorum, Streak};
 pub use parse::{ProcessName, content_warning, number};
@@ -32,9 +35,9 @@ pub struct Facts {
     /// The interfaces that exist, are up and have carrier.
     pub interfaces_up: BTreeSet<String>,
     /// By script name. A script without an entry has no result yet.
-    pub scripts: BTreeMap<String, Condition>,
+    pub scripts: BTreeMap<String, ItemState>,
     /// By process name. A process without an entry has not been counted yet.
-    pub processes: BTreeMap<String, Condition>,
+    pub processes: BTreeMap<String, ItemState>,
     /// The number in each tracked file, by name; 0 if the file is missing. A file without an entry
     /// has not been read yet.
     pub files: BTreeMap<String, i64>,
@@ -46,8 +49,8 @@ impl Facts {
     /// Whether every script, process and file in `tracked` has a result.
     #[must_use]
     pub fn are_complete(&self, tracked: &Tracking) -> bool {
-        let known = |of: &BTreeMap<String, Condition>, name| {
-            of.get(name).is_some_and(|condition| *condition != Condition::Unknown)
+        let known = |of: &BTreeMap<String, ItemState>, name| {
+            of.get(name).is_some_and(|condition| *condition != ItemState::Unknown)
         };
         tracked.scripts.keys().all(|name| known(&self.scripts, name))
             && tracked.processes.keys().all(|name| known(&self.processes, name))
@@ -56,13 +59,13 @@ impl Facts {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Condition {
+pub enum ItemState {
     #[default]
     Unknown,
     Healthy,
     /// Unhealthy, with the reason.
     Failed(String),
-    /// A script that can't be started at all, with the reason. It has no effect.
+    /// A script that can't be started at all, with the reason.
     Unusable(String),
 }
 
@@ -70,13 +73,26 @@ pub enum Condition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub priority_delta: i16,
-    /// Why the director must not hold the instance.
-    pub fault: Option<String>,
-    /// The only fault is that a first result is missing. This is no reason to release a lease.
-    pub pending: bool,
-    /// For display only: ignored scripts, failed scripts with a weight, and files with invalid
-    /// content.
+    /// Why the director must not hold the instance. The code is one of [`Code::TRACKING_FAULTS`].
+    pub fault: Option<(Code, String)>,
+    /// The failed items that have a weight, and files with invalid content.
     pub remark: Option<String>,
+    /// The scripts that can't be started.
+    pub unusable: Vec<Condition>,
+}
+
+impl Verdict {
+    /// Whether a holder must release the instance. A missing first result is no reason for that.
+    #[must_use]
+    pub fn must_release(&self) -> bool {
+        self.fault.as_ref().is_some_and(|(code, _)| *code != Code::TrackingPending)
+    }
+
+    pub fn conditions(&self) -> impl Iterator<Item = Condition> {
+        let fault = self.fault.iter().map(|(code, why)| Condition::new(*code, why));
+        let remark = self.remark.iter().map(|why| Condition::new(Code::TrackingWarning, why));
+        fault.chain(remark).chain(self.unusable.iter().cloned())
+    }
 }
 
 /// A tracked file is a fault if its number times its weight is this or less.
@@ -84,7 +100,7 @@ const FILE_FAULT: i64 = -254;
 const FILE_MAX: i64 = 253;
 
 /// The maximum number of remarks for one instance. Kept small, because remarks are sent with every
-/// renewal.
+/// report.
 const REMARKS_MAX: usize = 3;
 
 /// The verdict for each instance, by name. `before` has the previous verdicts. An instance that had
@@ -114,16 +130,23 @@ pub fn predict_report(
     let [mut old, new] = [before, after]
         .map(|config| evaluate_part(config, director, &facts, &BTreeMap::new(), part));
     let mut report = now.clone();
-    report.untried.clear();
-    (report.tracked, report.services_checked) = (None, None);
+    report.conditions.remove(&[Code::BindUntested]);
+    let is_fault = |condition: &Condition| Code::TRACKING_FAULTS.contains(&condition.code);
+    report.conditions.remove(&Code::TRACKING_FAULTS);
+    report.tracked = report.tracked.map(|_| Revision(u64::MAX));
+    (report.services_checked, report.other_clusters_checked) = (None, None);
     report.ways.take_if(|ways| ways.looking);
     report.ways.iter_mut().for_each(|ways| ways.revision = Revision(u64::MAX));
     for (name, new) in new {
         let old = old.remove(&name).unwrap_or_default();
         let delta = report.priority_delta.entry(name.clone()).or_default();
         *delta = delta.saturating_sub(old.priority_delta).saturating_add(new.priority_delta);
-        let other = report.faults.remove(&name).filter(|fault| Some(fault) != old.fault.as_ref());
-        report.faults.extend(new.fault.or(other).map(|fault| (name, fault)));
+        let known = now.conditions.of(Some(&name)).iter().find(|known| is_fault(known));
+        let known = known.map(|known| (known.code, known.reason.clone()));
+        let other = known.filter(|fault| Some(fault) != old.fault.as_ref());
+        if let Some((code, why)) = new.fault.or(other) {
+            report.conditions.add(&name, code, why);
+        }
     }
     report
 }
@@ -211,45 +234,23 @@ struct Evaluator<'a> {
 /// instance.
 type Effect = Result<i64, Blocker>;
 
-enum Blocker {
-    Fault(String),
-    /// The item has no result yet.
-    Pending(String),
+/// Why the director must not hold the instance. The code is one of [`Code::TRACKING_FAULTS`].
+type Blocker = (Code, String);
+
+/// A tracked interface, script or process.
+struct Item<'a> {
+    kind: &'static str,
+    name: &'a str,
+    state: ItemState,
+    weight: i64,
+    reverse: bool,
 }
+
+const SCRIPT: &str = "script";
 
 impl Evaluator<'_> {
     fn verdict(&self, tracking: &Tracking) -> Verdict {
-        let interfaces = tracking.interfaces.iter().map(|(name, entry)| {
-            // This director may have its own name for the instance's interface.
-            let own = *name == self.instance.interface;
-            let name = if own { self.instance.interface_at(self.director) } else { name };
-            let up = self.facts.interfaces_up.contains(name);
-            let condition = if up {
-                Condition::Healthy
-            } else {
-                Condition::Failed("is down or missing".to_owned())
-            };
-            let weight = weight(*entry, Weight::default(), 0);
-            self.effect(&format!("tracked interface {name}"), &condition, weight)
-        });
-        let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
-            let script = self.config.scripts.get(name)?;
-            let unrun = if script.init_fail {
-                Condition::Failed("has not succeeded yet (init_fail)".to_owned())
-            } else {
-                Condition::Unknown
-            };
-            let found = match self.facts.scripts.get(name) {
-                None | Some(Condition::Unknown) => &unrun,
-                Some(known) => known,
-            };
-            Some(self.effect(&format!("script {name}"), found, weight(*entry, script.weight, 0)))
-        });
-        let processes = tracking.processes.iter().filter_map(|(name, entry)| {
-            let process = self.config.processes.get(name)?;
-            let found = self.facts.processes.get(name).unwrap_or(&Condition::Unknown);
-            Some(self.effect(&format!("process {name}"), found, weight(*entry, process.weight, 0)))
-        });
+        let items = self.items(tracking);
         let files = tracking.files.iter().filter_map(|(name, entry)| {
             let file = self.config.files.get(name)?;
             // The address owner's priority is fixed. Its default weight is therefore 0, which makes
@@ -259,39 +260,69 @@ impl Evaluator<'_> {
             Some(self.file(name, number, weight(*entry, file.weight, default)))
         });
         let effects: Vec<Effect> =
-            interfaces.chain(scripts).chain(processes).chain(files).collect();
+            items.iter().map(|item| self.effect(item)).chain(files).collect();
         let sum: i64 = effects.iter().filter_map(|effect| effect.as_ref().ok()).sum();
-        let (mut faults, mut pending) = (Vec::new(), Vec::new());
-        for objection in effects.into_iter().filter_map(Result::err) {
-            match objection {
-                Blocker::Fault(why) => faults.push(why),
-                Blocker::Pending(why) => pending.push(why),
-            }
-        }
-        let only_pending = faults.is_empty() && !pending.is_empty();
-        faults.append(&mut pending);
+        let mut blockers: Vec<Blocker> = effects.into_iter().filter_map(Result::err).collect();
+        blockers.sort_by_key(|(code, _)| *code == Code::TrackingPending);
+        let code = blockers.iter().map(|(code, _)| *code).min();
+        let reasons: Vec<String> = blockers.into_iter().map(|(_, why)| why).collect();
+        let unusable = items.iter().filter_map(|item| {
+            let ItemState::Unusable(why) = &item.state else { return None };
+            let severity = if item.weight == 0 { Severity::Ineligible } else { Severity::Impaired };
+            Some(Condition::script_cannot_start(item.name, why).with_severity(severity))
+        });
         let bounded = sum.clamp(i64::from(i16::MIN), i64::from(i16::MAX));
         Verdict {
             priority_delta: i16::try_from(bounded).unwrap_or(0),
-            fault: (!faults.is_empty()).then(|| faults.join("; ")),
-            pending: only_pending,
-            remark: self.remark(tracking),
+            fault: code.map(|code| (code, reasons.join("; "))),
+            remark: self.remark(&items, tracking),
+            unusable: unusable.collect(),
         }
     }
 
-    fn remark(&self, tracking: &Tracking) -> Option<String> {
+    fn items<'a>(&'a self, tracking: &'a Tracking) -> Vec<Item<'a>> {
+        let item =
+            |kind, name, state, (weight, reverse)| Item { kind, name, state, weight, reverse };
+        let interfaces = tracking.interfaces.iter().map(|(name, entry)| {
+            // This director may have its own name for the instance's interface.
+            let own = *name == self.instance.interface;
+            let name = if own { self.instance.interface_at(self.director) } else { name };
+            let state = match self.facts.interfaces_up.contains(name) {
+                true => ItemState::Healthy,
+                false => ItemState::Failed("is down or missing".to_owned()),
+            };
+            item("tracked interface", name, state, weight(*entry, Weight::default(), 0))
+        });
         let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
-            let (weight, _) = weight(*entry, self.config.scripts.get(name)?.weight, 0);
-            match self.facts.scripts.get(name)? {
-                Condition::Unusable(why) => Some(format!("script {name} is ignored: it {why}")),
-                Condition::Failed(why) if weight != 0 => Some(format!("script {name} {why}")),
-                Condition::Failed(_) | Condition::Healthy | Condition::Unknown => None,
-            }
+            let script = self.config.scripts.get(name)?;
+            let state = match self.facts.scripts.get(name).cloned().unwrap_or_default() {
+                ItemState::Unknown if script.init_fail => {
+                    ItemState::Failed("has not succeeded yet (init_fail)".to_owned())
+                }
+                state @ (ItemState::Unknown
+                | ItemState::Healthy
+                | ItemState::Failed(_)
+                | ItemState::Unusable(_)) => state,
+            };
+            Some(item(SCRIPT, name.as_str(), state, weight(*entry, script.weight, 0)))
+        });
+        let processes = tracking.processes.iter().filter_map(|(name, entry)| {
+            let process = self.config.processes.get(name)?;
+            let state = self.facts.processes.get(name).cloned().unwrap_or_default();
+            Some(item("process", name.as_str(), state, weight(*entry, process.weight, 0)))
+        });
+        interfaces.chain(scripts).chain(processes).collect()
+    }
+
+    fn remark(&self, items: &[Item<'_>], tracking: &Tracking) -> Option<String> {
+        let failed = items.iter().filter_map(|Item { kind, name, state, weight, reverse }| {
+            let ItemState::Failed(why) = state else { return None };
+            (*weight != 0 && !reverse).then(|| format!("{kind} {name} {why}"))
         });
         let files = tracking.files.keys().filter_map(|name| {
             Some(format!("tracked file {name}: {}", self.facts.file_warnings.get(name)?))
         });
-        let mut all: Vec<String> = scripts.chain(files).collect();
+        let mut all: Vec<String> = failed.chain(files).collect();
         if all.len() > REMARKS_MAX {
             let more = all.drain(REMARKS_MAX..).count();
             all.push(format!("and {more} more in the log"));
@@ -299,27 +330,29 @@ impl Evaluator<'_> {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    fn effect(&self, what: &str, found: &Condition, (weight, reverse): (i64, bool)) -> Effect {
+    fn effect(&self, item: &Item<'_>) -> Effect {
+        let &Item { kind, name, ref state, weight, reverse } = item;
         if weight == 0 {
-            let fault = |why: &str| Err(Blocker::Fault(format!("{what} {why}")));
-            return match (found, reverse) {
-                (Condition::Unknown, _) if self.was_fit => Ok(0),
-                (Condition::Unknown, _) => {
-                    Err(Blocker::Pending(format!("{what} has no result yet")))
+            let code = if kind == SCRIPT { Code::ScriptFailed } else { Code::TrackingFault };
+            let fault = |why: &str| Err((code, format!("{kind} {name} {why}")));
+            return match (state, reverse) {
+                (ItemState::Unknown, _) if self.was_fit => Ok(0),
+                (ItemState::Unknown, _) => {
+                    Err((Code::TrackingPending, format!("{kind} {name} has no result yet")))
                 }
-                (Condition::Failed(why), false) => fault(why),
+                (ItemState::Failed(why), false) => fault(why),
                 // Keep this text: `predict_report` compares it with the faults of older members.
-                (Condition::Healthy, true) => fault("is well, and must not be"),
-                (Condition::Healthy, false)
-                | (Condition::Failed(_), true)
-                | (Condition::Unusable(_), _) => Ok(0),
+                (ItemState::Healthy, true) => fault("is well, and must not be"),
+                (ItemState::Healthy, false)
+                | (ItemState::Failed(_), true)
+                | (ItemState::Unusable(_), _) => Ok(0),
             };
         }
         let signed = if reverse { -weight } else { weight };
-        let counts = match found {
-            Condition::Unknown | Condition::Unusable(_) => false,
-            Condition::Healthy => weight > 0,
-            Condition::Failed(_) => weight < 0,
+        let counts = match state {
+            ItemState::Unknown | ItemState::Unusable(_) => false,
+            ItemState::Healthy => weight > 0,
+            ItemState::Failed(_) => weight < 0,
         };
         Ok(if counts && !self.owner { signed } else { 0 })
     }
@@ -328,13 +361,13 @@ impl Evaluator<'_> {
         if self.owner && weight != 0 {
             return Ok(0);
         }
-        let fault = |why: String| Err(Blocker::Fault(format!("file {name} {why}")));
+        let fault = |why: String| Err((Code::TrackingFault, format!("file {name} {why}")));
         // Wait for an unread file even if it has a weight: its number could be a fault.
         let number = match number {
             Some(number) => number,
             None if self.was_fit => return Ok(0),
             None => {
-                return Err(Blocker::Pending(format!("file {name} has not been read yet")));
+                return Err((Code::TrackingPending, format!("file {name} has not been read yet")));
             }
         };
         if weight == 0 {

@@ -26,7 +26,7 @@ const RENEWAL: u8 = 1;
 const PROMISE: u8 = 2;
 const TAG_BYTES: usize = 16;
 
-/// The receive buffer's size. A renewal has about 60 bytes, and up to 10 more for each suspect.
+/// The receive buffer's size. A renewal has about 60 bytes, and up to 20 more for each suspect.
 pub(crate) const DATAGRAM_MAX: usize = 1200;
 
 /// A key for HMAC-SHA-256.

@@ -260,7 +260,9 @@ impl Governor {
                 }
             }
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
-            LeaderCommand::Log(Notice::Lags { name, lag }) => tracing::warn!("{name}: {lag}"),
+            LeaderCommand::Log(Notice::Lags { name, lag }) => {
+                lag.condition().inspect(|lag| tracing::warn!("{name}: {}", lag.reason));
+            }
             LeaderCommand::Log(Notice::Stalled { late }) => {
                 tracing::warn!(?late, "this node was stalled; restarting the lease expiry timers");
             }

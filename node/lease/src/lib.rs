@@ -10,11 +10,13 @@ mod commit;
 mod datagram;
 pub mod governor;
 pub mod holding;
+mod report;
 mod service;
 mod to_leader;
 mod to_voters;
 mod wire;
 
+pub use report::ReportSender;
 pub use service::{LeaseService, calling_node};
 pub use to_leader::{ToLeader, lease_name};
 pub use to_voters::{Datagrams, ToVoters, VoterCalls};

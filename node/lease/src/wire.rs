@@ -1,10 +1,13 @@
 //! Converts renewals and promises to and from their protobuf form.
 
+use std::time::Duration;
+
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_proto::peer::{VoterPromise, VoterRenewal};
 use leasehold_raft::lease::{Clearance, Promise, Renewal, RenewalId};
 
 pub(crate) fn encode_renewal(renewal: &Renewal) -> VoterRenewal {
+    let ago_ms = |node| u64::try_from(renewal.last_heard.get(node)?.as_millis()).ok();
     VoterRenewal {
         incarnation: renewal.id.incarnation,
         sent: renewal.id.sent.0,
@@ -13,17 +16,21 @@ pub(crate) fn encode_renewal(renewal: &Renewal) -> VoterRenewal {
         applied: renewal.applied,
         is_well: renewal.is_well,
         suspects: renewal.suspects.iter().map(|node| node.0).collect(),
+        last_heard_ms: renewal.suspects.iter().map(|node| ago_ms(node).unwrap_or(0)).collect(),
     }
 }
 
 pub(crate) fn decode_renewal(renewal: VoterRenewal) -> Renewal {
-    let VoterRenewal { incarnation, sent, waited, cleared, applied, is_well, suspects } = renewal;
+    let VoterRenewal { incarnation, sent, waited, cleared, applied, is_well, .. } = renewal;
+    let suspects = || renewal.suspects.iter().copied().map(NodeId);
+    let heard = suspects().zip(&renewal.last_heard_ms).filter(|(_, ms)| **ms > 0);
     Renewal {
         id: RenewalId { incarnation, sent: BootNanos(sent) },
         clearance: Clearance { waited, cleared },
         applied,
         is_well,
-        suspects: suspects.into_iter().map(NodeId).collect(),
+        suspects: suspects().collect(),
+        last_heard: heard.map(|(node, ms)| (node, Duration::from_millis(*ms))).collect(),
     }
 }
 

@@ -124,6 +124,15 @@ impl Target {
         });
         endpoint.connect_with_connector(connect).await.map_err(|error| {
             let why = cause(&error);
+            let mut causes =
+                std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
+                    error.source()
+                });
+            let is_denied =
+                |error: &std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
+            if causes.any(|error| error.downcast_ref().is_some_and(is_denied)) {
+                return anyhow!("no permission to use {shown}; run the command as root, with sudo");
+            }
             anyhow!(
                 "no daemon answers on {shown} ({why}); start it with `leasehold run`, or check \
                  --data-dir"

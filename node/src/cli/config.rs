@@ -14,7 +14,7 @@ use super::args::{Apply, Export, Import};
 use super::client::Target;
 use super::include::Disk;
 use super::progress::with_replication_progress;
-use super::revisions;
+use super::{keep_serving, revisions};
 use crate::api::grpc::backends::BEYOND_NFTABLES;
 use crate::support::out;
 
@@ -45,7 +45,8 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         allow_empty: args.allow_empty,
         ..ApplyRequest::default()
     };
-    let answer = submit(target, &config, request).or_else(|error| {
+    let request = keep_serving::confirm(target, &config, request, args.keep_serving);
+    let answer = request.and_then(|request| submit(target, &config, request)).or_else(|error| {
         // The daemon never sees the file, so its errors have no line numbers. Repeat the daemon's
         // nftables check here to get the line numbers.
         let refusal = error.to_string();

@@ -11,7 +11,7 @@ pub(super) const MAX_WIDTH: usize = 100;
 /// Each heading with its commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Set up", &["init", "token", "join", "run", "realserver"]),
-    ("Inspect", &["status", "explain", "events", "ipvs", "bfd"]),
+    ("Inspect", &["status", "health", "explain", "events", "ipvs", "bfd"]),
     (
         "Configure",
         &[

@@ -33,7 +33,8 @@ const FILES: [(&str, &str); 4] = [
 pub(super) fn completion(shell: Shell) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "leasehold", &mut script);
-    out::data(&String::from_utf8(script)?)
+    let names = if shell == Shell::Bash { include_str!("names.bash") } else { "" };
+    out::data(&(String::from_utf8(script)? + names))
 }
 
 pub(super) fn pages(directory: &Path) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! The command line. Commands, options and exit codes are a stable interface. The exit code is 0
-//! for success, 1 for a refusal or failure (with one line on stderr), and 2 for a usage error.
+//! for success, 1 for a refusal or failure (with one line on stderr), and 2 for a usage error. Only
+//! `health` differs.
 
 mod args;
 mod bfd;
@@ -15,10 +16,12 @@ mod edit_args;
 mod events;
 mod examples;
 mod explain;
+mod health;
 mod help;
 mod include;
 mod interrupt;
 mod ipvs;
+mod keep_serving;
 mod leave;
 mod manual;
 mod member_address;
@@ -45,15 +48,12 @@ use args::{Arguments, Command};
 pub(crate) fn main() -> ExitCode {
     let matches = help::group_commands(examples::add_to_help(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match dispatch(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => out::fail(&error),
-    }
+    dispatch(arguments).unwrap_or_else(|error| out::fail(&error))
 }
 
-fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
+fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let target = client::Target::from(&arguments);
-    match arguments.command {
+    let done = match arguments.command {
         Command::Init(args) => setup::init(&arguments.data_dir, &args),
         Command::Join(args) => setup::join(&target, &args),
         Command::Run(args) => run::run(arguments.data_dir, &args),
@@ -84,6 +84,8 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Diff(args) => revisions::diff(&target, &args),
         Command::Rollback(args) => revisions::rollback(&target, &args),
         Command::Status(args) => show::status(&target, &args),
+        Command::Health(output) => return Ok(health::health(&target, output)),
+        Command::Names { list } => show::names(&target, &list),
         Command::Ipvs(args) => ipvs::ipvs(&target, &args),
         Command::Explain(args) => explain::explain(&target, &args),
         Command::Events(args) => events::events(&target, &args),
@@ -95,5 +97,6 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<()> {
         Command::Undrain { node, output } => members::drain(&target, node, false, output),
         Command::Timing(args) => timing::timing(&target, &args),
         Command::Silence(args) => members::silence(&target, args),
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }

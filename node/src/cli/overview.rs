@@ -1,15 +1,18 @@
-//! Renders the status JSON as text: problems first, then the tables.
-
-use std::collections::BTreeMap;
+//! Renders the status JSON as text: the verdict first, then the tables.
 
 use leasehold_node_core::events::time_of_day;
 use serde_json::Value;
 
+use super::health;
 use super::sheet::{Cell, Sheet, Tone, heading, plain};
-use crate::support::utc::utc;
 
-pub(super) fn status(sheet: &mut Sheet, status: &Value) {
-    unserved(sheet, status);
+/// Without `--all`, each list has at most this many lines, so that the status fits a screen.
+const LINES_MAX: usize = 12;
+
+pub(super) fn status(sheet: &mut Sheet, status: &Value, shows_all: bool) {
+    let limit = if shows_all { usize::MAX } else { LINES_MAX };
+    health::render(sheet, &health::of_status(status), limit / 2);
+    sheet.gap();
     let cluster = &status["cluster"];
     let (id, term, revision) =
         (str_or_dash(&cluster["id"]), &cluster["term"], &cluster["revision"]);
@@ -19,86 +22,49 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value) {
         &format!("cluster {id}  leader {leader}  term {term}  revision {revision}"),
     );
     sheet.gap();
-    notices(sheet, status);
     nodes(sheet, status);
     sheet.gap();
-    instances(sheet, status);
-    tracking(sheet, status);
-    adverts(sheet, status);
-    virtual_servers(sheet, each(&status["virtual_servers"]));
-}
-
-/// Lists the instances that no director serves, with one line per reason.
-fn unserved(sheet: &mut Sheet, status: &Value) {
-    let lost = &status["cluster"]["no_quorum"];
-    if let Some(since) = lost["since_unix_ms"].as_u64() {
-        sheet.line(
-            Tone::Bad,
-            &format!("NO QUORUM since {}: {}", utc(since), str_or_dash(&lost["text"])),
-        );
-        let rest = match lost["leases_renewed"] == true {
-            true => {
-                "Renewals still reach a majority. Holders keep their VIPs, but no VIP can move."
-            }
-            false => {
-                "This node holds no VIP. VIPs are served only if the other voters have a quorum."
-            }
-        };
-        sheet.line(Tone::Plain, rest);
-        return sheet.gap();
-    }
-    let mut reasons: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-    for instance in each(&status["instances"]) {
-        if let Some(why) = instance["unserved"].as_str() {
-            reasons.entry(why).or_default().push(instance);
-        }
-    }
-    for (why, instances) in &reasons {
-        sheet.line(Tone::Bad, &format!("NOBODY HOLDS {}: {why}", first_and_count(instances)));
-        sheet.gap();
-    }
-}
-
-fn notices(sheet: &mut Sheet, status: &Value) {
-    let (node, silence) = (&status["node"], &status["cluster"]["silence"]);
-    let flag = |field: &str, text: &str| (node[field] == true).then(|| text.to_owned());
-    let notices = [
-        flag("removed", "This node was removed from the cluster. This status is out of date."),
-        flag("unreached", "The leader can't reach this node. Run `leasehold doctor` for details."),
-        node["notice"].as_str().map(str::to_owned),
-        node["disk_full"].as_str().map(|why| {
-            format!("This node's disk is full, and the configuration can't be changed: {why}.")
-        }),
-        silence["until_unix_ms"].as_u64().map(|until| {
-            let (author, message) =
-                (str_or_dash(&silence["author"]), str_or_dash(&silence["message"]));
-            format!("Alerts are silenced until {} by {author}: {message}", utc(until))
-        }),
-    ];
-    let warnings = each(&status["cluster"]["warnings"]).map(|line| str_or_dash(line).to_owned());
-    for notice in notices.into_iter().flatten().chain(path_faults(status)).chain(warnings) {
-        sheet.line(Tone::Warning, &notice);
-        sheet.gap();
-    }
-}
-
-/// A line for each path that is down although its voter replies on another path.
-pub(super) fn path_faults(status: &Value) -> Vec<String> {
-    let describe = |path: &Value| {
-        let (voter, path) = (str_or_dash(&path["voter"]), str_or_dash(&path["path"]));
-        let remedy = match path.starts_with("UDP") {
-            true => "check the network, and allow UDP on the members' port",
-            false => "check that the link carries EtherType 0x88b5 between the directors",
-        };
-        let all = each(&status["node"]["paths"]);
-        let spare = all.filter(|other| other["voter"] == voter && other["up"] == true);
-        let spare: Vec<_> = spare.map(|other| str_or_dash(&other["path"])).collect();
-        format!(
-            "renewals do not reach {voter} over {path}, only over {}; {remedy}",
-            spare.join(", ")
-        )
+    let (shown, hidden) =
+        shorten(&status["instances"], limit, |_| 1, |instance| instance["unserved"].is_string());
+    instances(sheet, &shown, cluster["no_quorum"]["others_may_serve"] == true);
+    note_hidden(sheet, hidden, "instances");
+    adverts(sheet, &shown);
+    let rows = |server: &Value| 1 + each(&server["real_servers"]).count();
+    let has_fault = |server: &Value| {
+        server["quorum"] != true || each(&server["real_servers"]).any(|real| real["state"] != "up")
     };
-    each(&status["node"]["paths"]).filter(|path| path["degraded"] == true).map(describe).collect()
+    let (shown, hidden) = shorten(&status["virtual_servers"], limit, rows, has_fault);
+    virtual_servers(sheet, shown);
+    note_hidden(sheet, hidden, "virtual servers");
+}
+
+/// The items of `list` that fit into `limit` rows, and the number of the others. If not all fit,
+/// the items with a fault come first. The first item is always shown.
+fn shorten(
+    list: &Value,
+    limit: usize,
+    rows: impl Fn(&Value) -> usize,
+    has_fault: impl Fn(&Value) -> bool,
+) -> (Vec<&Value>, usize) {
+    let mut items: Vec<&Value> = each(list).collect();
+    let total = items.len();
+    if items.iter().map(|item| rows(item)).sum::<usize>() > limit {
+        items.sort_by_key(|item| !has_fault(item));
+        let mut used = 0;
+        let fitting = items.iter().take_while(|item| {
+            used += rows(item);
+            used < limit
+        });
+        items.truncate(fitting.count().max(1));
+    }
+    let hidden = total - items.len();
+    (items, hidden)
+}
+
+fn note_hidden(sheet: &mut Sheet, count: usize, noun: &str) {
+    if count > 0 {
+        sheet.line(Tone::Dim, &format!("and {count} more {noun}: see `leasehold status --all`"));
+    }
 }
 
 /// The leader's name. If there is no leader, says so and names the last known leader.
@@ -138,10 +104,12 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
     sheet.table(&rows);
 }
 
-fn instances(sheet: &mut Sheet, status: &Value) {
+/// `is_cut_off`: this member can't tell who serves.
+fn instances(sheet: &mut Sheet, instances: &[&Value], is_cut_off: bool) {
     let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEASE", "VIPS"])];
-    for instance in each(&status["instances"]) {
+    for instance in instances {
         let (state, lease) = state_and_lease(instance);
+        let state = if is_cut_off { "unknown" } else { state };
         let holders = each(&instance["holders"]).map(|holder| str_or_dash(holder).to_owned());
         let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
         rows.push([
@@ -174,36 +142,15 @@ fn state_and_lease(instance: &Value) -> (&str, String) {
     (state, lease)
 }
 
-/// Lists tracking problems. Instances with the same problem on the same director share one line.
-fn tracking(sheet: &mut Sheet, status: &Value) {
-    let mut found: BTreeMap<(&String, &str), Vec<&Value>> = BTreeMap::new();
-    for instance in each(&status["instances"]) {
-        for (director, texts) in instance["tracking"].as_object().into_iter().flatten() {
-            for text in each(texts) {
-                found.entry((director, str_or_dash(text))).or_default().push(instance);
-            }
-        }
-    }
-    for ((director, text), instances) in found {
-        sheet.gap();
-        sheet
-            .line(Tone::Warning, &format!("{} on {director}: {text}", first_and_count(&instances)));
-    }
-}
-
 /// Lists problems with the VRRP adverts that this node receives and sends.
-fn adverts(sheet: &mut Sheet, status: &Value) {
-    for instance in each(&status["instances"]) {
+fn adverts(sheet: &mut Sheet, instances: &[&Value]) {
+    for instance in instances {
         let (name, vrrp) = (str_or_dash(&instance["name"]), &instance["vrrp"]);
-        let foreign = vrrp["foreign_master"]["address"].as_str().map(|address| {
-            let priority = &vrrp["foreign_master"]["priority"];
-            format!("{address} is not a director, but sends adverts with priority {priority}")
-        });
         let unsent =
             vrrp["unsent"].as_str().map(|why| format!("adverts are not being sent: {why}"));
         let dropped = vrrp["dropped"].as_object().into_iter().flatten();
         let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
-        for text in foreign.into_iter().chain(unsent).chain(dropped) {
+        for text in unsent.into_iter().chain(dropped) {
             sheet.gap();
             sheet.line(Tone::Warning, &format!("{name}: {text}"));
         }
@@ -223,7 +170,7 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
         rows.push(if server["quorum"] == true {
             bare(name, "up", "")
         } else {
-            bare(name, "degraded", "too few real servers")
+            bare(name, "down", "too few real servers")
         });
         for real in each(&server["real_servers"]) {
             rows.push([
@@ -266,20 +213,11 @@ fn note(real: &Value) -> String {
 fn state_cell(state: &str) -> Cell {
     let tone = match state {
         "up" | "served" => Tone::Good,
-        "unreachable" | "down" | "unassigned" | "unserved" | "degraded" => Tone::Bad,
+        "unreachable" | "down" | "unassigned" | "unserved" => Tone::Bad,
         "unknown" | "standby" => Tone::Plain,
         _ => Tone::Warning,
     };
     (tone, state.to_owned())
-}
-
-/// The first instance's name and the number of further instances, as in "VI_1 and 2 more".
-fn first_and_count(instances: &[&Value]) -> String {
-    let first = str_or_dash(&instances[0]["name"]);
-    match instances.len() - 1 {
-        0 => first.to_owned(),
-        more => format!("{first} and {more} more"),
-    }
 }
 
 pub(super) fn each(list: &Value) -> impl Iterator<Item = &Value> {
@@ -356,6 +294,25 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     }
 
     #[test]
+    fn two_hundred_instances_fit_a_screen_with_the_unserved_first() {
+        let instance = |nth: usize| {
+            let unserved = (nth == 150).then_some("why");
+            json!({"name": format!("VI_{nth}"), "state": "assigned", "unserved": unserved})
+        };
+        let nodes = [json!({}), json!({}), json!({})];
+        let document = json!({"nodes": nodes, "instances": Vec::from_iter((0..200).map(instance))});
+        let text = |shows_all| {
+            let mut sheet = Sheet::default();
+            status(&mut sheet, &document, shows_all);
+            sheet.text
+        };
+        let (short, whole) = (text(false), text(true));
+        assert!(short.lines().count() <= 24 && short.contains("and 189 more"), "{short}");
+        assert!(short.find("VI_150").unwrap() < short.find("VI_0").unwrap(), "{short}");
+        assert_eq!(whole.matches("VI_").count(), 200);
+    }
+
+    #[test]
     fn a_member_that_does_not_respond_is_unreachable() {
         let mut sheet = Sheet::default();
         nodes(&mut sheet, &json!({"nodes": [{"name": "ds2", "state": "silent"}]}));
@@ -363,12 +320,12 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     }
 
     #[test]
-    fn a_virtual_server_with_too_few_real_servers_is_degraded() {
+    fn a_virtual_server_with_too_few_real_servers_is_down() {
         let server = json!({"name": "192.168.1.100:80", "scheduler": "rr", "quorum": false});
         let mut sheet = Sheet::default();
         virtual_servers(&mut sheet, [&server]);
         let text = sheet.text;
-        assert!(text.contains("degraded") && text.contains("too few real servers"), "{text}");
+        assert!(text.contains("down") && text.contains("too few real servers"), "{text}");
         assert!(!text.contains("quorum"), "{text}");
     }
 }

@@ -23,10 +23,10 @@ pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
             (true, _) => out::data(&fetch_text(target)?)?,
             (false, false) => {
                 let mut sheet = Sheet::for_stdout();
-                overview::status(&mut sheet, &fetch(target)?);
+                overview::status(&mut sheet, &fetch(target)?, args.all);
                 out::data(&sheet.text)?;
             }
-            (false, true) => watch_once(target)?,
+            (false, true) => watch_once(target, args.all)?,
         }
         if !args.watch {
             return Ok(());
@@ -37,11 +37,11 @@ pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
 
 /// Prints one update of `status --watch`. On a terminal, redraws in place and shows errors instead
 /// of failing, so the watch survives a daemon restart.
-fn watch_once(target: &Target) -> anyhow::Result<()> {
+fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
     let (mut sheet, rows) = (Sheet::for_stdout(), out::terminal_rows());
     sheet.line(Tone::Dim, &utc(unix_ms()));
     match fetch(target) {
-        Ok(status) => overview::status(&mut sheet, &status),
+        Ok(status) => overview::status(&mut sheet, &status, shows_all),
         Err(error) if rows.is_some() => sheet.line(Tone::Bad, &format!("{error:#}")),
         Err(error) => return Err(error),
     }
@@ -80,6 +80,13 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
     let mut sheet = Sheet::for_stdout();
     overview::virtual_servers(&mut sheet, servers);
     out::text(&sheet.text)
+}
+
+/// Prints the name of each item in the status document's `list`.
+pub(super) fn names(target: &Target, list: &str) -> anyhow::Result<()> {
+    let status = fetch(target)?;
+    let names = overview::each(&status[list]).filter_map(|item| item["name"].as_str());
+    out::text(&names.collect::<Vec<_>>().join("\n"))
 }
 
 pub(super) fn fetch(target: &Target) -> anyhow::Result<Value> {

@@ -9,7 +9,7 @@ use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
-use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, VoterCalls, governor};
+use leasehold_node_lease::{LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, governor};
 use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::RaftNode;
@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::channels::{Channels, Latest};
+use super::channels::Channels;
 use super::start::Http;
 use super::stop::{Running, Serving};
 use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
@@ -77,11 +77,13 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     tokio::spawn(raft.clone().stay_reachable());
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
-    let channels = Channels { eligibility: Latest::new(parts.first_report), ..Channels::default() };
+    let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
     let daemon = Daemon {
         governor: governor::spawn(raft.clone(), channels.liveness.reader()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         channels,
+        eligibility: report.subscribe(),
+        report: report.clone(),
         state: paced(raft.state()),
         reporter: Reporter::new(settings.name.clone()),
         orders,
@@ -90,10 +92,10 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         raft: raft.clone(),
         dialer: dialer.clone(),
     };
-    let (node, eligibility) = (raft.node(), daemon.channels.eligibility.writer());
+    let node = raft.node();
     daemon.start_events(operators);
     let store = directory.store();
-    disk_space::watch(&store, eligibility.clone())?;
+    disk_space::watch(&store, report.clone())?;
     let guarded = guard::Settings {
         data_dir: directory.path().to_owned(),
         daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
@@ -102,7 +104,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         hung_after: guard::hung_after(&timing),
     };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
-    let (address, listeners) = address::spawn(directory, raft.clone(), dialer, parts.listeners)?;
+    let (address, listeners) =
+        address::spawn(directory, raft.clone(), dialer, parts.listeners, report.clone())?;
     let (fence, gate) = parts.fence.unzip();
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
@@ -124,7 +127,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         address,
         node,
         raft,
-        eligibility,
+        report,
         orders,
         guard,
         lease,
@@ -146,6 +149,9 @@ struct Daemon {
     governor: governor::Handle,
     dialer: Arc<Dialer>,
     channels: Channels,
+    report: ReportSender,
+    /// Subscribed before any thread starts, so that its clones miss no change.
+    eligibility: watch::Receiver<Eligibility>,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
@@ -184,7 +190,7 @@ impl Daemon {
         let inputs = holding::Inputs {
             state: raft.state(),
             leadership: raft.leadership(),
-            eligibility: channels.eligibility.reader(),
+            eligibility: self.eligibility.clone(),
             orders,
             programmed: channels.programmed.reader(),
             handed_over: channels.handed_over.reader(),
@@ -217,7 +223,7 @@ impl Daemon {
             clearance: channels.clearance.reader(),
             reannounce: reannounce.1,
             programmed: channels.programmed.writer(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
             bound: channels.bound.writer(),
             claims: channels.claims.writer(),
             reporter: self.reporter.clone(),
@@ -229,7 +235,7 @@ impl Daemon {
             state: self.state.clone(),
             open: channels.open.reader(),
             bound: channels.bound.reader(),
-            eligibility: channels.eligibility.reader(),
+            eligibility: self.eligibility.clone(),
             lower_adverts: lower_adverts.1,
             server_changes: server_changes.1,
             reporter: self.reporter.clone(),
@@ -242,7 +248,7 @@ impl Daemon {
             leadership: self.raft.leadership(),
             open: channels.open.reader(),
             claims: channels.claims.reader(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
             vrrp: channels.vrrp.writer(),
             farewells: channels.farewells.writer(),
             reannounce: reannounce.0,
@@ -261,7 +267,7 @@ impl Daemon {
             node: settings.node,
             name: settings.name.clone(),
             state: self.state.clone(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
             numbers: channels.numbers.writer(),
             scripts: channels.scripts.writer(),
             orders: self.orders.clone(),
@@ -273,7 +279,7 @@ impl Daemon {
             cluster: self.dialer.identity.cluster().to_owned(),
             incarnation: settings.incarnation,
             state: self.state.clone(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
             clearance: channels.clearance.writer(),
             links: channels.links.writer(),
             orders: self.orders.clone(),
@@ -281,17 +287,15 @@ impl Daemon {
         thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)
     }
 
-    /// Starts the threads that check real servers and report the failed servers to the leader.
+    /// Starts the thread that checks real servers and reports the failed servers to the leader.
     fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
         let channels = &self.channels;
-        let inputs = summary::Inputs {
+        let summary = summary::Inputs {
             state: self.state.clone(),
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
-            down: channels.down.writer(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
         };
-        thread::spawn("health-summary", move || summary::run(inputs))?;
         let inputs = health::Inputs {
             node: self.settings.node,
             sources: self.dialer.sources.clone(),
@@ -303,7 +307,10 @@ impl Daemon {
             reasons: channels.reasons.writer(),
             server_changes,
         };
-        thread::spawn("health", move || health::run(inputs)).map(drop)
+        let both = async move || {
+            tokio::join!(health::run(inputs), summary::run(summary));
+        };
+        thread::spawn("health", both).map(drop)
     }
 
     /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
@@ -318,7 +325,7 @@ impl Daemon {
             desired: channels.desired.reader(),
             programmed: channels.programmed.reader(),
             health: channels.health.reader(),
-            eligibility: channels.eligibility.writer(),
+            report: self.report.clone(),
             services_ready: channels.services_ready.writer(),
         };
         thread::spawn("services", move || services::run(inputs))
@@ -335,6 +342,7 @@ impl Daemon {
             open: self.channels.open.reader(),
             paths: self.channels.paths.reader(),
             no_quorum: self.channels.no_quorum.writer(),
+            report: self.report.clone(),
         }));
     }
 
@@ -382,10 +390,9 @@ impl Daemon {
             liveness: channels.liveness.reader(),
             paths: channels.paths.reader(),
             outbox: self.reporter.outbox(),
-            down: channels.down.reader(),
             loads: channels.loads.reader(),
             vrrp: channels.vrrp.reader(),
-            eligibility: channels.eligibility.reader(),
+            eligibility: self.eligibility.clone(),
         }
     }
 

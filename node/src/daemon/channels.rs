@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_dataplane::service::Health;
-use leasehold_model::{Down, Eligibility, GroupId};
+use leasehold_model::GroupId;
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
@@ -30,8 +30,6 @@ pub(super) struct Channels {
     pub(super) desired: Latest<Desired>,
     /// lease → all: the open leases and their deadlines.
     pub(super) open: Latest<OpenLeases>,
-    /// all → lease: what this node reports with each renewal.
-    pub(super) eligibility: Latest<Eligibility>,
     /// services → kernel: the serial number of the last `desired` whose services are in the kernel.
     pub(super) services_ready: Latest<u64>,
     /// connectivity → kernel: the VIPs that no other cluster serves.
@@ -50,12 +48,10 @@ pub(super) struct Channels {
     pub(super) farewells: Latest<Arc<Vec<Farewell>>>,
     /// tracking → health: the numbers read from tracked files.
     pub(super) numbers: Latest<Numbers>,
-    /// health → services, health summary, status: which real servers pass their checks.
+    /// health → services, status: which real servers pass their checks.
     pub(super) health: Latest<Health>,
-    /// health → health summary, status: why each real server failed.
+    /// health → status: why each real server failed.
     pub(super) reasons: Latest<Reasons>,
-    /// health summary → status: the failed real servers, as reported to the leader.
-    pub(super) down: Latest<Option<Down>>,
     /// services → status: the kernel's services and their counters.
     pub(super) loads: Latest<Loads>,
     /// vrrp → status: counters of adverts.

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Sources, links};
-use leasehold_model::{Connectivity, Eligibility, OtherClusters, Role};
+use leasehold_model::{Connectivity, Eligibility, Revision, Role};
 use leasehold_node_core::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
@@ -128,7 +128,7 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             without_neighbours: links::without_neighbours(),
             ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
-            other_clusters: Some(OtherClusters::default()),
+            other_clusters_checked: Some(Revision::default()),
             ..Eligibility::default()
         },
         Role::Witness => Eligibility::default(),

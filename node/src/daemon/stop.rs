@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use leasehold_model::{Eligibility, NodeId};
+use leasehold_model::NodeId;
 use leasehold_node_core::member::ANNOUNCED_WITHIN;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, State};
@@ -31,7 +33,7 @@ pub(crate) struct Running {
     pub(super) address: address::Handle,
     pub(super) node: NodeId,
     pub(super) raft: RaftNode,
-    pub(super) eligibility: watch::Sender<Eligibility>,
+    pub(super) report: ReportSender,
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) guard: Child,
     pub(super) lease: Thread,
@@ -90,7 +92,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         address,
         node,
         raft,
-        eligibility,
+        report,
         orders,
         lease,
         threads,
@@ -100,7 +102,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         ..
     } = running;
     serving.stopping.send_replace(true);
-    eligibility.send_modify(|report| report.stopping = true);
+    report.send(Fact::Stopping);
     let mut state = raft.state();
     let held: Vec<_> = state.borrow().held_by(node).iter().map(|lease| lease.group).collect();
     let is_director = !threads.is_empty();

@@ -10,6 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId};
 use leasehold_node_core::listen_address::{Step, next};
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::peer::ProposeRequest;
@@ -40,7 +42,6 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<ListenRequest>,
-    notice: watch::Receiver<Option<String>>,
     listening: watch::Receiver<Vec<SocketAddr>>,
     /// The data directory stays locked for this process as long as any clone exists.
     directory: Arc<Mutex<Directory>>,
@@ -53,11 +54,6 @@ struct ListenRequest {
 }
 
 impl Handle {
-    /// If peers cannot reach this node: a message with the cause and the remedy.
-    pub(crate) fn notice(&self) -> Option<String> {
-        self.notice.borrow().clone()
-    }
-
     /// The socket addresses that this node listens on, except for those that it has moved away from.
     pub(crate) fn listening(&self) -> watch::Receiver<Vec<SocketAddr>> {
         self.listening.clone()
@@ -100,6 +96,7 @@ pub(crate) fn spawn(
     raft: RaftNode,
     dialer: Arc<Dialer>,
     first: Vec<TcpListener>,
+    report: ReportSender,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<TcpListener>)> {
     let (orders, queue) = mpsc::channel(1);
     let (more, listeners) = mpsc::channel(first.len());
@@ -108,7 +105,6 @@ pub(crate) fn spawn(
     for listener in first {
         more.try_send(listener).context("passing a listener to the peer service")?;
     }
-    let (say, notice) = watch::channel(None);
     let Settings { node, name, incarnation, listen, advertise, .. } = directory.settings().clone();
     let behind_nat = advertise.is_some().then_some(listen);
     let listens = directory.settings().address().to_owned();
@@ -120,12 +116,8 @@ pub(crate) fn spawn(
         Arc::clone(&directory),
         paced(raft.state()),
     ));
-    let handle = Handle {
-        orders,
-        notice,
-        listening: listening.subscribe(),
-        directory: Arc::clone(&directory),
-    };
+    let handle =
+        Handle { orders, listening: listening.subscribe(), directory: Arc::clone(&directory) };
     if identity.authority().is_err() {
         tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
     }
@@ -142,7 +134,7 @@ pub(crate) fn spawn(
         bound,
         listening,
         agreed,
-        notices: say,
+        report,
     };
     tokio::spawn(keeper.run(queue));
     Ok((handle, listeners))
@@ -212,18 +204,17 @@ struct Reconciler {
     listening: watch::Sender<Vec<SocketAddr>>,
     /// This node's address in the log at the last reconcile pass.
     agreed: Option<String>,
-    notices: watch::Sender<Option<String>>,
+    report: ReportSender,
 }
 
 impl Reconciler {
     async fn run(mut self, mut orders: mpsc::Receiver<ListenRequest>) {
         loop {
             let notice = self.reconcile().await.unwrap_or_else(|error| Some(format!("{error:#}")));
-            if *self.notices.borrow() != notice {
-                if let Some(why) = &notice {
-                    tracing::warn!("{why}");
-                }
-                self.notices.send_replace(notice);
+            if self.report.send(Fact::AddressLost(notice.clone()))
+                && let Some(why) = notice
+            {
+                tracing::warn!("{why}");
             }
             tokio::select! {
                 order = orders.recv() => {

@@ -3,30 +3,25 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_model::Eligibility;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
 use leasehold_raft::store::DiskReserve;
-use tokio::sync::watch;
 
 use crate::support::thread;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a thread that polls the disk space, so that a stalled disk blocks no other work.
-pub(crate) fn watch(store: &Path, eligibility: watch::Sender<Eligibility>) -> anyhow::Result<()> {
+pub(crate) fn watch(store: &Path, report: ReportSender) -> anyhow::Result<()> {
     let reserve = DiskReserve::open(store)?;
     thread::spawn("disk-reserve", move || async move {
         loop {
             let full = reserve.top_up().unwrap_or_else(|error| {
                 Some(format!("cannot reserve space for the Raft log: {error}"))
             });
-            eligibility.send_if_modified(|report| {
-                let changed = report.full != full;
-                if changed {
-                    log_change(full.as_deref());
-                    report.full = full;
-                }
-                changed
-            });
+            if report.send(Fact::DiskFull(full.clone())) {
+                log_change(full.as_deref());
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     })?;

@@ -8,7 +8,8 @@ use leasehold_node_core::events::{
 };
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::renewals::PathStatus;
-use leasehold_node_lease::governor;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::{ReportSender, governor};
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord};
@@ -46,6 +47,7 @@ pub(crate) struct Inputs {
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
+    pub(crate) report: ReportSender,
 }
 
 impl Reporter {
@@ -102,7 +104,7 @@ impl Recorder {
 
 /// Collects and commits events for as long as the daemon runs.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { recorder, governor, open, paths, no_quorum } = inputs;
+    let Inputs { recorder, governor, open, paths, no_quorum, report } = inputs;
     // Subscribe before the task starts, so that no event is missed.
     let news = governor.news();
     async move {
@@ -111,7 +113,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             recorder.run(&governor),
             collect(news, reporter),
             watch_leases(raft, open, reporter),
-            watch_paths(raft, paths, reporter),
+            watch_paths(raft, paths, reporter, &report),
             watch_quorum(raft, reporter, &no_quorum),
         );
     }
@@ -143,12 +145,18 @@ async fn watch_paths(
     raft: &RaftNode,
     mut paths: watch::Receiver<Vec<PathStatus>>,
     reporter: &Reporter,
+    report: &ReportSender,
 ) {
     let mut watch = PathWatch::default();
     while paths.changed().await.is_ok() {
         let first = paths.borrow_and_update().clone();
         tokio::time::sleep(PATH_SETTLES).await;
         let second = paths.borrow().clone();
+        let is_down = |path: &&PathStatus| {
+            first.contains(path) && path.is_degraded(&first) && path.is_degraded(&second)
+        };
+        let lines = second.iter().filter(is_down).map(|down| describe_down(raft, down, &second));
+        report.send(Fact::PathsDown(lines.collect()));
         for PathStatus { voter, path, is_up } in watch.handle_samples(&first, &second) {
             let (voter, path) = (raft.state().borrow().name_of(voter), datagrams::describe(path));
             match is_up {
@@ -158,6 +166,13 @@ async fn watch_paths(
             reporter.report(|node| EventKind::Path { node, voter, path, up: is_up });
         }
     }
+}
+
+fn describe_down(raft: &RaftNode, down: &PathStatus, all: &[PathStatus]) -> String {
+    let spare = all.iter().filter(|other| other.voter == down.voter && other.is_up);
+    let spare: Vec<_> = spare.map(|other| datagrams::describe(other.path)).collect();
+    let (voter, path) = (raft.state().borrow().name_of(down.voter), datagrams::describe(down.path));
+    format!("renewals do not reach {voter} over {path}, only over {}", spare.join(", "))
 }
 
 /// Reports the loss and return of the quorum. Polls, because no event signals an unreachable leader.

@@ -6,6 +6,7 @@ mod backoff;
 mod cause;
 mod change;
 mod check;
+mod condition;
 mod config;
 mod connectivity;
 mod id;
@@ -14,6 +15,7 @@ mod member;
 mod notify;
 mod overriding;
 pub mod pairs;
+mod report_format;
 mod route;
 mod service_match;
 mod sorted;
@@ -30,6 +32,7 @@ pub use check::{
     Check, CheckKind, Digest, DnsCheck, FileCheck, HttpCheck, HttpVersion, MiscCheck, Pattern,
     RecordType, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url,
 };
+pub use condition::{Code, Condition, Conditions, Severity, Since};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
 pub use id::{Epoch, GroupId, NodeId, Revision};

@@ -73,7 +73,7 @@ def texts():
 
 def photograph(directory):
     next(text for text in texts() if "seen from" in text)
-    for name, width, scheme in ("light", 1180, "light"), ("dark", 1180, "dark"), ("phone", 375, "dark"):
+    for name, width, scheme in ("light", 1180, "light"), ("dark", 1180, "dark"), ("phone", 390, "dark"):
         screen(width, 400, scheme)
         screen(width, value("document.documentElement.scrollHeight"), scheme)
         with open(os.path.join(directory, name + ".png"), "wb") as file:

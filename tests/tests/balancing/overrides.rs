@@ -75,7 +75,7 @@ fn an_override_reaches_all_directors_and_survives_restarts() -> Result<()> {
     cluster.cli(follower, &["rs", "disable", "192.168.1.100", "80", nine])?;
     wait_for_override(&cluster, nine, Some("disable"))?;
     let status = cluster.cli(follower, &["status"])?;
-    let line = status.lines().find(|line| line.contains(nine)).unwrap_or_default();
+    let line = status.lines().find(|line| line.contains(&format!("-> {nine}"))).unwrap_or_default();
     assert!(line.contains("disabled") && line.ends_with("override: disable"), "{status}");
 
     let all = 0..cluster.nodes().len();

@@ -104,7 +104,12 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let mark = cluster.daemon(holder)?.mark();
     Fault::Partition.inject(&cluster, INSTANCE, holder)?;
     let status = wait_for_status(&cluster, holder, |text| text.contains("1 of 3 voters"))?;
-    assert!(status.starts_with("NO QUORUM since ") && !status.contains('\x1b'), "{status}");
+    assert!(
+        status.starts_with("DOWN: this member has no quorum")
+            && status.contains("no quorum since ")
+            && !status.contains('\x1b'),
+        "{status}"
+    );
     assert!(
         status.lines().any(|line| line.starts_with(&stopped) && line.contains("since")),
         "{status}"
@@ -120,7 +125,7 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
         [desk.run_in_background(&["explain", INSTANCE]), desk.run_in_background(&["history"])]
             .map(|command| command.result(SOON).expect("an answer").unwrap_err().to_string());
     assert!(
-        explain.contains("no director can hold VI_1 without a quorum: 1 of 3 voters"),
+        explain.contains("has no quorum, so it can't explain VI_1: 1 of 3 voters"),
         "{explain}"
     );
     assert!(history.contains("no quorum") && !history.contains('{'), "{history}");
@@ -187,8 +192,11 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
     }
     cluster.apply("toml", &(text + &unservable.replace("eth0", "down0")))?;
     for member in 0..2 {
-        let first = "NOBODY HOLDS VI_2: no director is eligible (ds1: interface down0 is down";
-        wait_for_status(&cluster, member, |text| text.starts_with(first))?;
+        let first = "VI_2: nobody holds it: no director is eligible (ds1: interface down0 is down";
+        wait_for_status(&cluster, member, |text| {
+            text.starts_with("DOWN: 1 of 2")
+                && text.lines().nth(1).is_some_and(|line| line.contains(first))
+        })?;
     }
     Ok(())
 }

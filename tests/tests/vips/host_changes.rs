@@ -137,6 +137,7 @@ fn a_machine_keeps_its_own_address_though_it_is_configured_as_a_vip() -> Result<
 #[test]
 fn checks_and_peer_connections_do_not_start_from_the_vip() -> Result<()> {
     let mut cluster = Cluster::start(&plan()?)?;
+    cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "1"))?;
     let config = preferred("").replace("/24", "/25");
     cluster.apply("toml", &config)?;
     let real = cluster.lan.port(&cluster.client)?.v4.expect("an IPv4 address");
@@ -211,7 +212,7 @@ fn a_director_that_cannot_program_services_never_gets_the_vip() -> Result<()> {
 #[test]
 fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() -> Result<()> {
     let folder = Folder::readable();
-    folder.program("nft", "#!/bin/sh\nsleep 2.2\nexec /usr/sbin/nft \"$@\"\n");
+    folder.program("nft", "#!/bin/sh\nsleep 3\nexec /usr/sbin/nft \"$@\"\n");
     let script = format!("PATH={}:$PATH", folder.display());
     let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
     let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;

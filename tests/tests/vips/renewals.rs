@@ -87,14 +87,13 @@ fn the_holder_renews_over_the_vips_link_while_the_members_port_is_blocked() -> R
     assert_undisturbed(&cluster, || block(&cluster, &[Traffic::Tcp(PORT), Traffic::Udp(PORT)]))?;
     wait_for_paths(&cluster, "link")?;
     // The quorum counts as lost only when an election would have ended.
-    let status = cluster.wait_for("the lost quorum", |this| {
-        this.cli(0, &["status"]).ok().filter(|status| status.contains("NO QUORUM"))
-    })?;
-    assert!(status.contains("Holders keep their VIPs, but no VIP can move"), "{status}");
-    assert!(
-        status.contains("reach ds2 over UDP 192.168.1.2:7400, only over link eth0"),
-        "{status}"
-    );
+    for text in [
+        "Holders keep their VIPs, but no VIP can move",
+        "reach ds2 over UDP 192.168.1.2:7400, only over link eth0",
+    ] {
+        cluster
+            .wait_for(text, |this| this.cli(0, &["status"]).ok()?.contains(text).then_some(()))?;
+    }
     let has_event = |text: &'static str| {
         cluster.wait_for(text, |this| this.cli(0, &["events"]).ok()?.contains(text).then_some(()))
     };
@@ -122,8 +121,10 @@ fn renewals_use_tls_where_no_datagram_passes() -> Result<()> {
     assert_undisturbed(&cluster, || block(&cluster, &datagrams))?;
     wait_for_paths(&cluster, "TLS")?;
     // `doctor` may also fail for the kernel of the test machine.
-    let doctor = cluster.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
-    assert!(doctor.contains("only over TLS; check the network, and allow UDP"), "{doctor}");
+    cluster.wait_for("doctor's advice", |this| {
+        let doctor = this.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
+        doctor.contains("only over TLS; check the network, and allow UDP").then_some(())
+    })?;
     assert!(fail_over(&mut cluster, Fault::KillAll)? < 2000.0);
     Ok(())
 }

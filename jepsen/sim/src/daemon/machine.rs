@@ -9,17 +9,18 @@ use leasehold_model::{BootNanos, Eligibility, Zoned};
 use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_lease::holding::{self, Host, Inputs};
-use leasehold_node_lease::{ToLeader, ToVoters};
+use leasehold_node_lease::{ReportSender, ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Closed;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use super::{Parts, Socket};
+use super::{Parts, Socket, report};
 use crate::plant::Plant;
 
 const INTERFACE: &str = "eth0";
+const ORDERS_MAX: usize = 8;
 
 struct Machine {
     parts: Parts,
@@ -43,16 +44,21 @@ pub(super) async fn run(
     let left = parts.world.lock().kernels[parts.host()].vips.clone();
     let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
     let member = Member::new(settings, adopted.collect());
-    let fit = Eligibility {
-        interfaces_up: [INTERFACE, "lo"].map(str::to_owned).into(),
-        without_neighbours: ["lo".to_owned()].into(),
+    let (interfaces_up, without_neighbours) = interfaces(true);
+    let report = ReportSender::new(Eligibility {
+        interfaces_up,
+        without_neighbours,
         ..Eligibility::default()
-    };
-    let (_reporter, eligibility) = watch::channel(fit);
-    let (_orderer, orders) = mpsc::channel(1);
+    });
+    let (eligibility, (orderer, orders)) = (report.subscribe(), mpsc::channel(ORDERS_MAX));
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
     let programmed = done.subscribe();
     tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
+    if parts.world.lock().tests_placement {
+        let checks =
+            report::run(parts.clone(), report.clone(), orderer.clone(), desired.subscribe());
+        tokio::spawn(checks);
+    }
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {
         state = forged(state, |state| state.retiring.clear());
@@ -76,6 +82,12 @@ pub(super) async fn run(
         liveness,
     };
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
+}
+
+/// The interfaces that are up, and those without neighbours.
+pub(super) fn interfaces(has_link: bool) -> (BTreeSet<String>, BTreeSet<String>) {
+    let up = has_link.then_some(INTERFACE).into_iter().chain(["lo"]);
+    (up.map(str::to_owned).collect(), ["lo".to_owned()].into())
 }
 
 impl Host for Machine {

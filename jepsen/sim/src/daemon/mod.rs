@@ -3,6 +3,7 @@
 
 mod machine;
 mod proposals;
+mod report;
 mod socket;
 
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Config, GroupId, NodeId, Role};
+use leasehold_model::{Config, GroupId, NodeId, Role, Script, TrackScript, Weight};
 use leasehold_raft::Peer;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
@@ -270,7 +270,8 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let state = raft.state().borrow().clone();
     let number = changes(&state) + 1;
     let floor = highest(parts);
-    let config = document(number)?;
+    let tests_placement = parts.world.lock().tests_placement;
+    let config = if tests_placement { placement_document(number) } else { document(number) }?;
     // All hosts restore the address at the same time, whereas real daemons take turns. Drafts of
     // several entries would keep replacing each other, so use a single entry for this change.
     let restores_address = number % 4 == 1;
@@ -330,6 +331,32 @@ fn document(number: u64) -> Result<Config, String> {
         "instance": instances,
     });
     serde_json::from_value(text).map_err(|error| error.to_string())
+}
+
+/// The configuration for testing placement. VI_1 prefers the first host, and needs the script
+/// `vital`. VI_2 prefers the second host, and loses priority without the script `bonus`.
+fn placement_document(number: u64) -> Result<Config, String> {
+    let instance = |vrid: u64, [first, second]: [u8; 2]| {
+        json!({
+            "virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": [vip(vrid)],
+            "director": {"host-0": {"priority": first}, "host-1": {"priority": second}},
+        })
+    };
+    let instances = json!({"VI_1": instance(1, [150, 120]), "VI_2": instance(2, [120, 150])});
+    let text =
+        json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
+    let mut config: Config = serde_json::from_value(text).map_err(|error| error.to_string())?;
+    for (instance, (name, weight)) in
+        config.instances.values_mut().zip([("vital", 0), ("bonus", -60)])
+    {
+        let script = Script { command: "/bin/true".to_owned(), user: None, group: None };
+        config.scripts.insert(name.to_owned(), TrackScript::new(script));
+        instance
+            .tracking
+            .scripts
+            .insert(name.to_owned(), Weight { weight: Some(weight), reverse: false });
+    }
+    Ok(config)
 }
 
 fn vip(last: u64) -> serde_json::Value {

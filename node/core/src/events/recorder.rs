@@ -16,7 +16,7 @@ use leasehold_raft_core::state::{
 
 use super::{ms, time_of_day};
 use crate::leader::{PlacementInput, Reports};
-use crate::placement::{Bar, Director, Reach, Standing};
+use crate::placement::{Candidacy, Comparison, Director, describe_bar};
 use crate::renewals::Liveness;
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
@@ -245,7 +245,7 @@ impl EventRecorder {
             let input = PlacementInput::new(&self.state, reports, |_, _| false);
             (directors, slots) = (input.directors(), input.slots());
         }
-        let reach = Reach::of(&directors, &slots);
+        let comparison = Comparison::of(&directors, &slots);
         for (group, UnreportedMove { mut moved, since, served, .. }) in due {
             let since = term.resolve(since);
             let why = match &moved.from {
@@ -255,7 +255,9 @@ impl EventRecorder {
                 }
                 Some(_) if needs_reason(moved.cause) => {
                     let slot = slots.iter().find(|slot| slot.group == group);
-                    slot.and_then(|slot| move_reason(&moved, &directors, &reach.standings(slot)))
+                    slot.and_then(|slot| {
+                        move_reason(&moved, &directors, &comparison.candidacies(slot))
+                    })
                 }
                 Some(_) | None => None,
             };
@@ -355,17 +357,22 @@ fn needs_reason(cause: Cause) -> bool {
 }
 
 /// Why the old holder ranked below the new holder: a fault, an impairment or a lower priority.
-fn move_reason(moved: &Move, directors: &[Director<'_>], standings: &[Standing]) -> Option<String> {
+fn move_reason(
+    moved: &Move,
+    directors: &[Director<'_>],
+    candidacies: &[Candidacy],
+) -> Option<String> {
     let of = |name: &Option<String>| {
         let index = directors.iter().position(|director| Some(director.name) == name.as_deref())?;
-        Some((directors[index].name, &standings[index]))
+        Some((directors[index].name, &candidacies[index]))
     };
-    let (from, Standing { bars, impaired, effective, delta, remark, .. }) = of(&moved.from)?;
-    if let Some(why) = bars.first().map(Bar::to_string).or_else(|| impaired.clone()) {
+    let (from, own @ Candidacy { effective, delta, .. }) = of(&moved.from)?;
+    let impaired = || own.impairment().map(|condition| condition.reason.clone());
+    if let Some(why) = own.bars().next().map(describe_bar).or_else(impaired) {
         return Some(format!("{from}: {why}"));
     }
     let (to, rival) = of(&moved.to).filter(|_| moved.cause == Cause::Preempted)?;
-    let tracked = match (delta, remark) {
+    let tracked = match (delta, own.remark()) {
         (0, None) => String::new(),
         (0, Some(remark)) => format!(" ({remark})"),
         (_, None) => format!(" ({delta:+} by tracking)"),

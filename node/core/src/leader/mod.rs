@@ -36,6 +36,7 @@ use leasehold_raft_core::state::State;
 
 use crate::placement::{Explanation, Lag, Placer};
 use crate::renewals::Liveness;
+use crate::timers::GRACE_TTLS;
 use expiry::Failures;
 use in_flight::InFlight;
 use overdue::OverdueHolders;
@@ -45,9 +46,6 @@ use schedule::PlacementSchedule;
 pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
 pub use placement_input::PlacementInput;
 pub use reports::{Report, Reports};
-
-/// A holder that fails to act on a log entry keeps its lease for this many ttls.
-const GRACE_TTLS: u32 = 4;
 
 /// After this many stalls in a row, the leader steps down.
 const STALLS_MAX: u32 = 3;

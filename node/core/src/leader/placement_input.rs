@@ -45,6 +45,11 @@ impl<'a> PlacementInput<'a> {
                     name: &member.name,
                     role: member.role,
                     drained: member.drained,
+                    // Older formats record only whether a member is meant to vote.
+                    votes: match self.state.voters.last() {
+                        Some(voters) => voters.contains(node),
+                        None => member.votes && member.incarnation > 0,
+                    },
                     report: report.map(|report| &report.eligibility),
                     lag: report.map_or(Lag::None, |report| report.lag),
                 }

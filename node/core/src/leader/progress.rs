@@ -13,11 +13,7 @@ use leasehold_raft_core::state::State;
 
 use super::GRACE_TTLS;
 use crate::placement::Lag;
-
-/// The minimum and maximum probation, in ttls. A director that missed a grant ranks below the other
-/// directors during its probation.
-const PROBATION_MIN: u32 = 8;
-const PROBATION_MAX: u32 = 512;
+use crate::timers::PROBATION_TTLS;
 
 /// The replication progress of each member. Followers also record when they apply each index, so a
 /// new leader knows at once which members lag. Probations are not passed on to a new leader.
@@ -96,7 +92,8 @@ impl Progress {
             trail.behind = None;
             if std::mem::take(&mut trail.missed) {
                 let (last, ended) = trail.probation;
-                let (shortest, longest) = (self.ttl * PROBATION_MIN, self.ttl * PROBATION_MAX);
+                let (shortest, longest) =
+                    (self.ttl * PROBATION_TTLS.0, self.ttl * PROBATION_TTLS.1);
                 let doubled = if now.since(ended) < longest { last * 2 } else { Duration::ZERO };
                 let length = doubled.clamp(shortest, longest);
                 trail.probation = (length, now.after(length));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
+use leasehold_model::{BootNanos, Code, Epoch, GroupId, NodeId};
 use leasehold_raft_core::state::{Cause, Command, Retiring, State};
 
 use super::in_flight::{Change, Subject};
@@ -216,8 +216,7 @@ fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
     slot.over
         && slot.holder.is_some()
         && slot.members.iter().all(|(_, instance)| !yields(instance))
-        && slot
-            .members
-            .iter()
-            .any(|(name, _)| reports().any(|report| report.unable.contains_key(*name)))
+        && slot.members.iter().any(|(name, _)| {
+            reports().any(|report| report.conditions.find(Some(name), Code::BindFailed).is_some())
+        })
 }

@@ -101,7 +101,7 @@ impl Reports {
 
     #[must_use]
     pub fn has_full_disk(&self) -> bool {
-        self.0.values().any(|report| report.eligibility.full.is_some())
+        self.0.values().any(|report| report.eligibility.full_disk().is_some())
     }
 
     #[must_use]

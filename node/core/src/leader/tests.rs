@@ -36,7 +36,11 @@ impl Site {
     }
 
     fn impair(&mut self, node: NodeId) {
-        self.director(node).eligibility.impaired.insert("V0".to_owned(), "no route".to_owned());
+        self.director(node).eligibility.conditions.add(
+            "V0",
+            leasehold_model::Code::BalancingFailed,
+            "no route",
+        );
         self.run(TTL);
     }
 }
@@ -189,7 +193,11 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
 fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
     let mut site = Site::new(1);
     for node in [DS2, DS3] {
-        site.director(node).eligibility.unable.insert("V0".to_owned(), "EACCES".to_owned());
+        site.director(node).eligibility.conditions.add(
+            "V0",
+            leasehold_model::Code::BindFailed,
+            "EACCES",
+        );
     }
     site.directors.remove(&DS1);
     site.run(TTL - 1);

@@ -3,15 +3,24 @@
 //! Renewals may pass where calls to the leader don't. A holder that is cut off in this way keeps its
 //! leases, but only for as long as it has nothing to say that could cost it a lease.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Connectivity, Eligibility};
+use leasehold_model::{BootNanos, Code, Condition, Connectivity, Eligibility};
 use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
 
 /// After a fault, reports stay frequent for this long. By then the leader's heartbeats arrive again,
 /// and the leader sees that with a report.
 const FREQUENT_FOR: Duration = IDLE_INTERVAL.saturating_mul(2);
+
+/// The conditions that show a fault without a comparison with the other directors.
+const COSTS_A_LEASE: [Code; 6] = [
+    Code::TrackingFault,
+    Code::ScriptFailed,
+    Code::TrackingPending,
+    Code::BindFailed,
+    Code::BalancingFailed,
+    Code::BalancingLate,
+];
 
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
@@ -95,8 +104,9 @@ impl Delivery {
 /// Whether `new` has a reason to take a lease from the director that `old` lacks. An interface that
 /// is down does not count: the holder gives up the groups that need it, and keeps the others.
 fn is_worse(new: &Eligibility, old: &Eligibility) -> bool {
-    let has_more = |list: fn(&Eligibility) -> &BTreeMap<String, String>| {
-        list(new).keys().any(|instance| !list(old).contains_key(instance))
+    let is_new = |(instance, condition): (Option<&str>, &Condition)| {
+        COSTS_A_LEASE.contains(&condition.code)
+            && old.conditions.find_same(instance, condition).is_none()
     };
     let delta = |report: &Eligibility, name| report.priority_delta.get(name).copied().unwrap_or(0);
     let mut tracked = new.priority_delta.keys().chain(old.priority_delta.keys());
@@ -105,9 +115,7 @@ fn is_worse(new: &Eligibility, old: &Eligibility) -> bool {
     let is_alone = |ways: &Connectivity, link| {
         ways.hearing.get(link).is_some_and(|own| own.directors.is_empty() && !own.lost.is_empty())
     };
-    has_more(|report| &report.faults)
-        || has_more(|report| &report.unable)
-        || has_more(|report| &report.impaired)
+    new.conditions.iter().any(is_new)
         || tracked.any(|instance| delta(new, instance) < delta(old, instance))
         || new_ways.lacks.iter().any(|lack| !old_ways.lacks.contains(lack))
         || new_ways.hearing.keys().any(|link| is_alone(new_ways, link) && !is_alone(old_ways, link))
@@ -131,7 +139,8 @@ mod tests {
     fn only_a_change_that_can_cost_a_lease_is_news() {
         let well = || hearing(&[2, 3], &[]);
         let delta = |by| Eligibility { priority_delta: [("a".to_owned(), by)].into(), ..well() };
-        let fault = Eligibility { faults: [("a".to_owned(), String::new())].into(), ..well() };
+        let mut fault = well();
+        fault.conditions.add("a", Code::TrackingFault, "");
         for worse in [fault, delta(-5), hearing(&[], &[2, 3])] {
             assert!(is_worse(&worse, &well()) && !is_worse(&well(), &worse), "{worse:?}");
         }

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use leasehold_model::{
-    Cause, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Revision, Role, Unit,
+    Cause, Code, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Revision, Role,
+    Unit,
 };
 
 use super::Kind;
-use crate::placement::{Bar, Director, Lag, Slot, standing};
+use crate::placement::{Director, Lag, Slot, candidacy, describe_bar};
 
 /// A snapshot of all instances and sync groups at this director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -97,12 +98,13 @@ impl MemberFacts {
 
 fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberFacts> {
     let facts = |(name, instance): &(&str, &Instance)| {
-        let standing = standing(
+        let candidacy = candidacy(
             &Director {
                 node: NodeId(0),
                 name: director,
                 role: Role::Director,
                 drained: false,
+                votes: true,
                 report: Some(report),
                 lag: Lag::None,
             },
@@ -123,28 +125,16 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
         );
         MemberFacts {
             name: (*name).to_owned(),
-            priority: standing.effective,
-            fault: standing.bars.iter().find(|bar| is_fault(bar)).map(ToString::to_string),
+            priority: candidacy.effective,
+            fault: candidacy.bars().find(|bar| is_fault(bar.code)).map(describe_bar),
             ..MemberFacts::default().with_settings(&instance.notify_at(director))
         }
     };
     unit.members.iter().map(facts).collect()
 }
 
-/// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a drain,
+/// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a stop,
 /// leave the instance in BACKUP.
-fn is_fault(bar: &Bar) -> bool {
-    match bar {
-        Bar::InterfaceDown(_)
-        | Bar::Neighbours(_)
-        | Bar::Fault(_)
-        | Bar::Unable(_)
-        | Bar::NoWay(_) => true,
-        Bar::Witness
-        | Bar::Unheard
-        | Bar::Lags(_)
-        | Bar::Drained
-        | Bar::Stopping
-        | Bar::Yields(_) => false,
-    }
+fn is_fault(code: Code) -> bool {
+    !matches!(code, Code::Stopping | Code::Yielding | Code::ScriptCannotStart)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Eligibility, Instance, Notify, Script, SyncGroup};
+use leasehold_model::{Code, Config, Eligibility, Instance, Notify, Script, SyncGroup};
 use proptest::prelude::*;
 
 use super::*;
@@ -309,11 +309,11 @@ fn a_directors_notify_overrides_apply_only_to_that_director() {
 fn stopping_or_being_impaired_is_no_fault() {
     let mut report = Eligibility { stopping: true, ..Eligibility::default() };
     report.interfaces_up.extend(["eth0".to_owned(), "eth1".to_owned()]);
-    report.impaired.insert("out".to_owned(), "no IPVS".to_owned());
+    report.conditions.add("out", Code::BalancingFailed, "no IPVS");
     let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
     assert!(facts.stopping);
     assert!(facts.units[0].members.iter().all(|member| member.fault.is_none()));
-    report.faults.insert("in".to_owned(), "script web failed".to_owned());
+    report.conditions.add("in", Code::TrackingFault, "script web failed");
     let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
     assert_eq!(facts.units[0].members[1].fault.as_deref(), Some("fault: script web failed"));
 }

@@ -21,8 +21,8 @@ use leasehold_dataplane_core::frame::Mac;
 use leasehold_dataplane_core::plan::Macvlan;
 use leasehold_model::{Config, OtherClusters, Revision};
 
-use crate::hello::ROUNDS;
 use crate::member::yields;
+use crate::timers::HELLO_ROUNDS;
 
 /// The number of rounds to listen after a link comes up: enough for two hellos from each director.
 const LISTENING_ROUNDS: u32 = 2;
@@ -232,7 +232,7 @@ impl ConflictDetector {
             let known = before.remove(interface);
             let known = known.map(|link| Link { rounds: link.rounds.saturating_add(1), ..link });
             let mut link = known.unwrap_or_default();
-            link.hello_senders.retain(|_, (_, round)| self.round - *round < ROUNDS);
+            link.hello_senders.retain(|_, (_, round)| self.round - *round < HELLO_ROUNDS);
             let greeters = received.hello_senders.iter();
             link.hello_senders.extend(greeters.map(|(mac, is_own)| (*mac, (*is_own, self.round))));
             self.links.insert(interface.clone(), link);

@@ -108,7 +108,7 @@ fn a_cluster_that_is_gone_blocks_nothing_and_gets_the_vip_if_it_returns() {
     site.responders.insert(1, OTHER);
     site.run(5);
     let other = (std::mem::take(&mut site.hello_senders), std::mem::take(&mut site.responders));
-    site.run(ROUNDS);
+    site.run(HELLO_ROUNDS);
     assert!(site.allows(1));
 
     site.is_held = true;

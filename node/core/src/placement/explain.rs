@@ -1,18 +1,24 @@
 //! The output of `explain`: why a director holds an instance, which other directors could hold it,
 //! and what will happen next.
 
+mod part;
+
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, GroupId, NodeId};
-use serde::{Deserialize, Serialize};
+use leasehold_model::{BootNanos, Code, GroupId, NodeId};
+use serde::Serialize;
 
+use super::candidacy::Fitness;
 use super::decide::{Board, Placer, Unfit, why_not};
-use super::shares::{AGREES_WITHIN, Share, Step};
-use super::{Bar, Cause, Decision, Director, Slot, Soundness, Standing};
+use super::shares::{Share, Step};
+use super::{Candidacy, Cause, Decision, Director, Slot};
+use crate::timers::AGREES_WITHIN;
+
+pub use part::Part;
 
 /// The placement of one instance at one instant. [`fmt::Display`] formats it for the terminal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Explanation {
     pub instance: String,
     pub holding: Holding,
@@ -28,7 +34,7 @@ pub struct Explanation {
     pub next: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Holding {
     Nobody,
@@ -42,16 +48,6 @@ pub enum Holding {
     },
     /// The directors that serve a shared instance.
     Shared(Vec<String>),
-}
-
-/// One member's line in the explanation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
-    pub name: String,
-    pub holds: bool,
-    pub eligible_ms: Option<u64>,
-    #[serde(flatten)]
-    pub standing: Standing,
 }
 
 impl Placer {
@@ -76,8 +72,12 @@ impl Placer {
         let (holding, parts, next) = match slot.owner {
             Some(_) => teller.shared(),
             None => {
-                let rival = after.contests.get(&group).map(|contest| contest.rival);
-                (teller.holding(), teller.parts(), teller.next(decision, rival))
+                let wait = after.waits.get(&group);
+                (
+                    teller.holding(),
+                    teller.parts(),
+                    teller.next(decision, wait.and_then(|wait| wait.rival)),
+                )
             }
         };
         Some(Explanation {
@@ -120,14 +120,14 @@ impl Teller<'_> {
     }
 
     fn parts(&self) -> Vec<Part> {
-        let all = self.board.directors.iter().zip(self.board.standings(self.index));
-        let part = |(director, standing): (&Director<'_>, &Standing)| {
+        let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
+        let part = |(director, candidacy): (&Director<'_>, &Candidacy)| {
             let since = self.placer.eligible_since(self.slot.group, director.node);
             Part {
                 name: director.name.to_owned(),
                 holds: !self.slot.over && self.slot.holder == Some(director.node),
                 eligible_ms: since.map(|since| ms(self.now.since(since))),
-                standing: standing.clone(),
+                candidacy: candidacy.clone(),
             }
         };
         all.map(part).collect()
@@ -144,21 +144,25 @@ impl Teller<'_> {
             name: self.name(share.node),
             holds: !self.board.slots[share.slot].over,
             eligible_ms: since(share).map(|since| ms(self.now.since(since))),
-            standing: share.standing.clone(),
+            candidacy: share.candidacy.clone(),
         };
         let parts: Vec<Part> = shares.iter().map(part).collect();
         let next = |share: &Share<'_>| {
             let name = self.name(share.node);
             let left = since(share).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
-            match (self.board.step(share.slot), share.serves, share.standing.eligible()) {
+            match (self.board.step(share.slot), share.serves, share.candidacy.eligible()) {
                 (Step::Join, ..) => Some(format!("{name} starts serving it")),
                 (Step::Disagrees, ..) => Some(format!(
                     "{name} starts serving it when its health checks match those of a serving \
                      director, or in {}",
                     span(ms(left))
                 )),
+                (Step::Leave { .. }, _, true) => Some(format!(
+                    "{name} stops serving it if it still ranks lower after the directors have \
+                     checked the configuration"
+                )),
                 (Step::Leave { .. }, ..) => Some(format!("{name} stops serving it")),
-                (Step::Stay, true, false) if !share.standing.bars.contains(&Bar::Unheard) => {
+                (Step::Stay, true, false) if !share.candidacy.has(Code::MemberUnreachable) => {
                     Some(format!("it stays with {name} until another director serves it"))
                 }
                 (Step::Stay, ..) => None,
@@ -191,7 +195,11 @@ impl Teller<'_> {
             None => {}
         }
         let Some(holder) = self.slot.holder.filter(|_| !self.slot.over) else {
-            return vec!["it stays without a holder: no director is eligible".to_owned()];
+            let next = match self.board.best(self.index, |_, _| true) {
+                Some(_) => "it gets a holder once the directors have checked the configuration",
+                None => "it stays without a holder: no director is eligible",
+            };
+            return vec![next.to_owned()];
         };
         if let Some(to) = self.slot.handover
             && self.board.eligible(self.index, to)
@@ -214,7 +222,7 @@ impl Teller<'_> {
     fn next_of_held(&self, holder: NodeId) -> Vec<String> {
         let name = self.name(holder);
         let other = self.board.best(self.index, |node, _| node != holder);
-        let own = self.board.standing(self.index, holder);
+        let own = self.board.candidacy(self.index, holder);
         match own.and_then(why_not) {
             Some(Unfit::Because(_)) => {
                 return vec![format!("it stays with {name}: no other director is eligible")];
@@ -228,8 +236,11 @@ impl Teller<'_> {
                 return vec![format!("the lease expires unless {name} renews it, {then}")];
             }
         }
-        let mut next = self.challenge(own.map(Standing::fitness).unwrap_or_default(), holder);
+        let mut next = self.challenge(own.map(Candidacy::fitness), holder);
         next.push(match other {
+            Some(_) if Director::is_needed_for_quorum(self.board.directors, holder) => {
+                format!("if {name} fails, nobody takes over: the quorum needs {name}")
+            }
             Some(other) => format!("if {name} fails, {} takes over", self.name(other)),
             None => format!("if {name} fails, nobody takes over: no other director is eligible"),
         });
@@ -237,14 +248,14 @@ impl Teller<'_> {
     }
 
     /// Explains why each director that ranks above the holder does not hold the instance.
-    fn challenge(&self, held_with: (Soundness, u8), holder: NodeId) -> Vec<String> {
+    fn challenge(&self, held_with: Option<Fitness>, holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
-        let all = self.board.directors.iter().zip(self.board.standings(self.index));
-        let higher =
-            all.filter(|(_, standing)| standing.eligible() && standing.fitness() > held_with);
-        let describe = |(director, standing): (&Director<'_>, &Standing)| {
-            let (name, priority) = (director.name, standing.effective);
+        let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
+        let higher = all
+            .filter(|(_, candidacy)| candidacy.eligible() && Some(candidacy.fitness()) > held_with);
+        let describe = |(director, candidacy): (&Director<'_>, &Candidacy)| {
+            let (name, priority) = (director.name, candidacy.effective);
             if pinned {
                 return format!("{name} has priority {priority}, but the instance is pinned");
             }
@@ -310,40 +321,5 @@ impl fmt::Display for Explanation {
             writeln!(f, "  next: {next}")?;
         }
         Ok(())
-    }
-}
-
-impl Part {
-    fn rank(&self) -> String {
-        let Standing { configured, delta, effective, .. } = &self.standing;
-        match (configured, delta) {
-            (0, _) => "spare".to_owned(),
-            (_, 0) => format!("priority {effective}"),
-            (_, _) => format!("priority {effective} ({configured}{delta:+} by tracking)"),
-        }
-    }
-}
-
-/// Formats the part of a member's line that follows its priority.
-impl fmt::Display for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Standing { bars, foreign, impaired, remark, .. } = &self.standing;
-        if self.holds {
-            f.write_str(", holds it")?;
-        }
-        if let Some(foreign) = foreign {
-            write!(f, ", receives adverts from outside the cluster: {foreign}")?;
-        }
-        if bars.is_empty() {
-            let since = self.eligible_ms.map(|since| format!(" for {}", span(since)));
-            write!(f, ", eligible{}", since.unwrap_or_default())?;
-            if let Some(why) = impaired {
-                write!(f, ", but impaired: {why}")?;
-            }
-        } else {
-            let bars: Vec<String> = bars.iter().map(Bar::to_string).collect();
-            write!(f, ", not eligible: {}", bars.join("; "))?;
-        }
-        remark.iter().try_for_each(|remark| write!(f, "; {remark}"))
     }
 }

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Eligibility, GroupId, NodeId, OtherClusters, Role};
+use leasehold_model::{Code, Config, Eligibility, GroupId, NodeId, Role, Severity};
 use serde::{Deserialize, Serialize};
 
 use super::decide::Board;
-use super::{Director, Lag, Slot, complaints};
+use super::{Director, Slot, describe_bar};
+use crate::cluster_health::{self, LeaderFindings};
 
 /// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;
@@ -23,6 +24,9 @@ pub struct FailoverPreview {
     /// ahead of the fence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// `None` from an older leader.
+    #[serde(default)]
+    pub findings: Option<LeaderFindings>,
 }
 
 /// What would happen to a group if its holder failed.
@@ -31,40 +35,64 @@ pub struct FailoverPreview {
 pub enum Successor {
     /// This director would take over.
     Next(String),
-    /// No other director is eligible, for these reasons.
+    /// No other director could take over, for these reasons.
     Nobody(String),
 }
 
 impl FailoverPreview {
     #[must_use]
-    pub fn of(directors: &[Director<'_>], slots: &[Slot<'_>], leader: NodeId) -> Self {
+    pub fn of(
+        config: &Config,
+        directors: &[Director<'_>],
+        slots: &[Slot<'_>],
+        leader: NodeId,
+    ) -> Self {
         let board = Board::new(directors, slots, leader);
         let name = |node| Director::name_of(directors, node);
         let mut prospects: BTreeMap<Successor, Vec<GroupId>> = BTreeMap::new();
         for (index, slot) in slots.iter().enumerate() {
             let is_other = |node| slot.holder != Some(node);
             let prospect = match board.best(index, |node, _| is_other(node)) {
-                Some(next) => Successor::Next(name(next)),
+                Some(next) => match slot.holder {
+                    Some(holder) if Director::is_needed_for_quorum(directors, holder) => {
+                        Successor::Nobody(format!("the quorum needs {}", name(holder)))
+                    }
+                    Some(_) | None => Successor::Next(name(next)),
+                },
                 None => {
-                    let others = directors.iter().zip(board.standings(index));
+                    let others = directors.iter().zip(board.candidacies(index));
                     let others = others.filter(|(director, _)| {
                         director.role == Role::Director && is_other(director.node)
                     });
-                    let bars = others.filter_map(|(director, standing)| {
-                        Some(format!("{}: {}", director.name, standing.bars.first()?))
+                    let bars = others.filter_map(|(director, candidacy)| {
+                        Some(format!(
+                            "{}: {}",
+                            director.name,
+                            describe_bar(candidacy.bars().next()?)
+                        ))
                     });
                     Successor::Nobody(bars.collect::<Vec<_>>().join("; "))
                 }
             };
             prospects.entry(prospect).or_default().push(slot.group);
         }
-        let troubles =
-            directors.iter().map(|director| (director.name.to_owned(), troubles(director, name)));
+        let candidacies = (0..slots.len()).map(|index| board.candidacies(index));
+        let findings = cluster_health::survey(config, directors, slots.iter().zip(candidacies));
+        let troubles = |director: &Director<'_>| {
+            let own = findings.conditions.iter().filter(|condition| {
+                condition.severity > Severity::Notice && condition.members.contains(director.name)
+            });
+            let reasons = own.take(TROUBLES_MAX).map(|condition| condition.reason.clone());
+            (director.name.to_owned(), reasons.collect())
+        };
+        let troubles = directors.iter().map(troubles).collect();
         let mut warnings = vips_in_use(directors.iter().filter_map(|director| director.report));
         warnings.extend(directors.iter().filter_map(|director| {
-            Some(format!("{}: {}", director.name, director.report?.fence_displaced.as_ref()?))
+            let displaced = director.report?.conditions.find(None, Code::FenceDisplaced)?;
+            Some(format!("{}: {}", director.name, displaced.reason))
         }));
-        Self { prospects: prospects.into_iter().collect(), troubles: troubles.collect(), warnings }
+        let prospects = prospects.into_iter().collect();
+        Self { prospects, troubles, warnings, findings: Some(findings) }
     }
 
     #[must_use]
@@ -77,23 +105,10 @@ impl FailoverPreview {
 
 /// One line per instance whose VIP another cluster serves. Only the first few are listed.
 pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a Eligibility>) -> Vec<String> {
-    let others = reports.filter_map(|report| report.other_clusters.as_ref());
+    let all = reports.flat_map(|report| report.conditions.iter());
+    let in_use = all.filter(|(_, condition)| condition.code == Code::OtherCluster);
     let by_instance: BTreeMap<_, _> =
-        others.flat_map(|others| others.blocked.iter().chain(&others.partly_blocked)).collect();
+        in_use.filter_map(|(instance, condition)| Some((instance?, &condition.reason))).collect();
     let lines = by_instance.into_iter().map(|(instance, message)| format!("{instance}: {message}"));
     lines.take(TROUBLES_MAX).collect()
-}
-
-fn troubles(director: &Director<'_>, name: impl Fn(NodeId) -> String) -> BTreeSet<String> {
-    let Some(report) = director.report else { return BTreeSet::new() };
-    let lag = (director.lag != Lag::None).then(|| director.lag.to_string());
-    let full = report.full.iter().map(|advice| format!("its disk is full: {advice}"));
-    let lacks = report.ways.as_ref().map(|ways| complaints(ways, name)).unwrap_or_default();
-    let of_instances = [&report.faults, &report.unable, &report.impaired, &report.remarks];
-    let of_instances: BTreeSet<&String> =
-        of_instances.iter().flat_map(|reasons| reasons.values()).collect();
-    let in_use = report.other_clusters.iter().flat_map(OtherClusters::messages);
-    let reported = report.fence_displaced.iter().chain(in_use).chain(of_instances).cloned();
-    let all = lag.into_iter().chain(full).chain(lacks).chain(reported);
-    all.take(TROUBLES_MAX).collect()
 }

@@ -4,26 +4,22 @@
 //! the last [`Placement::wake`] is due. Decisions become log entries, which have no effect if the
 //! lease has changed in the meantime.
 //!
-//! An eligible director sends reports, keeps up with the log ([`Lag`]), and has every interface of
-//! the instance up. A director is not eligible if it is drained or stopping, or has reported that
-//! it can't serve the instance. Nor is it eligible if it is cut off from clients that another
-//! director reaches ([`Reach`]).
-//!
-//! Eligible directors rank by: an operator's pin, [`Soundness`], priority, being the holder, fewest
-//! leases, not being the leader, lowest node id.
+//! docs/placement.md has the rules. A director's [`Candidacy`] lists its conditions, and the worst
+//! of them ranks the director. Eligible directors rank by: an operator's pin, that severity,
+//! priority, being the holder, fewest leases, not being the leader, lowest node id.
 //!
 //! A shared instance has a group for each director, and rules of its own: see `shares.rs`.
 //!
 //! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
 
-mod contest;
+mod candidacy;
+mod compare;
 mod decide;
 mod explain;
 mod failover_preview;
-mod reach;
 mod shares;
-mod standing;
+mod wait;
 
 #[cfg(test)]
 mod tests;
@@ -37,11 +33,15 @@ use leasehold_model::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use decide::{BALANCE_AFTER, Placer, successors};
+pub(crate) use candidacy::member_conditions;
+pub use candidacy::{
+    Candidacy, Fitness, Lag, candidacy, describe_bar, effective, interfaces, shared_on_link,
+    wire_of,
+};
+pub use compare::{Comparison, complaints, networks};
+pub use decide::{Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
-pub use reach::{Reach, complaints, networks};
-pub use standing::{Bar, Lag, Soundness, Standing, effective, interfaces, standing, wire_of};
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +50,7 @@ pub struct Director<'a> {
     pub name: &'a str,
     pub role: Role,
     pub drained: bool,
+    pub votes: bool,
     /// `None` if no report arrived within the last ttl.
     pub report: Option<&'a Eligibility>,
     pub lag: Lag,
@@ -60,13 +61,22 @@ impl Director<'_> {
         all.iter().find(|director| director.node == node)
     }
 
-    /// Whether the member has yet to check scripts, addresses or routes for this revision.
-    pub(super) fn is_undecided(&self, revision: Revision) -> bool {
-        self.report.is_some_and(|Eligibility { tracked, untried, ways, .. }| {
-            tracked.is_some_and(|tracked| tracked < revision)
-                || !untried.is_empty()
-                || ways.as_ref().is_some_and(|ways| ways.looking || ways.revision < revision)
-        })
+    /// How many of the reachable voters may fail before the quorum is lost.
+    pub(crate) fn spare_voters(all: &[Self]) -> usize {
+        let voters = || all.iter().filter(|member| member.votes);
+        let working = voters().filter(|voter| voter.counts_for_quorum());
+        working.count().saturating_sub(voters().count() / 2 + 1)
+    }
+
+    /// Whether the quorum is lost if `node` fails.
+    pub(crate) fn is_needed_for_quorum(all: &[Self], node: NodeId) -> bool {
+        Self::find(all, node).is_some_and(Self::counts_for_quorum) && Self::spare_voters(all) == 0
+    }
+
+    fn counts_for_quorum(&self) -> bool {
+        self.votes
+            && self.report.is_some_and(|report| !report.stopping)
+            && !matches!(self.lag, Lag::Stuck | Lag::Unreached)
     }
 
     /// The name of `node`, or its number if it is not among `all`.
@@ -127,19 +137,9 @@ impl Slot<'_> {
     }
 
     /// Whether the director's connectivity fault is on a network of this group's VIPs.
-    pub(super) fn is_hit_by(&self, lack: &ConnectivityFault, director: &str) -> bool {
+    pub(crate) fn is_hit_by(&self, lack: &ConnectivityFault, director: &str) -> bool {
         let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
         all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
-    }
-
-    /// Whether some director has yet to find out if another cluster serves the group's VIPs.
-    pub(super) fn is_probed_by(&self, directors: &[Director<'_>]) -> bool {
-        let mut reports = directors.iter().filter_map(|director| director.report);
-        reports.any(|report| report.probes_other_clusters(self.revision))
-    }
-
-    pub(super) fn tracks(&self) -> bool {
-        self.members.iter().any(|(_, instance)| !instance.tracking.is_empty())
     }
 
     /// The longest preempt delay of the group's instances.

@@ -8,16 +8,10 @@
 //! director that has just started has checked none yet, so it joins only when its results match
 //! those of a serving director.
 
-use std::time::Duration;
-
-use leasehold_model::{Cause, NodeId, RealName, Service};
+use leasehold_model::{Cause, NodeId, RealName, Service, Severity};
 
 use super::decide::{Board, Unfit, why_not};
-use super::{Director, Lag, Soundness, Standing};
-
-/// How long a director waits for its real server checks to match those of a serving director. If
-/// the results differ for longer, timing is not the cause, and the joining director may be right.
-pub(super) const AGREES_WITHIN: Duration = Duration::from_secs(30);
+use super::{Candidacy, Director, Lag};
 
 /// The next action for one share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +33,7 @@ pub(super) enum Step {
 pub(super) struct Share<'a> {
     pub(super) slot: usize,
     pub(super) node: NodeId,
-    pub(super) standing: &'a Standing,
+    pub(super) candidacy: &'a Candidacy,
     /// The director has the lease, and has not been asked to give it up.
     pub(super) serves: bool,
     /// The director keeps up with the log, so it has learned of its grant.
@@ -48,7 +42,7 @@ pub(super) struct Share<'a> {
 
 impl Share<'_> {
     fn is_sound(&self) -> bool {
-        self.standing.eligible() && self.standing.soundness > Soundness::Impaired
+        self.candidacy.severity() < Severity::Impaired
     }
 }
 
@@ -64,7 +58,7 @@ impl Board<'_> {
             let (node, serves) = (state.owner?, !state.over && state.handover.is_none());
             let lag = Director::find(self.directors, node)?.lag;
             let follows = matches!(lag, Lag::None | Lag::Probation);
-            Some(Share { slot, node, standing: self.standing(slot, node)?, serves, follows })
+            Some(Share { slot, node, candidacy: self.candidacy(slot, node)?, serves, follows })
         };
         (first..self.slots.len()).take_while(is_alike).filter_map(share).collect()
     }
@@ -72,10 +66,10 @@ impl Board<'_> {
     pub(super) fn step(&self, slot: usize) -> Step {
         let all = self.shares(slot);
         let Some(own) = all.iter().find(|share| share.slot == slot) else { return Step::Stay };
-        let reliable = || all.iter().filter(|share| share.follows && share.standing.eligible());
+        let reliable = || all.iter().filter(|share| share.follows && share.candidacy.eligible());
         let serving = || reliable().filter(|share| share.serves);
         if own.serves {
-            let (to, cause) = match why_not(own.standing) {
+            let (to, cause) = match why_not(own.candidacy) {
                 Some(Unfit::Because(cause)) => (serving().next(), cause),
                 None if !own.is_sound() => {
                     (serving().find(|share| share.is_sound()), Cause::Unserviceable)
@@ -86,7 +80,7 @@ impl Board<'_> {
             return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
         }
         let is_needed = own.is_sound() || !reliable().any(Share::is_sound);
-        if !(self.slots[slot].over && own.standing.eligible() && is_needed) {
+        if !(self.slots[slot].over && own.candidacy.eligible() && is_needed) {
             return Step::Stay;
         }
         let mut sound = serving().filter(|share| share.is_sound()).peekable();

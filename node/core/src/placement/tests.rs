@@ -1,16 +1,18 @@
 //! The placement rules, one per test.
 
-mod contest;
+mod conditions;
+mod connectivity;
 mod one_answerer;
-mod reach;
 mod settle;
+mod wait;
 mod world;
 
 use std::time::Duration;
 
-use leasehold_model::{ForeignRouter, GroupId, NodeId, Revision, Role};
+use leasehold_model::{Code, Condition, ForeignRouter, GroupId, NodeId, Revision, Role};
 
 use super::*;
+use crate::timers::BALANCE_AFTER;
 use world::World;
 
 fn grant(to: u64, cause: Cause) -> Vec<Decision> {
@@ -27,18 +29,17 @@ fn the_highest_priority_gets_a_free_group() {
 }
 
 #[test]
-fn without_preemption_the_first_results_of_all_are_waited_for() {
+fn a_new_group_waits_for_the_first_results_of_all() {
     let mut world = World::of(&[100, 90]);
-    world.groups[0].instance.preempt = false;
-    world.report(1).faults.insert("web".to_owned(), "no result yet".to_owned());
+    world.report(1).conditions.add("web", Code::TrackingFault, "no result yet");
     (world.revision, world.report(1).tracked) = (Revision(1), Some(Revision(0)));
     assert_eq!(world.decisions(), []);
     let wake = world.place().wake.expect("it is looked at again");
-    world.report(1).faults.clear();
+    world.report(1).conditions.remove(&[Code::TrackingFault]);
     world.report(1).tracked = Some(world.revision);
     assert_eq!(world.decisions(), grant(1, Cause::Created));
 
-    world.report(1).faults.insert("web".to_owned(), "no result yet".to_owned());
+    world.report(1).conditions.add("web", Code::TrackingFault, "no result yet");
     world.report(1).tracked = Some(Revision(0));
     world.now = wake;
     assert_eq!(world.decisions(), grant(2, Cause::Created), "a script that hangs silences nothing");
@@ -132,7 +133,7 @@ fn a_sync_group_moves_when_one_of_its_instances_must() {
     world.report(1).interfaces_up.remove("eth1");
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
     let mut world = synced();
-    world.report(1).faults.insert("inside".to_owned(), "script haproxy failed".to_owned());
+    world.report(1).conditions.add("inside", Code::TrackingFault, "script haproxy failed");
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
     assert!(world.explain().contains("fault: script haproxy failed"), "{}", world.explain());
 }
@@ -165,7 +166,7 @@ fn ineligible_directors_get_no_grant() {
         ("stopping", |world| world.report(1).stopping = true),
         ("interface down", |world| world.report(1).interfaces_up.clear()),
         ("unable", |world| {
-            world.report(1).unable.insert("web".to_owned(), "EPERM".to_owned());
+            world.report(1).conditions.add("web", Code::BindFailed, "EPERM");
         }),
     ];
     for (name, spoil) in spoils {
@@ -319,7 +320,7 @@ fn an_ineligible_holder_hands_over_to_any_eligible_director() {
         (|world| world.report(1).interfaces_up.clear(), Cause::Unserviceable),
         (
             |world| {
-                world.report(1).unable.insert("web".to_owned(), "EPERM".to_owned());
+                world.report(1).conditions.add("web", Code::BindFailed, "EPERM");
             },
             Cause::Unserviceable,
         ),
@@ -416,7 +417,7 @@ fn an_impaired_director_holds_only_if_no_other_is_better() {
     world.held_by(1);
     world.groups[0].instance.preempt = false;
     assert_eq!(world.place(), Placement::default());
-    world.report(1).impaired.insert("web".to_owned(), "no scheduler twos".to_owned());
+    world.report(1).conditions.add("web", Code::BalancingFailed, "no scheduler twos");
     let moved = world.place().decisions;
     let to = NodeId(2);
     let [Decision::Handover { to: is, cause, .. }] = moved[..] else { panic!("{moved:?}") };
@@ -425,8 +426,8 @@ fn an_impaired_director_holds_only_if_no_other_is_better() {
     assert!(world.explain().contains("but impaired: no scheduler twos"));
     world.groups[0].instance.preempt = true;
     assert_eq!(world.place(), Placement::default(), "ds1's priority is no reason to go back");
-    world.report(2).impaired.insert("web".to_owned(), "no scheduler twos".to_owned());
-    world.report(3).impaired.insert("web".to_owned(), "no scheduler twos".to_owned());
+    world.report(2).conditions.add("web", Code::BalancingFailed, "no scheduler twos");
+    world.report(3).conditions.add("web", Code::BalancingFailed, "no scheduler twos");
     let moved = world.place().decisions;
     assert_eq!(moved.len(), 1, "where all are, priority counts again");
     assert_eq!(moved[0].to(), NodeId(1));
@@ -436,13 +437,13 @@ fn an_impaired_director_holds_only_if_no_other_is_better() {
 fn before_its_bind_probe_a_director_does_not_preempt_but_keeps_its_leases() {
     let mut world = World::of(&[100, 90, 80]);
     world.held_by(2);
-    world.report(1).untried.insert("web".to_owned());
+    world.report(1).conditions.insert(Some("web"), Condition::bind_untested());
     assert_eq!(world.place(), Placement::default());
-    world.report(1).untried.clear();
+    world.report(1).conditions.remove(&[Code::BindUntested]);
     let moved = world.place().decisions;
     assert_eq!(moved.iter().map(Decision::to).collect::<Vec<_>>(), [NodeId(1)]);
     world.carry_out(&moved);
-    world.report(1).untried.insert("web".to_owned());
+    world.report(1).conditions.insert(Some("web"), Condition::bind_untested());
     assert_eq!(world.place(), Placement::default());
 }
 

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use leasehold_model::{BootNanos, Cause, Config, GroupId, NodeId};
 
 use super::{Move, Subject};
-use crate::placement::{Decision, Director, Placer, Slot, standing};
+use crate::placement::{Comparison, Decision, Director, Placer, Slot, describe_bar};
 use crate::tracking::predict_report;
 
 /// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
@@ -170,9 +170,10 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
     };
     // If no other director can take an instance, placement does not move it off an ineligible
     // holder. That holder still releases the lease by itself.
+    let comparison = Comparison::of(cluster.directors, &slots);
     let serves = |slot: &Slot<'_>, node: NodeId| {
-        let director = Director::find(cluster.directors, node);
-        director.is_some_and(|director| standing(director, slot).eligible())
+        let mut all = cluster.directors.iter().zip(comparison.candidacies(slot));
+        all.any(|(director, candidacy)| director.node == node && candidacy.eligible())
     };
     let lease = |slot: &Slot<'_>| {
         let holder = slot.holder.filter(|node| !slot.over && serves(slot, *node));
@@ -188,9 +189,10 @@ fn why(
     lease: &SettledLease,
 ) -> String {
     let bars = |node: NodeId| {
-        let director = Director::find(directors, node)?;
-        let bar = standing(director, slot).bars.into_iter().next()?;
-        Some(format!("{}: {bar}", director.name))
+        let candidacies = Comparison::of(directors, std::slice::from_ref(slot)).candidacies(slot);
+        let mut all = directors.iter().zip(candidacies);
+        let (director, candidacy) = all.find(|(director, _)| director.node == node)?;
+        Some(format!("{}: {}", director.name, describe_bar(candidacy.bars().next()?)))
     };
     let Some(to) = lease.holder else {
         let all: Vec<String> =

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Cause, Config, Connectivity, Eligibility, GroupId, NodeId, Revision, Role};
+use leasehold_model::{
+    Cause, Code, Condition, Config, Connectivity, Eligibility, GroupId, NodeId, Revision, Role,
+};
 use leasehold_node_config::document;
 
 use super::*;
@@ -121,6 +123,7 @@ impl Site {
             role: Role::Director,
             drained,
             report: Some(&self.up),
+            votes: true,
             lag: Lag::None,
         };
         vec![director(1, "ds1", false), director(2, "ds2", self.drained)]
@@ -197,7 +200,7 @@ fn a_preemption_is_predicted_with_its_delay() {
 #[test]
 fn a_director_that_still_checks_itself_is_expected_to_preempt() {
     let (mut site, before) = (Site::new(), read(WEB));
-    site.up.untried.insert("web".to_owned());
+    site.up.conditions.insert(Some("web"), Condition::bind_untested());
     site.up.ways = Some(Connectivity { looking: true, ..Connectivity::default() });
     let after = read(&format!("{WEB}[instance.web.director.ds2]\npriority = 200\n"));
     let moves = site.moves(&before, &after, &[("web", 1)], &[("web", 1)]);
@@ -300,10 +303,10 @@ fn a_mistyped_tracked_interface_takes_the_instance_away_and_its_removal_brings_i
     let fault = "tracked interface eth9 is down or missing";
     let away = site.moves(&good, &bad, &[("web", 1)], &[("web", 1)]).concat();
     assert!(away.starts_with("web: ds1 -> nobody") && away.contains(fault), "{away}");
-    site.up.faults.insert("web".to_owned(), fault.to_owned());
+    site.up.conditions.add("web", Code::TrackingFault, fault);
     let back = site.moves(&bad, &good, &[], &[("web", 1)]).concat();
     assert!(back.starts_with("web: nobody -> ds"), "{back}");
-    site.up.faults.insert("web".to_owned(), format!("{fault}; script a failed"));
+    site.up.conditions.add("web", Code::TrackingFault, format!("{fault}; script a failed"));
     assert!(site.moves(&bad, &good, &[], &[("web", 1)]).is_empty());
 }
 

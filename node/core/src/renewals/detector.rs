@@ -20,14 +20,17 @@ pub(super) struct FailureDetector {
     /// Since when this voter has had a quorum without a gap.
     listening_since: Option<BootNanos>,
     last_good: BTreeMap<NodeId, BootNanos>,
+    /// The last good renewals that other voters received while this voter was cut off.
+    heard_elsewhere: BTreeMap<NodeId, BootNanos>,
     /// The suspects in each member's last renewal, and when that renewal arrived.
     suspects_of: BTreeMap<NodeId, (BTreeSet<NodeId>, BootNanos)>,
 }
 
 impl FailureDetector {
     pub(super) fn new(started: BootNanos) -> Self {
-        let (timeout, listening_since, last_good, suspects_of) = Default::default();
-        Self { timeout, started, listening_since, last_good, suspects_of }
+        let (timeout, listening_since, last_good, heard_elsewhere, suspects_of) =
+            Default::default();
+        Self { timeout, started, listening_since, last_good, heard_elsewhere, suspects_of }
     }
 
     pub(super) fn handle_listening(
@@ -53,6 +56,27 @@ impl FailureDetector {
         self.suspects_of.insert(from, (suspects.clone(), now));
     }
 
+    /// Records how long ago another voter last heard its suspects.
+    pub(super) fn handle_last_heard(&mut self, ago: &BTreeMap<NodeId, Duration>, now: BootNanos) {
+        for (node, ago) in ago {
+            let at = now.before(*ago);
+            // A small difference is only the delay of the message.
+            if self.last_good_anywhere(*node).is_none_or(|known| at.since(known) > self.timeout) {
+                self.heard_elsewhere.insert(*node, at);
+            }
+        }
+    }
+
+    /// How long ago each of `suspects` sent this voter a good renewal, if it ever did.
+    pub(super) fn last_heard(
+        &self,
+        suspects: &BTreeSet<NodeId>,
+        now: BootNanos,
+    ) -> BTreeMap<NodeId, Duration> {
+        let ago = |node: &NodeId| Some((*node, now.since(*self.last_good.get(node)?)));
+        suspects.iter().filter_map(ago).collect()
+    }
+
     /// The `members` that this voter suspects.
     pub(super) fn suspects(
         &self,
@@ -62,7 +86,7 @@ impl FailureDetector {
         members.filter(|node| now.since(self.last_good(*node)) >= self.timeout).collect()
     }
 
-    /// The members that a quorum suspects, each with the time of its last good renewal here.
+    /// The members that a quorum suspects, each with the time of its last good renewal.
     pub(super) fn failed(
         &self,
         voters: &[BTreeSet<NodeId>],
@@ -79,7 +103,8 @@ impl FailureDetector {
             reached_by_quorum(voters, |voter| suspects_of(voter)?.get(node)).is_some()
         };
         let suspects = self.suspects_of.values().flat_map(|(suspects, _)| suspects);
-        suspects.filter(has_failed).map(|node| (*node, self.last_good(*node))).collect()
+        let since = |node| self.last_good_anywhere(node).unwrap_or(self.started);
+        suspects.filter(has_failed).map(|node| (*node, since(*node))).collect()
     }
 
     /// Whether a member that is not silent has sent a bad renewal since its last good renewal.
@@ -98,6 +123,10 @@ impl FailureDetector {
         let starts =
             self.last_good.values().copied().chain(self.listening_since).chain([self.started]);
         starts.map(|at| at.after(self.timeout)).filter(|at| *at > now).min()
+    }
+
+    fn last_good_anywhere(&self, node: NodeId) -> Option<BootNanos> {
+        self.last_good.get(&node).max(self.heard_elsewhere.get(&node)).copied()
     }
 
     fn last_good(&self, node: NodeId) -> BootNanos {

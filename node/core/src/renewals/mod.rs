@@ -117,6 +117,7 @@ impl Renewals {
                 .is_none_or(|(epoch, at)| *epoch <= renewal.applied || now.since(*at) < grace);
             let is_good = renewal.is_well && knows_grants && must_know <= renewal.applied;
             self.detector.handle_renewal(from, is_good, &renewal.suspects, now);
+            self.detector.handle_last_heard(&renewal.last_heard, now);
             self.voter.promise(from, now);
         }
         Some(Promise { renewal: renewal.id, must_know, clearance: self.clearance() })
@@ -139,12 +140,14 @@ impl Renewals {
     pub fn poll_renewal(&mut self, can_report: bool, now: BootNanos) -> Option<Renewal> {
         self.voter.handle_timeout(now);
         self.update_detector(now);
+        let suspects = self.detector.suspects(self.state.members.keys().copied(), now);
         let renewal = Renewal {
             id: RenewalId { incarnation: self.incarnation, sent: now },
             clearance: self.clearance(),
             applied: self.state.applied,
             is_well: can_report && self.has_quorum(now),
-            suspects: self.detector.suspects(self.state.members.keys().copied(), now),
+            last_heard: self.detector.last_heard(&suspects, now),
+            suspects,
         };
         let last = &self.last_sent;
         self.is_urgent |= renewal.clearance.waited != last.clearance.waited

@@ -3,7 +3,7 @@
 mod cluster;
 mod paths;
 
-use leasehold_model::{Cause, Eligibility};
+use leasehold_model::{Cause, Code, Eligibility};
 use leasehold_raft_core::lease::Profile;
 use leasehold_raft_core::state::{Command, TimingSource};
 
@@ -126,8 +126,8 @@ fn a_release_that_cannot_reach_the_leader_ends_in_a_revocation() {
 #[test]
 fn a_holder_that_reaches_no_leader_is_replaced_once_it_serves_worse() {
     let without_link = Eligibility::default();
-    let impaired =
-        Eligibility { impaired: [("web".into(), "no route".into())].into(), ..healthy() };
+    let mut impaired = healthy();
+    impaired.conditions.add("web", Code::BalancingFailed, "no route");
     for (report, outage_ms) in [(without_link, TTL_MS + MARGINS_MS), (impaired, MARGINS_MS)] {
         let mut cluster = Cluster::serving();
         cluster.without_raft.insert(DS1);
@@ -153,6 +153,19 @@ fn a_lease_that_is_given_up_before_it_is_cleared_never_opens() {
         assert_ne!(cluster.answerer(), Some(DS2));
     }
     assert_eq!(cluster.answerer(), Some(DS1));
+}
+
+#[test]
+fn a_voter_that_was_cut_off_dates_a_failure_by_what_another_voter_heard() {
+    let at = |seconds: u64| BootNanos(seconds * 1_000_000_000);
+    let (mut returned, timeout) = (FailureDetector::new(at(1)), Duration::from_secs(1));
+    returned.handle_renewal(DS1, true, &[].into(), at(10));
+    returned.handle_listening(true, timeout, at(58));
+    for voter in [DS2, DS3] {
+        returned.handle_renewal(voter, true, &[DS1].into(), at(60));
+    }
+    returned.handle_last_heard(&[(DS1, Duration::from_secs(9))].into(), at(60));
+    assert_eq!(returned.failed(&[[DS1, DS2, DS3].into()], at(60)), [(DS1, at(51))].into());
 }
 
 #[test]
@@ -264,8 +277,8 @@ fn a_bad_renewal_shows_before_its_sender_has_failed() {
     };
     assert_eq!(seen(&cluster), (false, 0, 0));
     cluster.without_raft.insert(DS2);
-    let impaired = [("web".to_owned(), "no route".to_owned())].into();
-    let report = Eligibility { impaired, ..healthy() };
+    let mut report = healthy();
+    report.conditions.add("web", Code::BalancingFailed, "no route");
     cluster.members.get_mut(&DS2).unwrap().handle_report(report, cluster.now);
     cluster.run(100);
     assert_eq!(seen(&cluster), (true, 0, 0));

@@ -49,8 +49,12 @@ fn verdict(config: &Config, facts: &Facts) -> (i16, bool) {
     (verdict.priority_delta, verdict.fault.is_some())
 }
 
-fn failure() -> Condition {
-    Condition::Failed("exited with 1".to_owned())
+fn reason(verdict: &Verdict) -> Option<&str> {
+    verdict.fault.as_ref().map(|(_, why)| why.as_str())
+}
+
+fn failure() -> ItemState {
+    ItemState::Failed("exited with 1".to_owned())
 }
 
 /// The change of priority, and whether there is a fault.
@@ -74,7 +78,7 @@ fn healthy_and_failed_items_count_as_in_keepalived() {
         let tracked = Tracking { scripts: single("chk", weight), ..Tracking::default() };
         let facts = |found| Facts { scripts: single("chk", found), ..Facts::default() };
         assert_eq!(
-            verdict(&config(tracked.clone()), &facts(Condition::Healthy)),
+            verdict(&config(tracked.clone()), &facts(ItemState::Healthy)),
             well,
             "{weight:?}"
         );
@@ -83,7 +87,7 @@ fn healthy_and_failed_items_count_as_in_keepalived() {
         let tracked = Tracking { processes: single("lb", weight), ..Tracking::default() };
         let facts = |found| Facts { processes: single("lb", found), ..Facts::default() };
         assert_eq!(
-            verdict(&config(tracked.clone()), &facts(Condition::Healthy)),
+            verdict(&config(tracked.clone()), &facts(ItemState::Healthy)),
             well,
             "{weight:?}"
         );
@@ -98,7 +102,7 @@ fn healthy_and_failed_items_count_as_in_keepalived() {
 
 #[test]
 fn the_weight_of_a_track_entry_overrides_that_of_the_definition() {
-    let well = Facts { scripts: single("chk", Condition::Healthy), ..Facts::default() };
+    let well = Facts { scripts: single("chk", ItemState::Healthy), ..Facts::default() };
     let mut config =
         config(Tracking { scripts: single("chk", Weight::default()), ..Tracking::default() });
     let mut with = |own: Weight, scripts: Weight| {
@@ -153,11 +157,11 @@ fn a_script_without_a_result_changes_neither_priority_nor_eligibility() {
     // A new instance waits for the script's first result.
     let first = evaluate(&config, "ds1", &none, &BTreeMap::new());
     let waits = Some("script chk has no result yet");
-    assert_eq!(first["VI_1"].fault.as_deref(), waits);
-    assert!(first["VI_1"].pending);
+    assert_eq!(reason(&first["VI_1"]), waits);
+    assert!(!first["VI_1"].must_release());
     let second = evaluate(&config, "ds1", &none, &first);
-    assert_eq!(second["VI_1"].fault.as_deref(), waits);
-    let well = Facts { scripts: single("chk", Condition::Healthy), ..Facts::default() };
+    assert_eq!(reason(&second["VI_1"]), waits);
+    let well = Facts { scripts: single("chk", ItemState::Healthy), ..Facts::default() };
     let third = evaluate(&config, "ds1", &well, &second);
     assert_eq!(third["VI_1"].fault, None);
     // An instance that had no fault when the script was added stays eligible.
@@ -171,7 +175,7 @@ fn with_init_fail_a_script_has_failed_before_it_has_run() {
         let mut config = config(tracked);
         config.scripts.get_mut("chk").unwrap().init_fail = true;
         assert_eq!(verdict(&config, &Facts::default()), expected, "{weight}");
-        let unknown = Facts { scripts: single("chk", Condition::Unknown), ..Facts::default() };
+        let unknown = Facts { scripts: single("chk", ItemState::Unknown), ..Facts::default() };
         assert_eq!(verdict(&config, &unknown), expected, "{weight}");
     }
 }
@@ -185,23 +189,23 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
         files: single("load", of(2)),
     });
     let facts = Facts {
-        scripts: single("chk", Condition::Healthy),
-        processes: single("lb", Condition::Failed("has 0 processes, not 1".to_owned())),
+        scripts: single("chk", ItemState::Healthy),
+        processes: single("lb", ItemState::Failed("has 0 processes, not 1".to_owned())),
         files: single("load", 4),
         ..Facts::default()
     };
     let found = evaluate(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
     assert_eq!(found.priority_delta, -30 + 20 + 8);
     let why = "tracked interface eth2 is down or missing; process lb has 0 processes, not 1";
-    assert_eq!(found.fault.as_deref(), Some(why));
-    assert!(!found.pending);
+    assert_eq!(reason(&found), Some(why));
+    assert!(found.must_release());
     // A tracked name without a definition is ignored.
     config.scripts.clear();
     config.processes.clear();
     config.files.clear();
     let found = evaluate(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
     assert_eq!(found.priority_delta, -30);
-    assert_eq!(found.fault.as_deref(), Some("tracked interface eth2 is down or missing"));
+    assert_eq!(reason(&found), Some("tracked interface eth2 is down or missing"));
     assert!(tracked_items(&config).scripts.is_empty());
 }
 
@@ -457,14 +461,14 @@ fn invalid_file_content_is_a_remark_on_the_instance() {
 }
 
 #[test]
-fn a_script_that_cannot_start_is_only_remarked_on() {
-    let unusable = Condition::Unusable("is missing".to_owned());
+fn a_script_that_cannot_start_neither_passes_nor_fails() {
+    let unusable = ItemState::Unusable("is missing".to_owned());
     let facts = Facts { scripts: single("chk", unusable), ..Facts::default() };
-    let remark = Some("script chk is ignored: it is missing".to_owned());
-    for (weight, ..) in EFFECTS {
+    for (weight, severity) in [(of(0), Severity::Ineligible), (of(-20), Severity::Impaired)] {
         let config = config(Tracking { scripts: single("chk", weight), ..Tracking::default() });
         let verdicts = evaluate(&config, "ds1", &facts, &BTreeMap::new());
-        assert_eq!(verdicts["VI_1"], Verdict { remark: remark.clone(), ..Verdict::default() });
+        let condition = Condition::script_cannot_start("chk", "is missing").with_severity(severity);
+        assert_eq!(verdicts["VI_1"], Verdict { unusable: vec![condition], ..Verdict::default() });
     }
 }
 

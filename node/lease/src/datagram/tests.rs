@@ -1,5 +1,7 @@
 //! Tests that only a whole, authentic datagram opens.
 
+use std::time::Duration;
+
 use leasehold_model::BootNanos;
 use leasehold_raft::lease::{Clearance, RenewalId};
 use proptest::prelude::*;
@@ -17,6 +19,7 @@ fn renewal(values: [u64; 5], suspects: &[u64]) -> Datagram {
         applied,
         is_well: true,
         suspects: suspects.iter().copied().map(NodeId).collect(),
+        last_heard: suspects.iter().map(|node| (NodeId(*node), Duration::from_secs(9))).collect(),
     };
     Datagram { from: HOLDER, path_id: 3, message: Message::Renewal(renewal) }
 }

@@ -59,7 +59,10 @@ impl Site {
             "/healthz" => return line(StatusCode::OK, "ok"),
             "/readyz" => return self.readiness(),
             "/metrics" => {
-                let scrape = run_blocking(move || Some(site.sources.scrape()));
+                let scrape = async move {
+                    let preview = site.control.fetch_failover_preview().await;
+                    run_blocking(move || Some(site.sources.scrape(preview.as_ref()))).await
+                };
                 (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
             }
             "/status.json" => {

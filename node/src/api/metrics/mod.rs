@@ -1,8 +1,9 @@
-//! Metrics for Prometheus. Each scrape reads the values that the threads publish anyway, so metrics
-//! cost nothing between scrapes.
+//! Metrics for Prometheus. Each scrape reads the values that the threads publish anyway, and asks
+//! the leader for its findings. So metrics cost nothing between scrapes.
 
 mod cluster;
 mod exposition;
+mod health;
 mod instances;
 mod keepalived;
 mod servers;
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_dataplane::fence::Gate;
+use leasehold_node_core::placement::FailoverPreview;
 use tokio::sync::watch;
 
 use crate::api::grpc::status::view::View;
@@ -35,10 +37,11 @@ pub(crate) struct Sources {
 
 impl Sources {
     /// Returns all metrics as text. This reads a few files, and is slow with a large configuration.
-    pub(crate) fn scrape(&self) -> String {
+    pub(crate) fn scrape(&self, preview: Option<&FailoverPreview>) -> String {
         let (mut out, presence) = (Exposition::default(), self.view.presence());
         let vrrp = self.view.vrrp.borrow().clone();
         self.node(&mut out);
+        health::write(&mut out, &self.view.cluster_health(&presence, preview));
         cluster::write(&mut out, self, &presence);
         instances::write(&mut out, &self.view, &presence, &vrrp);
         servers::write(&mut out, &self.view, &presence.state);
@@ -58,7 +61,7 @@ impl Sources {
             "This node's cluster, name and version.",
             [(labels, true)],
         );
-        let is_full = view.eligibility.borrow().full.is_some();
+        let is_full = view.eligibility.borrow().full_disk().is_some();
         out.gauge(
             "leasehold_disk_full",
             "Whether the disk is too full for a configuration change.",

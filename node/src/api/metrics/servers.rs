@@ -51,6 +51,16 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
             .map(|(name, server)| ([("virtual_server", &**name)], health.has_quorum(server))),
     );
     let (homes, mut reals) = (state.config.vip_index(), Vec::new());
+    let (groups, open) = (state.groups_at(view.node), view.open.borrow().clone());
+    let is_open = |name: &str| groups.get(name).is_some_and(|group| open.contains_key(group));
+    out.gauges(
+        "leasehold_virtual_server_held",
+        "Whether this node serves the virtual server, so that its checks decide for clients.",
+        servers.iter().map(|(name, server)| {
+            let mut instances = homes.of_server(server).into_iter().filter_map(|(_, name)| name);
+            ([("virtual_server", &**name)], instances.any(is_open))
+        }),
+    );
     for (virtual_server, server) in &servers {
         let entrances = homes.of_server(server).into_iter();
         let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server.protocol)).collect();

@@ -20,6 +20,9 @@ pub(crate) struct Apply {
     /// Accept a file without instances, which removes every VIP.
     #[arg(long)]
     pub(crate) allow_empty: bool,
+    /// Refuse the file if a served VIP would have no holder. On a terminal, the default is to ask.
+    #[arg(long)]
+    pub(crate) keep_serving: bool,
     /// Apply only if the current revision is N.
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,

@@ -103,8 +103,16 @@ pub(super) enum Command {
     Diff(Diff),
     /// Restore an earlier configuration, as a new revision.
     Rollback(Rollback),
-    /// Show problems, members, instances and virtual servers.
+    /// Show the verdict, members, instances and virtual servers.
     Status(Status),
+    /// Show the verdict and its conditions, for a monitoring system.
+    ///
+    /// Exits with 0 if the cluster is ok, 1 if it is degraded, 2 if it is down, and 3 if the daemon
+    /// gives no verdict.
+    Health(Output),
+    /// Print the names of the instances or members. The shell completion runs this command.
+    #[command(hide = true)]
+    Names { list: String },
     /// Show this node's IPVS table, like `ipvsadm -Ln`.
     Ipvs(Ipvs),
     /// Show which director holds an instance, and why.

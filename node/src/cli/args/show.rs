@@ -12,6 +12,9 @@ pub(crate) struct Status {
     /// Refresh every second until interrupted.
     #[arg(long)]
     pub(crate) watch: bool,
+    /// Show every condition, instance and virtual server, however many there are.
+    #[arg(long)]
+    pub(crate) all: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! `doctor`: finds problems on this machine and on the network path to its peers, and suggests a
 //! remedy for each problem. The checks change nothing.
 
+mod cluster;
 pub(super) mod command;
 mod disk;
 mod forwarding;
@@ -113,6 +114,7 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     let (config, _) = document::parse_toml("export", &report.toml);
     let config = config.unwrap_or_default();
     found.push(daemon(&report.status));
+    found.extend(cluster::examine(&report.status));
     found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
     found.extend(paths::examine(&report.status));
     found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
@@ -129,8 +131,6 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
     found.extend(neighbours::probe_vips(settings, &config, &report.status));
     found.extend(connectivity(&report.status));
-    let warnings = report.status["cluster"]["warnings"].as_array().into_iter().flatten();
-    found.extend(warnings.filter_map(Value::as_str).map(|line| Finding::failure("vips", line)));
     found.extend(forwarding::examine(settings, &config, &report.status).await);
     found
 }
@@ -150,21 +150,7 @@ fn interfaces(settings: &Settings, config: &Config) -> BTreeSet<String> {
 }
 
 fn daemon(status: &Value) -> Finding {
-    if status["node"]["removed"] == true {
-        return Finding::failure(
-            "daemon",
-            "this node was removed from the cluster; stop the daemon and wipe the data directory, \
-             which contains the cluster's keys; the machine can then join again",
-        );
-    }
     match status["cluster"]["leader"].as_str() {
-        Some(leader) if status["node"]["unreached"] == true => Finding::failure(
-            "daemon",
-            format!(
-                "the leader {leader} can't reach this node, so this node gets no VIP; allow \
-                 the other members to connect to the port that this node listens on"
-            ),
-        ),
         Some(leader) => Finding::ok("daemon", format!("running; the leader is {leader}")),
         None => Finding::failure(
             "daemon",
@@ -174,17 +160,11 @@ fn daemon(status: &Value) -> Finding {
     }
 }
 
-/// Warns of each link, address or route to clients that the daemon reports as missing. The VIPs
-/// then go to another director that has full connectivity.
-fn connectivity(status: &Value) -> Vec<Finding> {
-    let Some(lacks) = status["node"]["lacks"].as_array() else { return Vec::new() };
-    if lacks.is_empty() {
-        return vec![Finding::ok(
-            "clients",
-            "the links, addresses and routes to clients are present",
-        )];
-    }
-    lacks.iter().filter_map(Value::as_str).map(|fault| Finding::warning("clients", fault)).collect()
+/// Confirms that nothing is missing on the way to clients. What is missing is among the conditions.
+fn connectivity(status: &Value) -> Option<Finding> {
+    let is_whole = status["node"]["lacks"].as_array()?.is_empty();
+    is_whole
+        .then(|| Finding::ok("clients", "the links, addresses and routes to clients are present"))
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ mod other_clusters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
@@ -22,13 +21,17 @@ use leasehold_dataplane::hello::{HelloSocket, ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
-    Config, Connectivity, ConnectivityFault, Eligibility, Family, Instance, NodeId, Revision, Role,
+    Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId, OtherClusters,
+    Revision, Role,
 };
 use leasehold_node_core::gateways::Gateways;
-use leasehold_node_core::hello::{HelloMonitor, ROUNDS};
+use leasehold_node_core::hello::HelloMonitor;
 use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_node_core::renewals::SharedLinks;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
+use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -38,9 +41,6 @@ use crate::director::services::forwarding;
 use crate::member::datagrams::PathsByPeer;
 use crate::support::paced::Paced;
 use client_routes::Needs;
-
-/// The interval between two hellos.
-const ROUND: Duration = Duration::from_millis(400);
 
 /// Addresses and routes are checked once in this many rounds.
 const ROUNDS_PER_CHECK: u32 = 2;
@@ -52,7 +52,7 @@ pub(crate) struct Inputs {
     /// A counter of the daemon's starts.
     pub(crate) incarnation: u64,
     pub(crate) state: Paced<Arc<State>>,
-    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) report: ReportSender,
     pub(crate) clearance: watch::Sender<Clearance>,
     pub(crate) links: watch::Sender<PathsByPeer>,
     pub(crate) orders: mpsc::Sender<Order>,
@@ -65,7 +65,8 @@ pub(crate) async fn run(inputs: Inputs) {
     let (socket, addresses) = match opened {
         Ok(opened) => opened,
         Err(error) => {
-            inputs.eligibility.send_modify(|own| (own.ways, own.other_clusters) = (None, None));
+            inputs.report.send(Fact::Connectivity(None));
+            inputs.report.send(Fact::OtherClusters(None));
             inputs.clearance.send_replace(Clearance::unlimited());
             return tracing::warn!(
                 %error,
@@ -86,6 +87,8 @@ pub(crate) async fn run(inputs: Inputs) {
         rounds: 0,
         caught_up: None,
         config: Arc::default(),
+        groups: Arc::default(),
+        other_clusters: Some(OtherClusters::default()),
         revision: Revision::default(),
         needs: Needs::new(),
         route_faults: Vec::new(),
@@ -99,21 +102,22 @@ pub(crate) async fn run(inputs: Inputs) {
         connectivity: Connectivity { looking: true, ..Connectivity::default() },
         logged: BTreeSet::new(),
     };
-    let mut rounds = interval(ROUND);
+    let mut rounds = interval(HELLO_INTERVAL);
     // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !thread.inputs.eligibility.borrow().stopping {
+    while !thread.inputs.report.borrow().stopping {
         let outcome = tokio::select! {
             _ = rounds.tick() => thread.round().await,
             changed = thread.inputs.state.changed() => {
                 if changed.is_err() { return }
                 // Only a change of instances is handled at once. Other changes wait for the next
                 // round, so a burst of them costs no netlink calls.
-                let config = thread.inputs.state.borrow().config.clone();
-                let same = Arc::ptr_eq(&config, &thread.config)
-                    || config.instances == thread.config.instances;
-                if same && thread.caught_up.is_some() { continue }
-                thread.handle_config().await
+                let state = thread.inputs.state.borrow().clone();
+                if thread.has_checked(&state) { continue }
+                let outcome = thread.handle_config().await;
+                // The first grant of a new group waits for this revision.
+                thread.connectivity.revision = thread.revision;
+                outcome
             }
         };
         thread.report(outcome.err());
@@ -130,6 +134,9 @@ struct ConnectivityThread {
     /// The first round that checked an up-to-date configuration.
     caught_up: Option<u32>,
     config: Arc<Config>,
+    groups: Arc<BTreeMap<String, GroupId>>,
+    /// What was last reported about other clusters.
+    other_clusters: Option<OtherClusters>,
     revision: Revision,
     needs: Needs,
     /// The addresses and routes that the last check found missing.
@@ -154,6 +161,13 @@ struct ConnectivityThread {
 }
 
 impl ConnectivityThread {
+    /// Whether the last check was of the same instances and groups as `state` has.
+    fn has_checked(&self, state: &State) -> bool {
+        self.caught_up.is_some()
+            && (Arc::ptr_eq(&state.config, &self.config)
+                || (state.config.instances == self.config.instances && state.groups == self.groups))
+    }
+
     async fn round(&mut self) -> Result<(), DataplaneError> {
         // Keep sending hellos after an error, or other directors would report this director as
         // unreachable.
@@ -190,7 +204,7 @@ impl ConnectivityThread {
         // also cleared once enough rounds have passed to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
         self.connectivity.looking &=
-            waited.is_none_or(|rounds| rounds <= ROUNDS + ROUNDS_PER_CHECK);
+            waited.is_none_or(|rounds| rounds <= HELLO_ROUNDS + ROUNDS_PER_CHECK);
         let answered = self.probe_gateways(&links, &replies)?;
         self.connectivity.looking &= !(waited.is_some()
             && answered
@@ -214,6 +228,7 @@ impl ConnectivityThread {
             return Ok(());
         }
         (self.config, self.revision) = (state.config.clone(), state.revision);
+        self.groups = state.groups.clone();
         let name = self.inputs.name.as_str();
         self.needs = client_routes::needs(&self.config, name);
         self.gateways.handle_config(&self.config, name);
@@ -331,13 +346,7 @@ impl ConnectivityThread {
 
     /// Updates the report for the leader, and logs new problems.
     fn report(&mut self, error: Option<DataplaneError>) {
-        self.inputs.eligibility.send_if_modified(|eligibility| {
-            let differs = eligibility.ways.as_ref() != Some(&self.connectivity);
-            if differs {
-                eligibility.ways = Some(self.connectivity.clone());
-            }
-            differs
-        });
+        self.inputs.report.send(Fact::Connectivity(Some(self.connectivity.clone())));
         let state = self.inputs.state.borrow();
         let name =
             |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());

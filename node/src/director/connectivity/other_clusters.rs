@@ -8,6 +8,7 @@ use leasehold_dataplane::hello::{ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Cause, GroupId, OtherClusters};
 use leasehold_node_core::other_clusters::LinkTraffic;
+use leasehold_node_core::report::Fact;
 use leasehold_node_lease::holding::Order;
 
 use super::ConnectivityThread;
@@ -48,7 +49,7 @@ impl ConnectivityThread {
     /// Publishes the VIPs that the kernel thread may bind. Reports to the leader which VIPs other
     /// clusters use. If all VIPs of a lease are blocked, surrenders the lease, so that this
     /// director's adverts and notifications don't claim that it is master.
-    pub(super) fn report_other_clusters(&self) {
+    pub(super) fn report_other_clusters(&mut self) {
         let clearance = self.census.clearance();
         self.inputs.clearance.send_if_modified(|before| {
             let differs = *before != clearance;
@@ -56,7 +57,7 @@ impl ConnectivityThread {
             differs
         });
         let now = self.census.report();
-        let before = self.inputs.eligibility.borrow().other_clusters.clone();
+        let before = std::mem::replace(&mut self.other_clusters, now.clone());
         if before != now {
             self.report_change(before.as_ref(), now.clone());
         }
@@ -79,6 +80,6 @@ impl ConnectivityThread {
                 tracing::error!("{message}");
             }
         }
-        self.inputs.eligibility.send_modify(|report| report.other_clusters = now);
+        self.inputs.report.send(Fact::OtherClusters(now));
     }
 }

@@ -4,21 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_dataplane::fence::Fence;
+use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::plan::{Binding, Macvlan, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{GroupId, Instance, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
+use leasehold_node_core::report::{Fact, Machine, obstacles};
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
-use tokio::time::Instant;
 
-use super::obstacles::{Machine, obstacles};
 use super::pending_work::{changed, to_reannounce};
 use super::{KernelThread, is_among};
 
-/// The maximum number of this machine's own addresses in a report. Every renewal carries the
-/// report.
+/// The maximum number of this machine's own addresses in a report.
 const MAX_OWN_ADDRESSES: usize = 32;
 
 /// By instance: the result of its bind probe.
@@ -42,7 +40,7 @@ impl KernelThread {
             return;
         }
         let state = self.desired.borrow().state.clone();
-        let (homes, now) = (instances_of(&state.config, &self.name), Instant::now());
+        let (homes, now) = (instances_of(&state.config, &self.name), boot_now());
         let mut groups = BTreeSet::new();
         for (binding, why) in lost {
             if let Some(name) = homes.get(&binding.vip()) {
@@ -67,7 +65,7 @@ impl KernelThread {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
         for (name, _) in groups.filter(|(_, group)| !desired.open.contains_key(group)) {
-            self.probes.handle_lease_failure(name, config, why, Instant::now());
+            self.probes.handle_lease_failure(name, config, why, boot_now());
         }
         self.report_eligibility();
     }
@@ -97,12 +95,7 @@ impl KernelThread {
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
         let alone = links.iter().filter(|(_, link)| !link.has_neighbours);
         let alone: BTreeSet<String> = alone.map(|(name, _)| name.clone()).collect();
-        self.eligibility.send_if_modified(|eligibility| {
-            let differs =
-                eligibility.interfaces_up != up || eligibility.without_neighbours != alone;
-            (eligibility.interfaces_up, eligibility.without_neighbours) = (up, alone);
-            differs
-        });
+        self.report.send(Fact::Interfaces { up, without_neighbours: alone });
         let changed_links = changed(&self.links, &links);
         if !changed_links.is_empty() {
             let concerns = |instance: &Instance| {
@@ -110,7 +103,7 @@ impl KernelThread {
                 macvlan.is_some_and(|macvlan| changed_links.contains(&macvlan.name))
                     || !interfaces(instance, &self.name).is_disjoint(&changed_links)
             };
-            self.probes.handle_change(concerns, Instant::now());
+            self.probes.handle_change(concerns, boot_now());
         }
         let unheard = to_reannounce(&self.links, &links);
         self.links = links;
@@ -124,7 +117,7 @@ impl KernelThread {
             let desired = self.desired.borrow();
             (desired.state.clone(), desired.serial > 0)
         };
-        let (config, now) = (&state.config, Instant::now());
+        let (config, now) = (&state.config, boot_now());
         let before = std::mem::replace(&mut self.checked_config, is_known.then(|| config.clone()));
         // Bind probes need the BPF fence. Without it, the probed addresses would reply to clients.
         if is_known && before.is_none() && self.kernel.fence.is_some() {
@@ -177,22 +170,14 @@ impl KernelThread {
             );
         }
         self.own_vips = vips.iter().copied().collect();
-        let own: BTreeSet<IpAddr> =
-            vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
-        self.eligibility.send_if_modified(|eligibility| {
-            let differs = eligibility.unable != unable
-                || eligibility.untried != untried
-                || eligibility.own_addresses != own;
-            (eligibility.unable, eligibility.untried, eligibility.own_addresses) =
-                (unable, untried, own);
-            differs
-        });
+        let own_addresses = vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
+        self.report.send(Fact::Binding { failures: unable, untested: untried, own_addresses });
     }
 
     /// Runs the bind probes that are due: binds the VIPs behind the closed fence, then unbinds
     /// them.
     pub(super) async fn run_bind_probes(&mut self) -> anyhow::Result<()> {
-        let (config, now) = (self.desired.borrow().state.config.clone(), Instant::now());
+        let (config, now) = (self.desired.borrow().state.config.clone(), boot_now());
         let can_try = |name: &String| {
             let instance = config.instances.get(name);
             instance.is_some_and(|instance| {
@@ -223,7 +208,7 @@ impl KernelThread {
                     tracing::info!("bind probe failed: this director can't serve {name} yet: {why}")
                 }
             }
-            self.probes.handle_probe(&name, &config, outcome, Instant::now());
+            self.probes.handle_probe(&name, &config, outcome, boot_now());
         }
         self.pass().await?;
         self.report_eligibility();

@@ -1,24 +1,15 @@
 //! Delays binding a new VIP until its services are programmed, so that clients are not refused.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{GroupId, Zoned};
 use leasehold_node_core::member::Desired;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::services_within;
 use tokio::time::Instant;
 
 use super::KernelThread;
-
-/// How long a new address waits for its services. On a busy machine `nft` can need a second.
-fn services_within(ttl: Duration) -> Duration {
-    ttl.max(Duration::from_secs(1)) * 2
-}
-
-/// The minimum time between two reports that a group's services are late. If all directors are
-/// slow, as with a large nftables table, frequent reports would move the VIPs from one director to
-/// the next for ever.
-const LATE_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// New addresses that wait for their services.
 pub(super) struct Hold {
@@ -66,20 +57,9 @@ impl KernelThread {
             "timed out waiting for virtual servers to be programmed, so their VIPs are bound \
              without them"
         );
-        self.reported_late.retain(|_, at| at.elapsed() < LATE_REPORT_INTERVAL);
-        let groups =
-            desired.bindings.iter().filter(|binding| new(binding)).map(|binding| binding.group);
-        let groups: BTreeSet<GroupId> =
-            groups.filter(|group| !self.reported_late.contains_key(group)).collect();
-        self.reported_late.extend(groups.iter().map(|group| (*group, Instant::now())));
+        let added = desired.bindings.iter().filter(|binding| new(binding));
+        let groups: BTreeSet<GroupId> = added.map(|binding| binding.group).collect();
         let late = desired.state.groups.iter().filter(|(_, group)| groups.contains(group));
-        let why = "its virtual servers are not in the kernel yet";
-        let late: Vec<_> = late.map(|(name, _)| (name.clone(), why.to_owned())).collect();
-        // The services thread withdraws this report when it catches up.
-        self.eligibility.send_if_modified(|eligibility| {
-            let before = eligibility.impaired.len();
-            eligibility.impaired.extend(late);
-            eligibility.impaired.len() != before
-        });
+        self.report.send(Fact::ServicesLate(late.map(|(name, _)| name.clone()).collect()));
     }
 }

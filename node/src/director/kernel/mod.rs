@@ -5,16 +5,15 @@
 //! traffic, and this thread never opens the fence.
 
 mod ability;
-mod bind_probes;
+mod address_conflicts;
 mod claims;
 mod clearance;
-mod fence_repairs;
 mod hold;
 pub(crate) mod lifetime;
 mod neighbours;
-mod obstacles;
 mod pending_work;
 mod refresh;
+mod repairs;
 mod routed;
 mod routing;
 mod shared;
@@ -31,20 +30,23 @@ use std::time::Duration;
 use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Announcements, Binding};
-use leasehold_dataplane::{DataplaneError, Kernel, Report, Sources, Watch};
-use leasehold_model::{Config, Eligibility, Epoch, GroupId, Zoned};
+use leasehold_dataplane::{DataplaneError, Kernel, Sources, Watch};
+use leasehold_model::{Config, Epoch, GroupId, Zoned};
 use leasehold_node_core::displacements::Displacements;
 use leasehold_node_core::member::{Desired, OpenLeases, places};
 use leasehold_node_core::other_clusters::Clearance;
+use leasehold_node_core::report::{BindProbes, Fact};
+use leasehold_node_core::timers::SCAN_INTERVAL;
+use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::lease::Timing;
-use leasehold_raft::state::{EventKind, State};
+use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
 use crate::member::events::Reporter;
 use crate::support::thread::die;
 use crate::support::wake;
-use bind_probes::BindProbes;
+use address_conflicts::AddressConflicts;
 use claims::Claims;
 use hold::Hold;
 use neighbours::{announced, taken};
@@ -55,9 +57,6 @@ use transit::JustUnbound;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// How often to scan for other nodes' fences. They cause no netlink event.
-const FENCE_SCAN_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The thread's settings and channels.
 pub(crate) struct Inputs {
     /// This director's name in the configuration.
@@ -65,7 +64,7 @@ pub(crate) struct Inputs {
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
     pub(crate) programmed: watch::Sender<u64>,
-    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) report: ReportSender,
     pub(crate) orders: mpsc::Sender<Order>,
     pub(crate) fence: Option<Fence>,
     /// The directory where the fence is pinned.
@@ -114,7 +113,7 @@ struct KernelThread {
     state: watch::Receiver<Arc<State>>,
     desired: watch::Receiver<Desired>,
     programmed: watch::Sender<u64>,
-    eligibility: watch::Sender<Eligibility>,
+    report: ReportSender,
     orders: mpsc::Sender<Order>,
     open: Option<watch::Receiver<OpenLeases>>,
     services_ready: watch::Receiver<u64>,
@@ -131,8 +130,6 @@ struct KernelThread {
     applied: Option<Desired>,
     /// The new addresses that wait for their services.
     hold: Option<Hold>,
-    /// When this director last reported to the leader that a group's services were late.
-    reported_late: BTreeMap<GroupId, tokio::time::Instant>,
     announcements: Announcements,
     /// Instances that could not be served, or that need a bind probe first.
     probes: BindProbes,
@@ -141,7 +138,7 @@ struct KernelThread {
     checked_config: Option<Arc<Config>>,
     /// The interfaces as they were last seen.
     links: BTreeMap<String, Link>,
-    /// See [`obstacles::Machine`]. Kept up to date only while an IPv4 VIP is shared.
+    /// See [`Machine`](leasehold_node_core::report::Machine). Kept up to date only while an IPv4 VIP is shared.
     answers_arp_on: Option<String>,
     /// The indices of the interfaces that had the fence after the last pass.
     guarded: BTreeSet<u32>,
@@ -153,13 +150,14 @@ struct KernelThread {
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
     checks: TakeoverChecks,
+    conflicts: AddressConflicts,
     reporter: Reporter,
 }
 
 impl KernelThread {
     /// Must be called on the kernel thread, inside its tokio runtime.
     fn open(inputs: Inputs) -> Result<Self, DataplaneError> {
-        let Inputs { desired, programmed, eligibility, orders, .. } = inputs;
+        let Inputs { desired, programmed, report, orders, .. } = inputs;
         let Inputs { name, pin_dir, open, services_ready, reannounce, bound, claims, .. } = inputs;
         let mut kernel = Kernel::open(inputs.fence)?;
         kernel.sources = inputs.sources;
@@ -170,11 +168,12 @@ impl KernelThread {
             router,
             timing: inputs.timing,
             short_lived: BTreeSet::new(),
+            conflicts: AddressConflicts::new(desired.clone(), report.clone()),
             checks: TakeoverChecks::new(desired.clone(), pin_dir),
             state: inputs.state,
             desired,
             programmed,
-            eligibility,
+            report,
             orders,
             open,
             services_ready,
@@ -187,7 +186,6 @@ impl KernelThread {
             taken: BTreeMap::new(),
             applied: None,
             hold: None,
-            reported_late: BTreeMap::new(),
             announcements: Announcements::default(),
             probes: BindProbes::default(),
             checked_config: None,
@@ -207,18 +205,17 @@ impl KernelThread {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut brief = tokio::time::Instant::now();
-        let mut fence_scan = tokio::time::interval(FENCE_SCAN_INTERVAL);
-        fence_scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut scan = tokio::time::interval(SCAN_INTERVAL);
+        scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut pending = PendingWork::default();
         // Report unprobed instances before the interfaces, or this node could preempt their
         // holders.
         self.report_eligibility();
         self.report_interfaces().await?;
-        let eligibility = self.eligibility.clone();
+        let report = self.report.clone();
         // May block: the test for IPVS runs `modprobe`.
         tokio::task::spawn_blocking(move || {
-            let ipvs = Some(leasehold_dataplane::ipvs::is_available());
-            eligibility.send_modify(|eligibility| eligibility.ipvs = ipvs);
+            report.send(Fact::HasIpvs(leasehold_dataplane::ipvs::is_available()));
         });
         loop {
             let (announce, held) =
@@ -263,8 +260,11 @@ impl KernelThread {
                     let links = std::mem::take(&mut pending).reread_links;
                     self.reconcile_and_report(links).await?;
                 }
-                () = wake::at(self.probes.poll_timeout()) => self.run_bind_probes().await?,
-                _ = fence_scan.tick() => self.checks.scan_for_other_fences(),
+                () = wake::at_boot(self.probes.poll_timeout()) => self.run_bind_probes().await?,
+                _ = scan.tick() => {
+                    self.checks.scan_for_other_fences();
+                    self.conflicts.probe_next(&self.links);
+                }
                 Some(fenced) = self.checks.fenced() => self.handle_fenced(fenced),
                 Some(name) = self.reannounce.recv() => self.reannounce_instance(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
@@ -388,7 +388,7 @@ impl KernelThread {
                     });
                     groups.len() != before
                 });
-                report_repairs(&report, &before, &self.reporter);
+                repairs::report_vip_repairs(&report, &before, &self.reporter);
                 self.report_fence_repairs(&report.fence, was_attaching);
                 self.reconcile_transit(&whole);
                 let bound: BTreeSet<Zoned> = report.bound.into_iter().collect();
@@ -424,6 +424,7 @@ impl KernelThread {
         let taken: Vec<_> = added.iter().collect();
         self.announcements.handle_taken(&announced(&desired.state, &self.name, &taken), boot_now());
         self.checks.begin(&added, &self.links);
+        self.conflicts.probe(&added, &self.links);
     }
 
     /// After a failed reconcile: gives up the bindings that are missing, and keeps the rest.
@@ -456,25 +457,6 @@ impl KernelThread {
     fn order(&self, order: Order) {
         // If the queue is full, the next pass repeats the order.
         let _ = self.orders.try_send(order);
-    }
-}
-
-/// Reports two kinds of repair: a VIP in `before` was bound again, or a VIP was reordered.
-fn report_repairs(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
-    let changed = |vip: &Zoned| report.unbound.contains(vip);
-    let gone = report.bound.iter().filter(|vip| before.contains(*vip) && !changed(vip));
-    for Zoned { address, .. } in gone {
-        let repair = format!(
-            "{address} was removed, by another program or with its interface, and has been bound \
-             again"
-        );
-        tracing::warn!("{repair}");
-        reporter.report(|node| EventKind::Repaired { node, repair });
-    }
-    for Zoned { address, .. } in &report.reordered {
-        tracing::info!(
-            "VIP {address} was rebound so that this machine's own address is listed first"
-        );
     }
 }
 

@@ -1,21 +1,16 @@
 //! Checks that run after a takeover and are not urgent. They detect sysctls that are unsuitable for
-//! VIPs, other nodes' fences on this machine, and other machines that use a VIP.
+//! VIPs, and other nodes' fences on this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::Binding;
-use leasehold_dataplane::{probe, sysctl};
+use leasehold_dataplane::sysctl;
 use leasehold_model::Zoned;
 use leasehold_node_core::member::Desired;
 use tokio::sync::{mpsc, watch};
-
-/// How long to wait for replies to an ARP request or a neighbour solicitation.
-const DUPLICATE_REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The VIPs that another node's fence blocks on this machine, each with a message for the operator.
 type Fenced = BTreeMap<Zoned, String>;
@@ -44,7 +39,6 @@ impl TakeoverChecks {
         };
         let heard: Vec<Binding> = taken.iter().filter(has_neighbours).cloned().collect();
         self.check_sysctls(&heard);
-        self.probe_for_duplicates(&heard);
         self.scan_for_other_fences();
     }
 
@@ -95,33 +89,5 @@ impl TakeoverChecks {
             }
             Err(error) => tracing::warn!(%error, "could not scan for other nodes' fences"),
         });
-    }
-
-    /// Logs machines outside the cluster that reply to ARP or neighbour solicitations for these
-    /// VIPs. The other directors are fenced by now, but the fence can't stop other machines.
-    fn probe_for_duplicates(&self, taken: &[Binding]) {
-        let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
-        for binding in taken {
-            by_interface.entry(binding.interface.clone()).or_default().push(binding.address);
-        }
-        for (interface, addresses) in by_interface {
-            let desired = self.desired.clone();
-            tokio::task::spawn_blocking(move || {
-                let heard = probe::who_answers(&interface, &addresses, DUPLICATE_REPLY_TIMEOUT);
-                // Clone: logging may be slow, and a held borrow would block the lease thread.
-                let desired = desired.borrow().clone();
-                for (address, macs) in heard.unwrap_or_default() {
-                    // The VIP may have moved to another director during the probe.
-                    if desired.bindings.iter().any(|binding| binding.address == address) {
-                        let macs: Vec<_> = macs.iter().map(ToString::to_string).collect();
-                        tracing::error!(
-                            "VIP {address} on {interface} is also in use by {}, outside the \
-                             cluster; remove the address there",
-                            macs.join(" and ")
-                        );
-                    }
-                }
-            });
-        }
     }
 }

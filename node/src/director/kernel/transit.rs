@@ -80,7 +80,7 @@ impl KernelThread {
         let uses_nftables = match config.global.dataplane {
             Dataplane::Ipvs => false,
             Dataplane::Nftables => true,
-            Dataplane::Auto => self.eligibility.borrow().ipvs != Some(true),
+            Dataplane::Auto => self.report.borrow().ipvs != Some(true),
         };
         let mut targets = config.virtual_servers.iter().flat_map(|server| {
             let real_servers = server.real_servers.iter().map(|real_server| real_server.address);

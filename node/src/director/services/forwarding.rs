@@ -2,7 +2,7 @@
 //! through the director, so they need forwarding.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use leasehold_dataplane::service::Key;
 use leasehold_dataplane::{firewall, sysctl};
@@ -10,10 +10,8 @@ use leasehold_model::{
     Config, ConnectivityFault, Family, Forward, GroupId, RealServer, VirtualServer,
 };
 use leasehold_node_core::placement::networks;
+use leasehold_node_core::timers::SETTINGS_POLL_INTERVAL;
 use leasehold_raft::state::State;
-
-/// How often sysctls and firewall rules are polled. Their changes cause no event.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
@@ -34,7 +32,7 @@ impl Forwarding {
         if !state.config.virtual_servers.iter().any(translates) {
             return self.groups.clear();
         }
-        if self.polled_at.is_none_or(|at| at.elapsed() >= POLL_INTERVAL) {
+        if self.polled_at.is_none_or(|at| at.elapsed() >= SETTINGS_POLL_INTERVAL) {
             self.obstacles = obstacles();
             self.polled_at = Some(Instant::now());
         }

@@ -5,7 +5,6 @@
 //! time.
 
 pub(crate) mod forwarding;
-mod service_failures;
 mod service_probe;
 mod virtual_servers;
 
@@ -13,8 +12,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane::service::Health;
-use leasehold_model::{Eligibility, GroupId};
+use leasehold_model::GroupId;
 use leasehold_node_core::member::Desired;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -33,7 +34,7 @@ pub(crate) struct Inputs {
     /// The last serial of `desired` that the kernel thread has applied.
     pub(crate) programmed: watch::Receiver<u64>,
     pub(crate) health: watch::Receiver<Health>,
-    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) report: ReportSender,
     /// The last serial of `desired` for which programming the services has succeeded or failed.
     pub(crate) services_ready: watch::Sender<u64>,
     pub(crate) servers: VirtualServers,
@@ -128,13 +129,7 @@ impl Services {
             probed.chain(self.inputs.servers.impaired()).collect();
         let why =
             |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
-        let now: BTreeMap<String, String> = state.groups.iter().filter_map(why).collect();
-        self.inputs.eligibility.send_if_modified(|eligibility| {
-            let differs = eligibility.impaired != now;
-            eligibility.impaired = now;
-            // If only the revision changed, the report can wait for the next regular renewal.
-            eligibility.services_checked = Some(self.probes.revision());
-            differs
-        });
+        let failures = state.groups.iter().filter_map(why).collect();
+        self.inputs.report.send(Fact::Services { failures, checked: self.probes.revision() });
     }
 }

@@ -11,15 +11,12 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::probe_services;
 use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol, Revision};
+use leasehold_node_core::timers::SERVICE_PROBE_INTERVAL;
 use leasehold_raft::state::State;
 
 /// During a burst of changes, searching for new kinds of service uses about `1 / SEARCH_SHARE` of
 /// this thread's time.
 const SEARCH_SHARE: u32 = 20;
-
-/// How often a failed service probe is retried, in case the missing module or program was
-/// installed.
-const RETRY_EVERY: Duration = Duration::from_secs(10);
 
 /// Services of one kind need the same kernel modules and programs.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +59,7 @@ impl ServiceProbes {
         }
         let since = self.searched.map_or(Duration::MAX, |at| at.elapsed());
         let is_new = !Arc::ptr_eq(config, &self.config) && since >= self.took * SEARCH_SHARE;
-        let is_retry = !self.groups.is_empty() && since >= RETRY_EVERY;
+        let is_retry = !self.groups.is_empty() && since >= SERVICE_PROBE_INTERVAL;
         if !config.virtual_servers.is_empty() && (is_new || is_retry) {
             self.search(state);
         }

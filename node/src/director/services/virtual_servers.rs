@@ -14,10 +14,10 @@ use leasehold_dataplane::{
 };
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
+use leasehold_node_core::report::ServiceFailures;
 use tokio::sync::watch;
 
 use super::forwarding::Forwarding;
-use super::service_failures::ServiceFailures;
 
 /// The services that the kernel had when it was last read, with their counters.
 pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
@@ -127,7 +127,7 @@ impl VirtualServers {
         let config = &state.config;
         let mut served = served_here(self.node, desired);
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
-        let tried = self.failures.due(&served, begun);
+        let tried = self.failures.due(&served, boot_now());
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
         let shared = shared(&self.table, desired);
@@ -254,7 +254,7 @@ impl VirtualServers {
         served: &BTreeSet<GroupId>,
         failures: BTreeMap<GroupId, String>,
     ) {
-        self.failures.handle_reconcile(&desired.state, served, failures, Instant::now());
+        self.failures.handle_reconcile(&desired.state, served, failures, boot_now());
         // Forwarding can be checked for every group, held here or not.
         self.forwarding.poll(&desired.state);
     }

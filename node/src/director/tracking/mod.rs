@@ -17,12 +17,13 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
-    BootNanos, Config, Eligibility, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess,
-    Tracking,
+    BootNanos, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
+use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
-    Condition, Facts, ProcessName, Quorum, Verdict, evaluate, tracked_items,
+    Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
 };
+use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, HeldInstance, State};
 use tokio::sync::{mpsc, watch};
@@ -54,7 +55,7 @@ pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) state: Paced<Arc<State>>,
-    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) report: ReportSender,
     /// Orders to the lease thread.
     pub(crate) orders: mpsc::Sender<Order>,
     /// Publishes the tracked files' numbers to the health thread, for `FILE_CHECK`.
@@ -65,10 +66,10 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { node, name, mut state, eligibility, orders, numbers, scripts } = inputs;
+    let Inputs { node, name, mut state, report, orders, numbers, scripts } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
-    let mut reported = eligibility.subscribe();
+    let mut reported = report.subscribe();
     let mut tracker = Tracker { name, ..Tracker::default() };
     tracker.reconcile(&state.borrow_and_update().clone(), &sender);
     let mut only_leases_moved = false;
@@ -83,7 +84,7 @@ pub(crate) async fn run(inputs: Inputs) {
             tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
         }
         if !std::mem::take(&mut only_leases_moved) {
-            tracker.report(&eligibility);
+            tracker.report(&report);
             tracker.publish_numbers(&numbers);
             scripts.send_replace(tracker.script_results());
         }
@@ -116,8 +117,9 @@ struct Tracker {
     config: Arc<Config>,
     revision: Revision,
     groups: Vec<(String, GroupId)>,
-    /// Set when a group is new: the group's first grant may be waiting for this director's results.
-    is_awaited: bool,
+    /// The latest revision that changed the groups, or added the first virtual servers. The leader
+    /// waits for this director's results for it.
+    awaited: Revision,
     tracked: Tracking,
     scripts: Scripts,
     files: Source<BTreeMap<String, TrackFile>>,
@@ -166,9 +168,13 @@ impl Tracker {
         if Arc::ptr_eq(config, &self.config) {
             return;
         }
-        self.config = config.clone();
+        let before = std::mem::replace(&mut self.config, config.clone());
         let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
-        self.is_awaited |= self.groups != groups;
+        if self.groups != groups
+            || before.virtual_servers.is_empty() != config.virtual_servers.is_empty()
+        {
+            self.awaited = state.revision;
+        }
         self.groups = groups;
         let followed = tracked_items(config);
         self.scripts.reconcile(config, &self.name, &followed, sender);
@@ -288,9 +294,9 @@ impl Tracker {
     fn count(&mut self) {
         let why = |name: &String| self.bad_counts.get(name).cloned().unwrap_or_default();
         let condition = |name: &String, quorum: &Quorum| match quorum.is_healthy() {
-            None => Condition::Unknown,
-            Some(true) => Condition::Healthy,
-            Some(false) => Condition::Failed(why(name)),
+            None => ItemState::Unknown,
+            Some(true) => ItemState::Healthy,
+            Some(false) => ItemState::Failed(why(name)),
         };
         let all = self.quorums.iter();
         self.facts.processes =
@@ -309,8 +315,7 @@ impl Tracker {
             held.iter().any(|lease| lease.group == *group && lease.epoch == *epoch)
         });
         for lease in held {
-            let faulty = |verdict: &Verdict| verdict.fault.is_some() && !verdict.pending;
-            if self.verdicts.get(lease.name).is_some_and(faulty)
+            if self.verdicts.get(lease.name).is_some_and(Verdict::must_release)
                 && given_up.get(&lease.group) != Some(&lease.epoch)
                 // If the queue is full, the next round tries again.
                 && orders.try_send(Order::Surrender(lease.group, Cause::Unserviceable)).is_ok()
@@ -336,53 +341,25 @@ impl Tracker {
 
     fn script_results(&self) -> ScriptResults {
         let known =
-            self.facts.scripts.iter().filter(|(_, condition)| **condition != Condition::Unknown);
-        known.map(|(name, condition)| (name.clone(), *condition == Condition::Healthy)).collect()
+            self.facts.scripts.iter().filter(|(_, condition)| **condition != ItemState::Unknown);
+        known.map(|(name, condition)| (name.clone(), *condition == ItemState::Healthy)).collect()
     }
 
-    /// Evaluates each instance. Reports the faults, priority adjustments and remarks if any of them
-    /// changed.
-    fn report(&mut self, eligibility: &watch::Sender<Eligibility>) {
+    /// Evaluates each instance, and reports the verdicts.
+    fn report(&mut self, report: &ReportSender) {
         let verdicts = evaluate(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
             let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
             match (before, &verdict.fault) {
-                (None, Some(why)) => tracing::warn!(instance = %name, "fault: {why}"),
+                (None, Some((_, why))) => tracing::warn!(instance = %name, "fault: {why}"),
                 (Some(_), None) => tracing::info!(instance = %name, "the fault has cleared"),
                 (None, None) | (Some(_), Some(_)) => {}
             }
         }
-        let deltas: BTreeMap<_, _> = verdicts
-            .iter()
-            .filter(|(_, verdict)| verdict.priority_delta != 0)
-            .map(|(name, verdict)| (name.clone(), verdict.priority_delta))
-            .collect();
-        let faults: BTreeMap<_, _> = verdicts
-            .iter()
-            .filter_map(|(name, verdict)| Some((name.clone(), verdict.fault.clone()?)))
-            .collect();
-        let remarks: BTreeMap<_, _> = verdicts
-            .iter()
-            .filter_map(|(name, verdict)| Some((name.clone(), verdict.remark.clone()?)))
-            .collect();
-        self.verdicts = verdicts;
+        self.verdicts.clone_from(&verdicts);
         let is_complete = self.facts.are_complete(&self.tracked) && !self.scripts.is_any_rising();
-        let complete = is_complete.then_some(self.revision);
-        eligibility.send_if_modified(|report| {
-            let tracked = complete.or(report.tracked).or(Some(Revision::default()));
-            // Notifying the watchers triggers a renewal. If only the revision changed, the report
-            // can wait for the next regular renewal.
-            let is_urgent = report.priority_delta != deltas
-                || report.faults != faults
-                || report.remarks != remarks
-                || (self.is_awaited && report.tracked != tracked);
-            report.priority_delta = deltas;
-            report.faults = faults;
-            report.remarks = remarks;
-            report.tracked = tracked;
-            is_urgent
-        });
-        self.is_awaited &= complete.is_none();
+        let (revision, awaited) = (self.revision, self.awaited);
+        report.send(Fact::Tracking { verdicts, revision, is_complete, awaited });
     }
 }
 

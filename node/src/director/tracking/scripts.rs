@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{Config, TrackScript, Tracking};
-use leasehold_node_core::tracking::{Condition, Streak};
+use leasehold_node_core::tracking::{ItemState, Streak};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
@@ -108,12 +108,12 @@ impl Scripts {
         }
         if let Ended::Unusable(_) = ended {
             if running.unusable.replace(ended.to_string()) != running.unusable {
-                tracing::error!(script = %name, "the script is ignored because it {ended}");
+                tracing::error!(script = %name, "the script {ended}");
             }
             return;
         }
         if running.unusable.take().is_some() {
-            tracing::info!(script = %name, "the script can be started again, so it is no longer ignored");
+            tracing::info!(script = %name, "the script can be started again");
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
@@ -133,12 +133,12 @@ impl Scripts {
         self.running.values().any(|running| running.is_rising && running.unusable.is_none())
     }
 
-    pub(super) fn conditions(&self) -> BTreeMap<String, Condition> {
+    pub(super) fn conditions(&self) -> BTreeMap<String, ItemState> {
         let condition = |running: &Running| match (&running.unusable, running.streak.is_healthy()) {
-            (Some(why), _) => Condition::Unusable(why.clone()),
-            (None, None) => Condition::Unknown,
-            (None, Some(true)) => Condition::Healthy,
-            (None, Some(false)) => Condition::Failed(running.why.clone()),
+            (Some(why), _) => ItemState::Unusable(why.clone()),
+            (None, None) => ItemState::Unknown,
+            (None, Some(true)) => ItemState::Healthy,
+            (None, Some(false)) => ItemState::Failed(running.why.clone()),
         };
         self.running.iter().map(|(name, running)| (name.clone(), condition(running))).collect()
     }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use leasehold_model::{
-    Check, CheckKind, FileCheck, Instance, Protocol, RealServer, Script, Service, TrackScript,
-    VirtualServer, Weight,
+    Check, CheckKind, Code, Eligibility, FileCheck, Instance, Protocol, RealServer, Script,
+    Service, TrackScript, VirtualServer, Weight,
 };
 use leasehold_raft::state::Lease;
 use tokio::task::JoinHandle;
@@ -23,7 +23,7 @@ struct World {
     folder: tempfile::TempDir,
     config: Config,
     state: watch::Sender<Arc<State>>,
-    eligibility: watch::Sender<Eligibility>,
+    report: ReportSender,
     orders: mpsc::Receiver<Order>,
     numbers: watch::Receiver<Numbers>,
     thread: JoinHandle<()>,
@@ -34,14 +34,14 @@ impl World {
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
         let (state, seen) = watch::channel(Arc::default());
-        let (eligibility, _) = watch::channel(Eligibility::default());
+        let report = ReportSender::default();
         let (order, orders) = mpsc::channel(16);
         let (number, numbers) = watch::channel(Numbers::default());
         let thread = tokio::spawn(run(Inputs {
             node: NodeId(1),
             name: "ds1".to_owned(),
             state: paced(seen),
-            eligibility: eligibility.clone(),
+            report: report.clone(),
             orders: order,
             numbers: number,
             scripts: watch::Sender::default(),
@@ -52,7 +52,7 @@ impl World {
             let own = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap();
             config.global.alerts.script_user = Some(own.name);
         }
-        Self { folder, config, state, eligibility, orders, numbers, thread }
+        Self { folder, config, state, report, orders, numbers, thread }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -102,9 +102,9 @@ impl World {
 
     /// Waits until the report for VI_1 has this priority change and fault.
     async fn expect(&self, delta: i16, fault: Option<&str>) {
-        let mut seen = self.eligibility.subscribe();
+        let mut seen = self.report.subscribe();
         let fits = |report: &Eligibility| {
-            let found = report.faults.get("VI_1");
+            let found = fault_of(report);
             let fault = match (found, fault) {
                 (None, None) => true,
                 (Some(found), Some(part)) => found.contains(part),
@@ -113,9 +113,19 @@ impl World {
             fault && report.priority_delta.get("VI_1").copied().unwrap_or(0) == delta
         };
         let found = timeout(LONG, seen.wait_for(fits)).await;
-        let now = self.eligibility.borrow().clone();
+        let now = self.report.borrow().clone();
         assert!(found.is_ok(), "not {delta} and {fault:?}: {now:?}");
     }
+}
+
+fn set_interfaces(world: &World, up: &[&str]) {
+    let up = up.iter().map(|name| (*name).to_owned()).collect();
+    world.report.send(Fact::Interfaces { up, without_neighbours: BTreeSet::new() });
+}
+
+fn fault_of(report: &Eligibility) -> Option<&str> {
+    let mut faults = Code::TRACKING_FAULTS.into_iter();
+    Some(&faults.find_map(|code| report.conditions.find(Some("VI_1"), code))?.reason)
 }
 
 async fn await_lines(path: &Path, count: usize) -> Vec<String> {
@@ -161,7 +171,7 @@ async fn a_fault_surrenders_a_lease_once_and_a_pending_script_does_not() {
     let ours = matches!(order, Some(Order::Surrender(GroupId(1), Cause::Unserviceable)));
     assert!(ours, "{order:?}");
     // The fault was reported before the lease was surrendered.
-    assert!(world.eligibility.borrow().faults["VI_1"].contains("script chk exited with 1"));
+    assert!(fault_of(&world.report.borrow()).unwrap().contains("script chk exited with 1"));
     fs::write(&path, "4").unwrap();
     world.expect(4, Some("script chk exited with 1")).await;
     assert!(world.orders.try_recv().is_err(), "one order is enough");
@@ -173,10 +183,9 @@ async fn a_fault_surrenders_a_lease_once_and_a_pending_script_does_not() {
 #[tokio::test]
 async fn weights_are_added_and_the_rest_of_the_report_is_kept() {
     let mut world = World::new();
-    world.eligibility.send_modify(|report| {
-        report.impaired.insert("VI_1".to_owned(), "mine".to_owned());
-        report.interfaces_up.insert("eth0".to_owned());
-    });
+    let (up, without_neighbours) = (["eth0".to_owned()].into(), BTreeSet::new());
+    world.report.send(Fact::Interfaces { up, without_neighbours });
+    world.report.send(Fact::ServicesLate(["VI_1".to_owned()].into()));
     world.follow_script("good", "exit 0", 20);
     world.follow_script("bad", "exit 1", -5);
     world.apply();
@@ -184,8 +193,8 @@ async fn weights_are_added_and_the_rest_of_the_report_is_kept() {
     world.tracking().scripts.clear();
     world.apply();
     world.expect(0, None).await;
-    let now = world.eligibility.borrow();
-    assert_eq!(now.impaired["VI_1"], "mine");
+    let now = world.report.borrow();
+    assert!(now.conditions.find(Some("VI_1"), Code::BalancingLate).is_some());
     assert!(now.interfaces_up.contains("eth0"));
 }
 
@@ -199,15 +208,15 @@ async fn a_script_that_hangs_is_killed_and_has_failed() {
 }
 
 #[tokio::test]
-async fn a_script_that_cannot_start_is_ignored() {
+async fn a_script_that_cannot_start_is_reported_and_is_no_failure() {
     let mut world = World::new();
     world.follow_script("chk", "exit 0", 0).script.command = "/no/such/program".to_owned();
     world.apply();
-    let mut seen = world.eligibility.subscribe();
-    timeout(LONG, seen.wait_for(|report| report.remarks.contains_key("VI_1")))
-        .await
-        .unwrap()
-        .unwrap();
+    let mut seen = world.report.subscribe();
+    let is_reported = |report: &Eligibility| {
+        report.conditions.find(Some("VI_1"), Code::ScriptCannotStart).is_some()
+    };
+    timeout(LONG, seen.wait_for(is_reported)).await.unwrap().unwrap();
     world.expect(0, None).await;
     world.config.scripts.get_mut("chk").unwrap().script.command = "'open".to_owned();
     world.apply();
@@ -238,7 +247,7 @@ async fn a_stopping_daemon_leaves_no_script_behind() {
     world.follow_script("chk", &text, 0);
     world.apply();
     let pid = await_lines(&log, 1).await.remove(0);
-    world.eligibility.send_modify(|report| report.stopping = true);
+    world.report.send(Fact::Stopping);
     timeout(LONG, &mut world.thread).await.expect("it goes on").unwrap();
     let gone = async {
         let mut interval = tokio::time::interval(Duration::from_millis(10));
@@ -265,7 +274,7 @@ async fn a_configuration_change_keeps_results_and_causes_no_false_fault() {
     world.expect(9, None).await;
     let runs = await_lines(&log, 1).await.len();
     await_lines(&log, runs + 3).await;
-    assert!(world.eligibility.borrow().faults.is_empty());
+    assert!(fault_of(&world.report.borrow()).is_none());
     // Changing the command discards the script's earlier results.
     world.config.scripts.get_mut("chk").unwrap().script.command = "/bin/false".to_owned();
     world.apply();
@@ -280,12 +289,11 @@ async fn a_tracked_interface_follows_the_reported_link_state() {
     world.tracking().interfaces.insert("eth2".to_owned(), weighted);
     world.apply();
     world.expect(-30, Some("tracked interface eth1 is down")).await;
-    let up = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth1"]));
+    set_interfaces(&world, &["eth1"]);
     world.expect(-30, None).await;
-    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth1", "eth2"]));
+    set_interfaces(&world, &["eth1", "eth2"]);
     world.expect(0, None).await;
-    world.eligibility.send_modify(|report| report.interfaces_up = up(&["eth2"]));
+    set_interfaces(&world, &["eth2"]);
     world.expect(0, Some("tracked interface eth1 is down")).await;
 }
 
@@ -443,7 +451,7 @@ async fn a_process_that_restarts_within_the_delay_causes_no_fault() {
     fs::write(world.follow_file("load", 1), "1").unwrap();
     world.apply();
     world.expect(1, None).await;
-    assert!(world.eligibility.borrow().faults.is_empty());
+    assert!(fault_of(&world.report.borrow()).is_none());
     drop(again);
     world.expect(1, Some("process lb has too few")).await;
 }

@@ -17,6 +17,9 @@ use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Config, Eligibility, Epoch, ForeignRouter, GroupId, NodeId};
 use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::REPORT_INTERVAL;
+use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::node::Leadership;
 use leasehold_raft::state::{Cause, State};
@@ -31,9 +34,6 @@ pub(crate) use view::{InstanceView, VrrpView};
 
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The minimum time between two reports of foreign masters.
-const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-
 /// How often the counters are published for `status`.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) open: watch::Receiver<OpenLeases>,
-    pub(crate) eligibility: watch::Sender<Eligibility>,
+    pub(crate) report: ReportSender,
     pub(crate) orders: mpsc::Sender<Order>,
     /// Addresses that another program of this machine serves.
     pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
@@ -68,7 +68,7 @@ pub(crate) async fn run(inputs: Inputs) {
             return;
         }
     };
-    let reported = inputs.eligibility.subscribe();
+    let reported = inputs.report.subscribe();
     let mut thread = VrrpThread {
         inputs,
         reported,
@@ -427,9 +427,7 @@ impl VrrpThread {
             return;
         }
         (self.is_unreported, self.reported_at) = (false, Some(now));
-        self.inputs
-            .eligibility
-            .send_modify(|report| report.foreigners.clone_from(&self.foreigners));
+        self.inputs.report.send(Fact::ForeignRouters(self.foreigners.clone()));
     }
 
     fn publish_farewells(&self, open: &OpenLeases) {

@@ -1,7 +1,8 @@
 //! The two messages of the lease protocol. Neither names a lease, so their size does not depend on
 //! the number of VIPs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
 
@@ -36,6 +37,8 @@ pub struct Renewal {
     pub is_well: bool,
     /// The members that have sent the sender no good renewal for a ttl.
     pub suspects: BTreeSet<NodeId>,
+    /// How long ago each suspect sent its last good renewal, if it ever did. Used to date events.
+    pub last_heard: BTreeMap<NodeId, Duration>,
 }
 
 /// A voter's reply to a [`Renewal`]: for a ttl, the voter will clear no revocation that concerns

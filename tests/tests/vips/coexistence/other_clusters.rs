@@ -70,7 +70,7 @@ fn a_second_cluster_takes_the_vips_only_when_the_first_is_gone() -> Result<()> {
     let answer = second.apply(CONFIG)?;
     assert!(answer.contains(&advice), "{answer}");
     let status = second.cli(&["status"])?;
-    assert!(status.contains("NOBODY HOLDS") && status.contains(&advice), "{status}");
+    assert!(status.contains("nobody holds it") && status.contains(&advice), "{status}");
     let log = second.daemon.output();
     assert!(!log.iter().any(|line| line.contains("MASTER")), "{log:#?}");
 
@@ -104,7 +104,10 @@ fn only_a_vip_that_a_director_answers_for_is_held_back() -> Result<()> {
     assert!(answer.contains(&format!("another cluster serves {VIP}")), "{answer}");
     assert!(second.has_bound(ANSWERED_BY_MISTAKE)? && !second.has_bound(VIP)?);
     let status = second.cli(&["status"])?;
-    assert!(status.contains("another cluster serves") && !status.contains("NOBODY"), "{status}");
+    assert!(
+        status.contains("another cluster serves") && !status.contains("nobody holds it"),
+        "{status}"
+    );
     Ok(())
 }
 

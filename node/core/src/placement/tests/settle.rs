@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{Code, NodeId};
 use proptest::prelude::*;
 
 use super::super::*;
@@ -40,7 +40,7 @@ fn any_world() -> impl Strategy<Value = World> {
         for (index, (tracked, silent, drained, down, delta, impaired)) in members {
             let node = index as u64 + 1;
             if impaired == 0 {
-                world.report(node).impaired.insert("g0".to_owned(), "no IPVS".to_owned());
+                world.report(node).conditions.add("g0", Code::BalancingFailed, "no IPVS");
             }
             if tracked {
                 world.report(node).priority_delta.insert("g0".to_owned(), delta);
@@ -98,7 +98,7 @@ proptest! {
             for decision in placer.place(directors, slots, LEADER, now).decisions {
                 let slot = slots.iter().find(|slot| slot.group == decision.group()).unwrap();
                 let to = directors.iter().find(|director| director.node == decision.to()).unwrap();
-                assert!(standing(to, slot).eligible());
+                assert!(candidacy(to, slot).eligible());
                 match decision {
                     Decision::Grant { .. } => assert!(slot.over),
                     Decision::Handover { to, .. } => {

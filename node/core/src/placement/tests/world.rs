@@ -128,6 +128,7 @@ impl World {
                 name,
                 role: *role,
                 drained: *drained,
+                votes: true,
                 report: report.as_ref(),
                 lag: Lag::None,
             })

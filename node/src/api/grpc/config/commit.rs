@@ -15,6 +15,7 @@ use tonic::{Response, Status};
 
 use super::apply::Attempt;
 use super::checks::disk_space;
+use super::checks::results::Awaited;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::{check_proposal, conflict};
 
@@ -48,12 +49,12 @@ impl ControlService {
         let Proposal { config, if_revision, author, message } = proposal;
         let shared = self.writers.read().await;
         let answer = self.prepare_response(&config)?;
-        let changes_instances = config.instances != self.state().config.instances;
+        let awaited = Awaited::of(&self.state().config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
         let attempt =
             complete_response(answer, &check_proposal(self.raft.propose(command).await)?.outcome);
         drop(shared);
-        self.warn_of_other_clusters(attempt, changes_instances).await
+        self.warn_of_results(attempt, awaited).await
     }
 
     /// Takes the exclusive lock. Returns `None` if no quorum confirms that this node is the leader.
@@ -71,7 +72,7 @@ impl ControlService {
             return Err(conflict(expected, base.revision, base.current_revision().origin));
         }
         let answer = self.prepare_response(&config)?;
-        let changes_instances = config.instances != base.config.instances;
+        let awaited = Awaited::of(&base.config, &config);
         let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
@@ -88,7 +89,7 @@ impl ControlService {
             }
             proposed => {
                 let attempt = complete_response(answer, &check_proposal(proposed)?.outcome);
-                self.warn_of_other_clusters(attempt, changes_instances).await
+                self.warn_of_results(attempt, awaited).await
             }
         }
     }

@@ -76,7 +76,13 @@ impl ControlService {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         self.wait_for_state(empty, why).await?;
-        Ok(done(format!("{name} is drained; it holds no instances and will get none")))
+        let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
+        let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
+        let warning = match is_needed {
+            true => "; warning: the quorum needs its vote, so stopping it takes every VIP down",
+            false => "",
+        };
+        Ok(done(format!("{name} is drained; it holds no instances and will get none{warning}")))
     }
 }
 

@@ -86,7 +86,7 @@ impl ControlService {
         });
         match tokio::time::timeout(RECORDED_WITHIN, there).await {
             Ok(Ok(_)) => format!("{name} now has the address {address}"),
-            Ok(Err(_)) | Err(_) => self.view.address.notice().unwrap_or_else(|| {
+            Ok(Err(_)) | Err(_) => self.view.lost_address().unwrap_or_else(|| {
                 format!(
                     "{name} listens at {address}; it will notify the other members as soon as a \
                      majority is reachable"

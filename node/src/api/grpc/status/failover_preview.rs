@@ -47,6 +47,7 @@ impl ControlService {
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
         let situation = PlacementInput::new(&state, &reports, |_, _| false);
-        Some(FailoverPreview::of(&situation.directors(), &situation.slots(), self.raft.node()))
+        let (directors, slots) = (situation.directors(), situation.slots());
+        Some(FailoverPreview::of(&state.config, &directors, &slots, self.raft.node()))
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod events;
 mod failover_preview;
+mod health;
 mod kernel_table;
 pub(crate) mod presence;
 pub(crate) mod view;
@@ -37,8 +38,8 @@ impl ControlService {
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(
-                "no director can hold {} without a quorum: {}",
-                request.instance, lost.voters
+                "{} has no quorum, so it can't explain {}: {}; see `leasehold status`",
+                self.view.name, request.instance, lost.voters
             )));
         }
         if let Some(mut leader) = leader? {

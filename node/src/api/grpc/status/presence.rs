@@ -127,6 +127,18 @@ impl Presence {
         })
     }
 
+    /// How many instances the member serves.
+    pub(super) fn held_by(&self, node: NodeId) -> usize {
+        let all = self.state.instances().chain(self.state.shared());
+        all.filter(|(.., lease)| lease.holder == Some(node) && self.is_served(lease)).count()
+    }
+
+    /// Whether this member is cut off from enough voters for a quorum, which may be serving.
+    pub(super) fn others_may_serve(&self) -> bool {
+        let voters = self.no_quorum.as_ref().map(|lost| &lost.voters);
+        !self.liveness.has_quorum && voters.is_some_and(|all| all.silent.len() > all.voters / 2)
+    }
+
     /// Why no director serves this lease; `None` if it is served.
     pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Successor>) -> Option<String> {
         if self.is_served(lease) {

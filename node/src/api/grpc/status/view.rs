@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
-use leasehold_model::{Down, Eligibility, GroupId, NodeId, Role};
+use leasehold_model::{Code, Down, Eligibility, GroupId, NodeId, Role};
 use leasehold_node_core::events::{NoQuorum, Outbox};
 use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
@@ -46,7 +46,6 @@ pub(crate) struct View {
     pub(crate) liveness: watch::Receiver<Liveness>,
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) outbox: watch::Receiver<Outbox>,
-    pub(crate) down: watch::Receiver<Option<Down>>,
     pub(crate) loads: watch::Receiver<Loads>,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
     pub(crate) eligibility: watch::Receiver<Eligibility>,
@@ -95,6 +94,7 @@ impl View {
         };
         let mut rest = self.membership(&presence, &witnesses, outlook);
         rest["instances"] = self.instances(&presence, &vrrp, outlook).into();
+        rest["health"] = json!(self.cluster_health(&presence, outlook));
         rest["vrrp_unknown"] = json!(by_reason(&vrrp.unknown));
         serde_json::to_string(&Document { rest, virtual_servers })
     }
@@ -120,12 +120,13 @@ impl View {
             json!({
                 "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
                 "text": voters.to_string(), "leases_renewed": presence.liveness.has_quorum,
+                "others_may_serve": presence.others_may_serve(),
             })
         });
         let name =
             |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
-        let Eligibility { ways, full, .. } = self.eligibility.borrow().clone();
-        let faults = ways.map(|ways| placement::complaints(&ways, name));
+        let own = self.eligibility.borrow().clone();
+        let faults = own.ways.as_ref().map(|ways| placement::complaints(ways, name));
         json!({
             "cluster": {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
@@ -139,13 +140,19 @@ impl View {
                 "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
-                "notice": self.address.notice(), "disk_full": full,
+                "notice": self.lost_address(), "disk_full": own.full_disk(),
                 "paths": self.paths(state),
                 // `lacks` is the old name of `connectivity_faults`.
                 "connectivity_faults": faults, "lacks": faults,
             },
             "nodes": self.nodes(presence, witnesses, outlook),
         })
+    }
+
+    /// If this machine lacks the member's address: a message with the remedy.
+    pub(crate) fn lost_address(&self) -> Option<String> {
+        let own = self.eligibility.borrow();
+        own.conditions.find(None, Code::AddressLost).map(|lost| lost.reason.clone())
     }
 
     fn paths(&self, state: &State) -> Vec<Value> {
@@ -172,7 +179,7 @@ impl View {
                 "spare_addresses": presence.state.spare_addresses_of(*id),
                 "role": member.role, "voter": voters.contains_key(id),
                 "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
-                "drained": member.drained,
+                "drained": member.drained, "holds": presence.held_by(*id),
                 "real_servers_down": down_count(witnesses, &member.name),
                 "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
             })
@@ -228,9 +235,10 @@ impl View {
                 Some(report) => &report.eligibility,
                 None => continue,
             };
-            for (instance, text) in report.faults.iter().chain(&report.remarks) {
-                let directors = all.entry(instance.clone()).or_default();
-                directors.entry(&member.name).or_default().push(text.clone());
+            let tracking = report.conditions.iter().filter(|(_, found)| found.code.is_tracking());
+            for (instance, condition) in tracking {
+                let directors = all.entry(instance.unwrap_or_default().to_owned()).or_default();
+                directors.entry(&member.name).or_default().push(condition.reason.clone());
             }
         }
         all
@@ -242,7 +250,7 @@ impl View {
         let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a Member)| {
             let down = if *id == self.node {
-                self.down.borrow().clone()
+                self.eligibility.borrow().down.clone()
             } else {
                 reports.get(*id).and_then(|report| report.eligibility.down.clone())
             };
@@ -298,7 +306,7 @@ impl View {
 
     /// Whether connectivity is one-way: this node reaches the leader, but the leader's requests do
     /// not arrive here.
-    fn is_unreached(&self, leadership: &Leadership) -> bool {
+    pub(super) fn is_unreached(&self, leadership: &Leadership) -> bool {
         let reached =
             self.raft.leader_sent_within(leadership.term, self.raft.connection_timeout() * 2);
         !leadership.is_leader && !reached && self.raft.has_leader()
@@ -321,8 +329,8 @@ impl View {
         let (Some(director), Some(slot)) = (director, slot) else {
             return Err(no_instance(&state, instance));
         };
-        let standings = placement::Reach::of(&directors, &slots).standings(slot);
-        match standings[director].bars.first() {
+        let candidacies = placement::Comparison::of(&directors, &slots).candidacies(slot);
+        match candidacies[director].bars().next().map(placement::describe_bar) {
             Some(bar) => {
                 let name = directors[director].name;
                 Err(Status::failed_precondition(format!("{name}: {bar}")))
@@ -335,8 +343,7 @@ impl View {
 /// How many real servers fail the checks of the director `name`. `None` if the local node has no
 /// report from that director.
 fn down_count(witnesses: &[DirectorReport<'_>], name: &str) -> Option<usize> {
-    let down = witnesses.iter().find(|director| director.name == name)?.down.as_ref()?;
-    Some(down.named.len() + usize::try_from(down.unnamed).unwrap_or(usize::MAX))
+    witnesses.iter().find(|director| director.name == name)?.down.as_ref().map(Down::count)
 }
 
 /// This node's VRRP advert counters for one instance.

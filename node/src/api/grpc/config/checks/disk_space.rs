@@ -9,13 +9,15 @@ pub(crate) fn refuse<'a>(
     report: impl Fn(NodeId) -> Option<&'a Eligibility>,
 ) -> Option<String> {
     state.members.iter().find_map(|(node, member)| {
-        let why = report(*node)?.full.as_ref()?;
+        let why = report(*node)?.full_disk()?;
         Some(format!("the disk of {} is too full for a configuration change: {why}", member.name))
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_model::{Code, Condition};
+
     use super::*;
     use crate::api::grpc::config::checks::addresses::tests::state;
 
@@ -24,7 +26,8 @@ mod tests {
         let mut report = Eligibility::default();
         let state = state("192.0.2.12:7400");
         assert_eq!(refuse(&state, |_| Some(&report)), None);
-        report.full = Some("free 3 MiB at /var/lib/leasehold".to_owned());
+        let full = Condition::new(Code::DiskFull, "free 3 MiB at /var/lib/leasehold");
+        report.conditions.insert(None, full);
         let why = "the disk of ds2 is too full for a configuration change: free 3 MiB at \
              /var/lib/leasehold";
         assert_eq!(refuse(&state, |_| Some(&report)).as_deref(), Some(why));

@@ -1,7 +1,7 @@
 //! Compares the interfaces of a configuration with those that the directors report.
 
 use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
-use leasehold_node_core::placement::{Bar, wire_of};
+use leasehold_node_core::placement::{shared_on_link, wire_of};
 use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
@@ -35,7 +35,7 @@ pub(crate) fn refuse_shared<'a>(
             wire_of(instance, &member.name, report(*node).filter(has_field)?)
         });
         let interface = *interfaces.collect::<Option<Vec<_>>>()?.first()?;
-        Some(format!("{name} is shared, but {}", Bar::Neighbours(interface.to_owned())))
+        Some(format!("{name} is shared, but {}", shared_on_link(interface).reason))
     };
     config.instances.iter().filter(|(_, instance)| instance.shared).find_map(why)
 }

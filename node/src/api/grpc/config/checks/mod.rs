@@ -4,4 +4,4 @@ pub(crate) mod addresses;
 pub(crate) mod backends;
 pub(super) mod disk_space;
 pub(super) mod interfaces;
-mod other_clusters;
+pub(super) mod results;

@@ -1,4 +1,4 @@
-//! Finds the directors that clients can't reach, by comparing the directors' reports.
+//! Judges the conditions that count against a director only if another director is free of them.
 //!
 //! On its own, a director can't distinguish a dead link from an idle link, or a missing route from
 //! an unnecessary route. Each director therefore reports whose hellos it receives, and its
@@ -9,30 +9,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Connectivity, ConnectivityFault, HelloResults, Instance, Network, NodeId, Vip,
+    Code, Condition, Connectivity, ConnectivityFault, Down, HelloResults, Instance, Network,
+    NodeId, Severity, Vip,
 };
 
-use super::standing::{Bar, Soundness, Standing, standing};
+use super::candidacy::{Candidacy, candidacy};
 use super::{Director, Slot};
 
-/// How badly a director's connectivity to clients is impaired.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Grade {
-    #[default]
-    Fine,
-    /// An anomaly with no sign of an effect on clients. It is shown as a remark, and moves no VIP.
-    Odd,
-    /// Some clients may get no replies.
-    Worse,
-    /// No client gets replies.
-    CutOff,
+/// A director's worst connectivity problem; `None` if it has no problem.
+type Trouble = Option<Condition>;
+
+fn trouble(severity: Severity, why: impl Into<String>) -> Trouble {
+    Some(Condition::new(Code::ClientNetwork, why).with_severity(severity))
 }
 
-type Trouble = (Grade, String);
-
-/// The directors' reports on their connectivity to clients, compared once for all instances.
+/// The directors' reports, prepared once for the comparisons of all instances.
 #[derive(Clone, Debug)]
-pub struct Reach<'a> {
+pub struct Comparison<'a> {
     directors: &'a [Director<'a>],
     /// There is nothing to compare: all directors report the same faults, and no director misses
     /// another's hellos.
@@ -42,7 +35,7 @@ pub struct Reach<'a> {
     links: BTreeMap<Vec<&'a str>, Vec<Trouble>>,
 }
 
-impl<'a> Reach<'a> {
+impl<'a> Comparison<'a> {
     #[must_use]
     pub fn of(directors: &'a [Director<'a>], slots: &'a [Slot<'a>]) -> Self {
         let mut all = directors.iter().filter_map(ways);
@@ -54,41 +47,73 @@ impl<'a> Reach<'a> {
         let same = |ways: &Connectivity| {
             first.is_some_and(|first| (first.looking, &first.lacks) == (ways.looking, &ways.lacks))
         };
-        let mut reach = Self { directors, alike: !apart && all.all(same), links: BTreeMap::new() };
+        let mut comparison =
+            Self { directors, alike: !apart && all.all(same), links: BTreeMap::new() };
         let instances = slots.iter().flat_map(|slot| &slot.members).filter(|_| apart);
-        for names in
-            instances.flat_map(|(_, instance)| reach.links_of(instance)).collect::<BTreeSet<_>>()
+        for names in instances
+            .flat_map(|(_, instance)| comparison.links_of(instance))
+            .collect::<BTreeSet<_>>()
         {
-            let troubles = reach.apart(&names);
-            reach.links.insert(names, troubles);
+            let troubles = comparison.apart(&names);
+            comparison.links.insert(names, troubles);
         }
-        reach
+        comparison
     }
 
     /// Each director's eligibility and rank for `slot`, in the order of `directors`.
     #[must_use]
-    pub fn standings(&self, slot: &Slot<'_>) -> Vec<Standing> {
-        let mut all: Vec<Standing> =
-            self.directors.iter().map(|director| standing(director, slot)).collect();
+    pub fn candidacies(&self, slot: &Slot<'_>) -> Vec<Candidacy> {
+        let mut all: Vec<Candidacy> =
+            self.directors.iter().map(|director| candidacy(director, slot)).collect();
+        for (director, candidacy) in self.directors.iter().zip(&mut all) {
+            candidacy.conditions.iter_mut().for_each(|found| self.excuse(director, slot, found));
+        }
         if self.alike {
             return all;
         }
         let troubles = self.troubles(slot);
-        let grades = || troubles.iter().map(|trouble| trouble.as_ref().map(|(grade, _)| *grade));
-        let least = grades().flatten().min().unwrap_or_default();
-        let able = grades().zip(&all).filter(|(_, standing)| standing.eligible());
-        let best = able.filter_map(|(grade, _)| grade).min().unwrap_or(Grade::CutOff);
-        for (standing, trouble) in all.iter_mut().zip(troubles) {
-            match trouble {
-                Some((Grade::CutOff, why)) if best < Grade::CutOff => {
-                    standing.bars.push(Bar::NoWay(why))
-                }
-                Some((Grade::Odd, why)) => drop(standing.remark.get_or_insert(why)),
-                Some((grade, why)) if grade > least => standing.impair(Soundness::Suspect, why),
-                Some(_) | None => {}
-            }
+        let severity = |trouble: &Trouble| trouble.as_ref().map(|found| found.severity);
+        let least = troubles.iter().flatten().map(severity).min().flatten();
+        let able = troubles.iter().zip(&all).filter(|(_, candidacy)| candidacy.eligible());
+        let mut able = able.filter_map(|(trouble, _)| trouble.as_ref()).map(severity);
+        let has_rival = able.any(|severity| severity < Some(Severity::Ineligible));
+        for (candidacy, trouble) in all.iter_mut().zip(troubles) {
+            let Some(found) = trouble.flatten() else { continue };
+            let is_certain = has_rival && found.severity == Severity::Ineligible;
+            let severity = if is_certain || found.severity == Severity::Warning {
+                found.severity
+            } else if Some(found.severity) > least {
+                Severity::Suspect
+            } else {
+                continue;
+            };
+            candidacy.conditions.push(found.with_severity(severity));
         }
         all
+    }
+
+    /// Lowers a reported condition to a warning, unless another director is known to be free of it.
+    fn excuse(&self, director: &Director<'_>, slot: &Slot<'_>, condition: &mut Condition) {
+        if !matches!(condition.code, Code::ScriptCannotStart | Code::TooFewRealServers) {
+            return;
+        }
+        let names = || slot.members.iter().map(|(name, _)| Some(*name));
+        let reports = self.directors.iter().filter_map(|other| other.report);
+        let mut free = reports.filter(|report| {
+            names().all(|name| report.conditions.find_same(name, condition).is_none())
+        });
+        if condition.code == Code::ScriptCannotStart {
+            let since = condition.since.map(|since| since.revision).unwrap_or_default();
+            if !free.any(|report| report.tracked >= Some(since)) {
+                condition.ignore_script();
+            }
+            return;
+        }
+        // Older members do not report this condition, so compare the real servers too.
+        let own = director.report.and_then(|own| own.down.as_ref()).map_or(0, Down::count);
+        if !free.any(|report| report.down.as_ref().is_some_and(|down| down.count() < own)) {
+            condition.severity = condition.severity.min(Severity::Warning);
+        }
     }
 
     /// Each director's worst connectivity problem for the slot's instances. `None` for a director
@@ -99,16 +124,18 @@ impl<'a> Reach<'a> {
             let ways = ways(director)?;
             // A director that is still checking ranks lower, except for groups that it holds.
             if ways.looking && slot.holder != Some(director.node) {
-                return Some((
-                    Grade::Worse,
-                    "it has not checked its routes and links yet".to_owned(),
-                ));
+                let why = "it has not checked its routes and links yet";
+                return Some(Some(Condition::new(Code::RoutesUnchecked, why)));
             }
             let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
-            let grade =
-                |lack: &ConnectivityFault| if lack.cut_off { Grade::CutOff } else { Grade::Worse };
+            let judge = |lack: &ConnectivityFault| {
+                trouble(
+                    if lack.cut_off { Severity::Ineligible } else { Severity::Suspect },
+                    &lack.why,
+                )
+            };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
-            Some(lacks.map(|lack| (grade(lack), lack.why.clone())).max().unwrap_or_default())
+            Some(lacks.map(judge).max().flatten())
         };
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
         if !self.links.is_empty() {
@@ -181,20 +208,18 @@ impl<'a> Reach<'a> {
                     "{others} hear each other on {name}, but {how}; check its cable, switch port \
                      and VLAN"
                 );
-                (Grade::CutOff, why)
+                trouble(Severity::Ineligible, why)
             } else if says(director.node).is_some_and(|own| own.never) && !together.is_empty() {
-                // Not `CutOff`: the director may be on a separate network, to which the VIP is
+                // Not ineligible: the director may be on a separate network, to which the VIP is
                 // routed.
                 let others = self.list(&together);
-                (
-                    Grade::Worse,
-                    format!("it has never heard from {others} on {name}; check its VLAN"),
-                )
+                let why = format!("it has never heard from {others} on {name}; check its VLAN");
+                trouble(Severity::Suspect, why)
             } else if missed.is_subset(&alone) {
-                Trouble::default()
+                None
             } else {
                 let others = self.list(&missed);
-                (Grade::Odd, format!("it does not hear {others} on {name} any more"))
+                trouble(Severity::Warning, format!("it does not hear {others} on {name} any more"))
             }
         };
         self.directors.iter().zip(names).map(judge).collect()

@@ -211,7 +211,7 @@ fn a_suspect_director_is_better_than_a_holder_that_is_known_to_fail() {
     world.held_by(1);
     ways(&mut world, 1);
     lacks(&mut world, 2, false);
-    world.report(1).impaired.insert("web".to_owned(), "ip_forward is 0".to_owned());
+    world.report(1).conditions.add("web", Code::BalancingFailed, "ip_forward is 0");
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
 

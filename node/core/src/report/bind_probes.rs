@@ -8,23 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{Backoff, Config, Instance};
-use tokio::time::Instant;
+use leasehold_model::{BootNanos, Config, Instance};
 
-/// The delay before the first bind probe. Each failed probe doubles it.
-const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-
-/// The backoff after a false pass: the bind probe succeeded, but serving the lease then failed.
-/// Doubles with each false pass.
-const FALSE_PASS_BACKOFF: Backoff =
-    Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
+use crate::timers::{BIND_RETRY, HOLDER_RETRY};
 
 #[derive(Debug, Default)]
-pub(super) struct BindProbes {
+pub struct BindProbes {
     failures: BTreeMap<String, Failure>,
     /// The instances that have not been bound since the daemon started, each with the due time of
     /// its probe.
-    unprobed: BTreeMap<String, Instant>,
+    unprobed: BTreeMap<String, BootNanos>,
 }
 
 #[derive(Debug)]
@@ -39,46 +32,41 @@ struct Failure {
     /// Whether the last probe passed. If so, this failure is not reported. The record is still
     /// kept, in case the next lease fails too.
     passed: bool,
-    due: Instant,
+    due: BootNanos,
 }
 
 impl BindProbes {
     /// Records that the lease of instance `name` could not be served.
-    pub(super) fn handle_lease_failure(
-        &mut self,
-        name: &str,
-        config: &Config,
-        why: &str,
-        now: Instant,
-    ) {
+    pub fn handle_lease_failure(&mut self, name: &str, config: &Config, why: &str, now: BootNanos) {
         self.unprobed.remove(name);
         let entry = self.failures.entry(name.to_owned());
-        let failure = entry
-            .or_insert_with(|| Failure::new(config.instances.get(name), now + PROBE_BACKOFF.first));
+        let failure = entry.or_insert_with(|| {
+            Failure::new(config.instances.get(name), now.after(BIND_RETRY.first))
+        });
         why.clone_into(&mut failure.why);
         if std::mem::take(&mut failure.passed) {
             failure.false_passes += 1;
-            failure.due = now + failure.wait();
+            failure.due = now.after(failure.wait());
         }
     }
 
     /// Schedules a bind probe for every instance. Called when the daemon starts.
-    pub(super) fn handle_start(&mut self, config: &Config, now: Instant) {
+    pub fn handle_start(&mut self, config: &Config, now: BootNanos) {
         self.unprobed = config.instances.keys().map(|name| (name.clone(), now)).collect();
     }
 
     /// Records that the instance is bound here under a lease, so it needs no probe.
-    pub(super) fn handle_served(&mut self, name: &str) {
+    pub fn handle_served(&mut self, name: &str) {
         self.unprobed.remove(name);
     }
 
     /// Records the outcome of a bind probe.
-    pub(super) fn handle_probe(
+    pub fn handle_probe(
         &mut self,
         name: &str,
         config: &Config,
         outcome: Result<(), String>,
-        now: Instant,
+        now: BootNanos,
     ) {
         self.unprobed.remove(name);
         match outcome {
@@ -93,7 +81,7 @@ impl BindProbes {
                     entry.or_insert_with(|| Failure::new(config.instances.get(name), now));
                 failure.why = why;
                 failure.failed += 1;
-                failure.due = now + failure.wait();
+                failure.due = now.after(failure.wait());
             }
         }
     }
@@ -101,15 +89,15 @@ impl BindProbes {
     /// Reschedules a probe that could not run. Possible reasons: an interface is missing or
     /// unsuitable, a newer desired state is pending, or the instance has an open lease and is about
     /// to be bound or surrendered.
-    pub(super) fn postpone(&mut self, name: &str, now: Instant) {
+    pub fn postpone(&mut self, name: &str, now: BootNanos) {
         let due_at = self.failures.get_mut(name).map(|failure| &mut failure.due);
         for due in due_at.into_iter().chain(self.unprobed.get_mut(name)) {
-            *due = now + PROBE_BACKOFF.first;
+            *due = now.after(BIND_RETRY.first);
         }
     }
 
     /// Handles a change of interfaces: resets the backoff of the instances that match `concerns`.
-    pub(super) fn handle_change(&mut self, concerns: impl Fn(&Instance) -> bool, now: Instant) {
+    pub fn handle_change(&mut self, concerns: impl Fn(&Instance) -> bool, now: BootNanos) {
         let concerned = |failure: &Failure| failure.instance.as_ref().is_some_and(&concerns);
         self.failures.retain(|_, failure| !(failure.passed && concerned(failure)));
         for failure in self.failures.values_mut().filter(|failure| concerned(failure)) {
@@ -120,7 +108,7 @@ impl BindProbes {
 
     /// Forgets instances that left the configuration, and schedules an immediate probe for changed
     /// instances.
-    pub(super) fn handle_config(&mut self, config: &Config, now: Instant) {
+    pub fn handle_config(&mut self, config: &Config, now: BootNanos) {
         self.failures.retain(|name, _| config.instances.contains_key(name));
         self.unprobed.retain(|name, _| config.instances.contains_key(name));
         for (name, failure) in &mut self.failures {
@@ -134,16 +122,16 @@ impl BindProbes {
 
     /// Schedules a probe every second for instances that have no holder. The backoff only protects
     /// a healthy holder, so these instances need no backoff.
-    pub(super) fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: Instant) {
+    pub fn handle_unheld(&mut self, is_unheld: impl Fn(&str) -> bool, now: BootNanos) {
         for (_, failure) in self.failures.iter_mut().filter(|(name, _)| is_unheld(name)) {
-            failure.due = failure.due.min(now + PROBE_BACKOFF.first);
+            failure.due = failure.due.min(now.after(BIND_RETRY.first));
             // Failures of these frequent retries must not add up to a long backoff later.
             failure.false_passes = 0;
         }
     }
 
     /// Why the instance can't be served, if a bind probe has confirmed the failure.
-    pub(super) fn why(&self, name: &str) -> Option<&String> {
+    pub fn why(&self, name: &str) -> Option<&String> {
         self.failures
             .get(name)
             .filter(|failure| !failure.passed && failure.failed > 0)
@@ -151,42 +139,42 @@ impl BindProbes {
     }
 
     /// The instances whose bind probe is due.
-    pub(super) fn due(&self, now: Instant) -> Vec<String> {
+    pub fn due(&self, now: BootNanos) -> Vec<String> {
         let due = self.timeouts().filter(|(_, due)| *due <= now);
         due.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub fn poll_timeout(&self) -> Option<BootNanos> {
         self.timeouts().map(|(_, due)| due).min()
     }
 
-    fn timeouts(&self) -> impl Iterator<Item = (&String, Instant)> {
+    fn timeouts(&self) -> impl Iterator<Item = (&String, BootNanos)> {
         let failures = self.failures.iter().filter(|(_, failure)| !failure.passed);
         let failures = failures.map(|(name, failure)| (name, failure.due));
         failures.chain(self.unprobed.iter().map(|(name, due)| (name, *due)))
     }
 
     /// The instances that can't be served, and why.
-    pub(super) fn list(&self) -> impl Iterator<Item = (&String, &String)> {
+    pub fn list(&self) -> impl Iterator<Item = (&String, &String)> {
         let failures = self.failures.iter().filter(|(_, failure)| !failure.passed);
         failures.map(|(name, failure)| (name, &failure.why))
     }
 
     /// The instances that this director must not yet take from a healthy holder.
-    pub(super) fn unprobed(&self) -> BTreeSet<String> {
+    pub fn unprobed(&self) -> BTreeSet<String> {
         self.unprobed.keys().cloned().collect()
     }
 }
 
 impl Failure {
-    fn new(instance: Option<&Instance>, due: Instant) -> Self {
+    fn new(instance: Option<&Instance>, due: BootNanos) -> Self {
         let (why, instance) = (String::new(), instance.cloned());
         Self { why, instance, failed: 0, false_passes: 0, passed: false, due }
     }
 
     fn wait(&self) -> Duration {
-        let penalty = self.false_passes.checked_sub(1).map(|times| FALSE_PASS_BACKOFF.delay(times));
-        PROBE_BACKOFF.delay(self.failed).max(penalty.unwrap_or_default())
+        let penalty = self.false_passes.checked_sub(1).map(|times| HOLDER_RETRY.delay(times));
+        BIND_RETRY.delay(self.failed).max(penalty.unwrap_or_default())
     }
 }
 
@@ -209,13 +197,13 @@ mod tests {
 
     #[test]
     fn probes_back_off_and_only_a_success_clears_the_failure() {
-        let (begun, mut probes) = (Instant::now(), BindProbes::default());
+        let (begun, mut probes) = (BootNanos(1), BindProbes::default());
         probes.handle_lease_failure("web", &config(1), "EACCES", begun);
         let mut waits = Vec::new();
         let mut now = begun;
         for _ in 0..9 {
             let due = probes.poll_timeout().expect("a probe is scheduled");
-            waits.push((due - now).as_secs());
+            waits.push(due.since(now).as_secs());
             now = due;
             assert_eq!(probes.due(now), ["web"]);
             probes.handle_probe("web", &config(1), refused(), now);
@@ -229,24 +217,24 @@ mod tests {
 
     #[test]
     fn probes_do_not_back_off_while_nobody_holds_the_instance() {
-        let (now, mut probes) = (Instant::now(), BindProbes::default());
+        let (now, mut probes) = (BootNanos(1), BindProbes::default());
         for _ in 0..9 {
             probes.handle_probe("web", &config(1), refused(), now);
         }
         probes.handle_unheld(|name| name == "mail", now);
-        assert_eq!(probes.poll_timeout(), Some(now + PROBE_BACKOFF.longest));
+        assert_eq!(probes.poll_timeout(), Some(now.after(BIND_RETRY.longest)));
         probes.handle_unheld(|name| name == "web", now);
-        assert_eq!(probes.poll_timeout(), Some(now + PROBE_BACKOFF.first));
+        assert_eq!(probes.poll_timeout(), Some(now.after(BIND_RETRY.first)));
     }
 
     #[test]
     fn after_a_start_each_instance_is_probed_before_it_is_taken() {
-        let (now, mut probes) = (Instant::now(), BindProbes::default());
+        let (now, mut probes) = (BootNanos(1), BindProbes::default());
         probes.handle_start(&config(1), now);
         assert_eq!(probes.unprobed(), ["web".to_owned()].into());
         assert_eq!(probes.due(now), ["web"]);
         probes.postpone("web", now);
-        assert_eq!(probes.poll_timeout(), Some(now + PROBE_BACKOFF.first));
+        assert_eq!(probes.poll_timeout(), Some(now.after(BIND_RETRY.first)));
         let mut failing = BindProbes::default();
         failing.handle_start(&config(1), now);
 
@@ -255,22 +243,22 @@ mod tests {
         assert_eq!(probes.poll_timeout(), None);
         failing.handle_probe("web", &config(1), refused(), now);
         assert!(failing.unprobed().is_empty() && reports_failure(&failing));
-        assert_eq!(failing.poll_timeout(), Some(now + PROBE_BACKOFF.first * 2));
+        assert_eq!(failing.poll_timeout(), Some(now.after(BIND_RETRY.first * 2)));
     }
 
     #[test]
     fn repeated_lease_failures_do_not_postpone_the_probe() {
-        let (begun, mut probes) = (Instant::now(), BindProbes::default());
+        let (begun, mut probes) = (BootNanos(1), BindProbes::default());
         for ms in [0, 500, 900] {
-            let now = begun + Duration::from_millis(ms);
+            let now = begun.after(Duration::from_millis(ms));
             probes.handle_lease_failure("web", &config(1), "EACCES", now);
         }
-        assert_eq!(probes.poll_timeout(), Some(begun + PROBE_BACKOFF.first));
+        assert_eq!(probes.poll_timeout(), Some(begun.after(BIND_RETRY.first)));
     }
 
     #[test]
     fn a_changed_interface_or_instance_is_probed_at_once() {
-        let (begun, mut probes) = (Instant::now(), BindProbes::default());
+        let (begun, mut probes) = (BootNanos(1), BindProbes::default());
         probes.handle_lease_failure("web", &config(1), "EACCES", begun);
         probes.handle_probe("web", &config(1), refused(), begun);
         assert!(probes.due(begun).is_empty());
@@ -289,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_lease_failure_after_a_passed_probe_lengthens_the_backoff() {
-        let (mut now, mut probes) = (Instant::now(), BindProbes::default());
+        let (mut now, mut probes) = (BootNanos(1), BindProbes::default());
         probes.handle_lease_failure("web", &config(1), "EACCES", now);
         let mut waits = Vec::new();
         for _ in 0..8 {
@@ -297,7 +285,7 @@ mod tests {
             probes.handle_lease_failure("web", &config(1), "EACCES", now);
             assert!(reports_failure(&probes));
             let due = probes.poll_timeout().expect("a probe is scheduled");
-            waits.push((due - now).as_secs());
+            waits.push(due.since(now).as_secs());
             now = due;
         }
         assert_eq!(waits, [60, 120, 240, 480, 960, 1920, 3600, 3600]);
@@ -306,7 +294,7 @@ mod tests {
         probes.handle_lease_failure("web", &config(1), "EACCES", now);
         assert_eq!(
             probes.poll_timeout(),
-            Some(now + PROBE_BACKOFF.first),
+            Some(now.after(BIND_RETRY.first)),
             "the change resets the backoff"
         );
     }

@@ -1,10 +1,16 @@
-//! Reports two problems: the fence had to be reattached, or another BPF program keeps attaching
-//! ahead of the fence.
+//! Reports what a pass had to repair: a VIP or the fence was removed, or another BPF program keeps
+//! attaching ahead of the fence.
 
+use std::collections::BTreeSet;
+
+use leasehold_dataplane::Report;
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
+use leasehold_model::Zoned;
+use leasehold_node_core::report::Fact;
 use leasehold_raft::state::EventKind;
 
 use super::KernelThread;
+use crate::member::events::Reporter;
 
 impl KernelThread {
     /// Logs and reports the repairs in `attached`. `was_attaching` is true if the previous pass ran
@@ -51,10 +57,25 @@ impl KernelThread {
         if let Some(problem) = problem.as_ref().filter(|_| !is_known) {
             tracing::error!("{problem}");
         }
-        self.eligibility.send_if_modified(|report| {
-            let differs = report.fence_displaced != problem;
-            report.fence_displaced = problem;
-            differs
-        });
+        self.report.send(Fact::FenceDisplaced(problem));
+    }
+}
+
+/// Reports two kinds of repair: a VIP in `before` was bound again, or a VIP was reordered.
+pub(super) fn report_vip_repairs(report: &Report, before: &BTreeSet<Zoned>, reporter: &Reporter) {
+    let changed = |vip: &Zoned| report.unbound.contains(vip);
+    let gone = report.bound.iter().filter(|vip| before.contains(*vip) && !changed(vip));
+    for Zoned { address, .. } in gone {
+        let repair = format!(
+            "{address} was removed, by another program or with its interface, and has been bound \
+             again"
+        );
+        tracing::warn!("{repair}");
+        reporter.report(|node| EventKind::Repaired { node, repair });
+    }
+    for Zoned { address, .. } in &report.reordered {
+        tracing::info!(
+            "VIP {address} was rebound so that this machine's own address is listed first"
+        );
     }
 }

@@ -2,8 +2,8 @@
 
 use leasehold_model::{Connectivity, Revision};
 
-use super::super::contest::CHECKED_WITHIN;
 use super::*;
+use crate::timers::CHECKED_WITHIN;
 
 /// ds1 holds the group, and no director has checked the new revision.
 fn changed() -> World {
@@ -19,8 +19,9 @@ fn changed() -> World {
 
 fn checks_services(world: &mut World, node: u64, is_impaired: bool) {
     world.report(node).services_checked = Some(Revision(2));
-    let impaired = is_impaired.then(|| ("web".to_owned(), "no forwarding".to_owned()));
-    world.report(node).impaired = impaired.into_iter().collect();
+    if is_impaired {
+        world.report(node).conditions.add("web", Code::BalancingFailed, "no forwarding");
+    }
 }
 
 fn tracks(world: &mut World, node: u64, delta: i16) {

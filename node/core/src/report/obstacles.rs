@@ -3,25 +3,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_dataplane::plan::Macvlan;
+use leasehold_dataplane_core::plan::Macvlan;
 use leasehold_model::{Config, Zoned};
 
 /// The facts about this machine that the checks need.
-pub(super) struct Machine<'a> {
+pub struct Machine<'a> {
     /// This director's name in the configuration.
-    pub(super) name: &'a str,
+    pub name: &'a str,
     /// The existing interfaces, except macvlans that a director created.
-    pub(super) interfaces: &'a BTreeSet<&'a str>,
+    pub interfaces: &'a BTreeSet<&'a str>,
     /// Whether the kernel refuses IPv6 addresses on an interface.
-    pub(super) refuses_ipv6: &'a dyn Fn(&str) -> bool,
+    pub refuses_ipv6: &'a dyn Fn(&str) -> bool,
     /// An interface on which this machine replies to ARP for addresses of other interfaces.
-    pub(super) answers_arp_on: Option<&'a str>,
+    pub answers_arp_on: Option<&'a str>,
     /// The VIPs that are blocked by another node's fence, each with a message for the operator.
-    pub(super) fenced: &'a BTreeMap<Zoned, String>,
+    pub fenced: &'a BTreeMap<Zoned, String>,
 }
 
 /// The instances that `machine` can't serve, and why.
-pub(super) fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, String> {
+pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, String> {
     let mut refused: BTreeMap<String, bool> = BTreeMap::new();
     let mut found = BTreeMap::new();
     for (name, instance) in &config.instances {

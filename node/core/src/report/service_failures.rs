@@ -6,46 +6,43 @@
 //! successful retry clears the failure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
-use leasehold_dataplane::service::{self, Health, Key, Service};
-use leasehold_model::{Backoff, GroupId, Overrides};
-use leasehold_raft::state::State;
+use leasehold_dataplane_core::service::{self, Health, Key, Service};
+use leasehold_model::{BootNanos, GroupId, Overrides};
+use leasehold_raft_core::state::State;
 
-/// After a group has moved away, its services are retried after this delay. Each failed retry
-/// doubles the delay.
-const RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
+use crate::timers::HOLDER_RETRY;
 
 /// A group's services as configured, regardless of the health of its real servers.
 type Configured = Vec<(Key, Service)>;
 
 #[derive(Debug, Default)]
-pub(crate) struct ServiceFailures(BTreeMap<GroupId, Failure>);
+pub struct ServiceFailures(BTreeMap<GroupId, Failure>);
 
 #[derive(Debug)]
 struct Failure {
     configured: Configured,
     why: String,
     retries: u32,
-    due: Instant,
+    due: BootNanos,
 }
 
 impl ServiceFailures {
     /// The groups that are due for a retry. Groups in `served` are left out, because their services
     /// are programmed anyway.
-    pub(crate) fn due(&self, served: &BTreeSet<GroupId>, now: Instant) -> BTreeSet<GroupId> {
+    pub fn due(&self, served: &BTreeSet<GroupId>, now: BootNanos) -> BTreeSet<GroupId> {
         let due =
             self.0.iter().filter(|(group, failure)| failure.due <= now && !served.contains(group));
         due.map(|(group, _)| *group).collect()
     }
 
     /// Records the result of programming the groups in `served`, whether for clients or as a retry.
-    pub(crate) fn handle_reconcile(
+    pub fn handle_reconcile(
         &mut self,
         state: &State,
         served: &BTreeSet<GroupId>,
         failures: BTreeMap<GroupId, String>,
-        now: Instant,
+        now: BootNanos,
     ) {
         if self.0.is_empty() && failures.is_empty() {
             return;
@@ -61,12 +58,17 @@ impl ServiceFailures {
             let asked = asked.remove(&group).unwrap_or_default();
             self.0.insert(
                 group,
-                Failure { configured: asked, why, retries, due: now + RETRY.delay(retries) },
+                Failure {
+                    configured: asked,
+                    why,
+                    retries,
+                    due: now.after(HOLDER_RETRY.delay(retries)),
+                },
             );
         }
     }
 
-    pub(crate) fn list(&self) -> impl Iterator<Item = (GroupId, &str)> {
+    pub fn list(&self) -> impl Iterator<Item = (GroupId, &str)> {
         self.0.iter().map(|(group, failure)| (*group, failure.why.as_str()))
     }
 }
@@ -117,37 +119,42 @@ mod tests {
 
     #[test]
     fn a_failure_outlasts_a_move_until_a_retry_succeeds() {
-        let (now, mut failures) = (Instant::now(), ServiceFailures::default());
+        let (now, mut failures) = (BootNanos(1), ServiceFailures::default());
         failures.handle_reconcile(&state(1), &[WEB].into(), refused(), now);
         let elsewhere = [MAIL].into();
-        failures.handle_reconcile(&state(1), &elsewhere, BTreeMap::new(), now + RETRY.longest);
+        failures.handle_reconcile(
+            &state(1),
+            &elsewhere,
+            BTreeMap::new(),
+            now.after(HOLDER_RETRY.longest),
+        );
         assert!(reports_failure(&failures), "time alone clears no failure");
 
-        assert!(failures.due(&elsewhere, now + RETRY.first / 2).is_empty());
+        assert!(failures.due(&elsewhere, now.after(HOLDER_RETRY.first / 2)).is_empty());
         assert!(
-            failures.due(&[WEB].into(), now + RETRY.first).is_empty(),
+            failures.due(&[WEB].into(), now.after(HOLDER_RETRY.first)).is_empty(),
             "a served group needs no retry"
         );
-        let tried = now + RETRY.first;
+        let tried = now.after(HOLDER_RETRY.first);
         assert_eq!(failures.due(&elsewhere, tried), [WEB].into());
         failures.handle_reconcile(&state(1), &[WEB, MAIL].into(), refused(), tried);
         assert!(
-            failures.due(&elsewhere, tried + RETRY.first).is_empty(),
+            failures.due(&elsewhere, tried.after(HOLDER_RETRY.first)).is_empty(),
             "the next wait is longer"
         );
-        assert_eq!(failures.due(&elsewhere, tried + RETRY.first * 2), [WEB].into());
+        assert_eq!(failures.due(&elsewhere, tried.after(HOLDER_RETRY.first * 2)), [WEB].into());
         failures.handle_reconcile(
             &state(1),
             &[WEB, MAIL].into(),
             BTreeMap::new(),
-            tried + RETRY.first * 2,
+            tried.after(HOLDER_RETRY.first * 2),
         );
         assert!(!reports_failure(&failures));
     }
 
     #[test]
     fn a_success_clears_the_failure() {
-        let (now, mut failures) = (Instant::now(), ServiceFailures::default());
+        let (now, mut failures) = (BootNanos(1), ServiceFailures::default());
         failures.handle_reconcile(&state(1), &[WEB].into(), refused(), now);
         failures.handle_reconcile(&state(1), &[WEB].into(), BTreeMap::new(), now);
         assert!(!reports_failure(&failures));
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn only_a_change_of_the_failed_group_clears_the_failure() {
-        let (now, mut failures) = (Instant::now(), ServiceFailures::default());
+        let (now, mut failures) = (BootNanos(1), ServiceFailures::default());
         failures.handle_reconcile(&state(1), &[WEB].into(), refused(), now);
         let mut changed = state(1);
         let mut config = (*changed.config).clone();

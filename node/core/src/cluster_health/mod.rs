@@ -1,0 +1,262 @@
+//! The cluster's verdict, and the list of conditions behind it. `status`, `health`, `doctor`, the
+//! page and the metrics all render this one list.
+
+mod survey;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Code, Condition, Severity};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use survey::survey;
+
+/// The maximum number of conditions in a list, apart from the first of each code.
+const CONDITIONS_MAX: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HealthVerdict {
+    Ok,
+    Degraded,
+    Down,
+}
+
+impl HealthVerdict {
+    #[must_use]
+    pub fn of(severity: Severity) -> Self {
+        match severity {
+            Severity::Notice => Self::Ok,
+            Severity::Down => Self::Down,
+            Severity::Warning
+            | Severity::Suspect
+            | Severity::Impaired
+            | Severity::Probation
+            | Severity::Behind
+            | Severity::Ineligible => Self::Degraded,
+        }
+    }
+
+    /// The exit status of a monitoring plugin.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        self as u8
+    }
+}
+
+/// A condition with its scope and remedy. Equal conditions of several members and instances are
+/// listed once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedCondition {
+    pub code: Code,
+    pub severity: Severity,
+    pub members: BTreeSet<String>,
+    pub instances: BTreeSet<String>,
+    pub reason: String,
+    pub remedy: String,
+    pub since_unix_ms: Option<u64>,
+}
+
+impl ListedCondition {
+    /// The condition on one line: where, what, and what to do.
+    #[must_use]
+    pub fn line(&self) -> String {
+        let (instances, members) = (first_and_count(&self.instances), self.members.iter());
+        let members = members.cloned().reduce(|all, next| format!("{all}, {next}"));
+        let scope = match (instances, members) {
+            (Some(instances), Some(members)) => format!("{instances} on {members}: "),
+            (Some(scope), None) | (None, Some(scope)) => format!("{scope}: "),
+            (None, None) => String::new(),
+        };
+        format!("{scope}{}; {}", self.reason, self.remedy)
+    }
+}
+
+fn first_and_count(names: &BTreeSet<String>) -> Option<String> {
+    let first = names.first()?;
+    Some(match names.len() - 1 {
+        0 => first.clone(),
+        more => format!("{first} and {more} more"),
+    })
+}
+
+/// Collects conditions, and merges those that read the same.
+#[derive(Debug, Default)]
+pub struct Collector<'a> {
+    /// The instances and the earliest start of each condition, by the member that has it.
+    found: BTreeMap<(Kind, Option<&'a str>), Extent<'a>>,
+}
+
+type Extent<'a> = (BTreeSet<&'a str>, Option<u64>);
+
+type Kind = (Reverse<Severity>, Code, String);
+
+impl<'a> Collector<'a> {
+    pub fn add(
+        &mut self,
+        member: Option<&'a str>,
+        instances: impl IntoIterator<Item = &'a str>,
+        condition: Condition,
+    ) {
+        let since = condition.since.map(|since| since.unix_ms);
+        self.add_since(member, instances, condition, since);
+    }
+
+    pub fn add_since(
+        &mut self,
+        member: Option<&'a str>,
+        instances: impl IntoIterator<Item = &'a str>,
+        Condition { severity, code, reason, .. }: Condition,
+        since_unix_ms: Option<u64>,
+    ) {
+        let entry = self.found.entry(((Reverse(severity), code, reason), member)).or_default();
+        entry.0.extend(instances);
+        entry.1 = earlier(entry.1, since_unix_ms);
+    }
+
+    /// The conditions, worst first.
+    #[must_use]
+    pub fn into_list(self) -> Vec<ListedCondition> {
+        let mut merged: BTreeMap<_, (BTreeSet<String>, Option<u64>)> = BTreeMap::new();
+        for ((kind, member), (instances, since)) in self.found {
+            let entry = merged.entry((kind, instances)).or_default();
+            entry.0.extend(member.map(str::to_owned));
+            entry.1 = earlier(entry.1, since);
+        }
+        let mut codes = BTreeSet::new();
+        let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, (members, since)))| {
+            let ((Reverse(severity), code, text), instances) = key;
+            let (reason, remedy) = split_remedy(code, &text);
+            (codes.insert(code) || nth < CONDITIONS_MAX).then(|| ListedCondition {
+                code,
+                severity,
+                members,
+                instances: instances.into_iter().map(str::to_owned).collect(),
+                reason: reason.to_owned(),
+                remedy: remedy.to_owned(),
+                since_unix_ms: since,
+            })
+        });
+        listed.collect()
+    }
+}
+
+fn earlier(first: Option<u64>, second: Option<u64>) -> Option<u64> {
+    first.into_iter().chain(second).min()
+}
+
+/// Splits a text at its first semicolon, unless the text may be a list or quote another program.
+fn split_remedy(code: Code, text: &str) -> (&str, &str) {
+    let quotes = code.is_tracking()
+        || matches!(code, Code::InstanceUnserved | Code::RealServerDown | Code::AlertsSilenced);
+    text.split_once("; ").filter(|_| !quotes).unwrap_or((text, code.remedy()))
+}
+
+/// What only the leader can know, because it has every member's report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderFindings {
+    pub conditions: Vec<ListedCondition>,
+    /// How many voters may fail before the quorum is lost.
+    pub spare_voters: usize,
+    /// The voters without which the quorum is lost.
+    pub needed_voters: BTreeSet<String>,
+    /// How many directors may fail before some instance has no director that serves all of it.
+    pub spare_directors: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterHealth {
+    pub verdict: HealthVerdict,
+    /// How many more members may fail, whichever they are, with every instance still served.
+    /// `None` if that is unknown.
+    pub survives: Option<usize>,
+    /// The verdict and its figures, on one line.
+    pub headline: String,
+    pub conditions: Vec<ListedCondition>,
+}
+
+impl ClusterHealth {
+    /// Combines what a member sees itself with the leader's findings, if it has them.
+    #[must_use]
+    pub fn new(
+        own: Vec<ListedCondition>,
+        leader: Option<&LeaderFindings>,
+        instances: usize,
+    ) -> Self {
+        let mut conditions = own;
+        conditions.extend(leader.into_iter().flat_map(|found| found.conditions.iter().cloned()));
+        conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
+        let worst = conditions.first().map_or(Severity::Notice, |condition| condition.severity);
+        let verdict = HealthVerdict::of(worst);
+        let has_quorum = conditions.iter().all(|condition| condition.code != Code::NoQuorum);
+        let survives = match leader {
+            _ if verdict == HealthVerdict::Down || !has_quorum => Some(0),
+            Some(found) => found.spare_directors.into_iter().chain([found.spare_voters]).min(),
+            None => None,
+        };
+        let headline = headline(verdict, survives, &conditions, instances);
+        Self { verdict, survives, headline, conditions }
+    }
+}
+
+fn headline(
+    verdict: HealthVerdict,
+    survives: Option<usize>,
+    conditions: &[ListedCondition],
+    instances: usize,
+) -> String {
+    let down = || conditions.iter().filter(|condition| condition.severity == Severity::Down);
+    // Such a member does not know what the others serve.
+    if let Some(condition) = down().find(|condition| condition.instances.is_empty()) {
+        let is_removed = condition.code == Code::Removed;
+        return format!(
+            "DOWN: this member {}",
+            if is_removed { "was removed" } else { "has no quorum" }
+        );
+    }
+    let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
+    let served = instances.saturating_sub(unserved.len());
+    let (word, margin) = match (verdict, survives) {
+        (HealthVerdict::Down, _) => ("DOWN", None),
+        (HealthVerdict::Degraded, _) => ("DEGRADED", survives),
+        (HealthVerdict::Ok, _) => ("OK", survives),
+    };
+    let margin = match margin {
+        None => String::new(),
+        Some(0) => "; one more failure can cause an outage".to_owned(),
+        Some(1) => "; survives 1 more failure".to_owned(),
+        Some(count) => format!("; survives {count} more failures"),
+    };
+    format!("{word}: {served} of {instances} instances served{margin}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_every_code_and_severity() {
+        let page = include_str!("../../../../docs/conditions.md");
+        for code in Code::ALL {
+            let row = page.lines().find(|line| line.starts_with(&format!("| `{}` |", code.name())));
+            let row = row.unwrap_or_else(|| panic!("docs/conditions.md lacks {code:?}"));
+            assert!(row.contains(code.severity().name()) && row.contains(code.remedy()), "{row}");
+        }
+        let page = include_str!("../../../../docs/placement.md");
+        for severity in Severity::ALL {
+            assert!(page.contains(&format!("`{}`", severity.name())), "{severity:?}");
+        }
+    }
+
+    #[test]
+    fn a_long_list_is_cut_but_keeps_every_code() {
+        let mut collector = Collector::default();
+        for nth in 0..CONDITIONS_MAX * 2 {
+            collector.add(Some("ds1"), [], Condition::new(Code::BindFailed, nth.to_string()));
+        }
+        collector.add(Some("ds1"), [], Condition::new(Code::DiskFull, "full; free 3 MiB"));
+        let list = collector.into_list();
+        assert_eq!(list.len(), CONDITIONS_MAX + 1);
+        assert_eq!(list[CONDITIONS_MAX].remedy, "free 3 MiB");
+    }
+}

@@ -1,0 +1,163 @@
+//! Lists the conditions of all members, from the same candidacies that placement uses.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{
+    Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity,
+};
+
+use super::{Collector, LeaderFindings};
+use crate::placement::{Candidacy, Director, Lag, Slot, member_conditions};
+
+/// The codes that concern a whole member. They are listed once, and not for each instance.
+const OF_MEMBER: [Code; 6] = [
+    Code::Witness,
+    Code::MemberUnreachable,
+    Code::Drained,
+    Code::Stopping,
+    Code::Lagging,
+    Code::FenceDisplaced,
+];
+
+/// Checks that end by themselves, within seconds.
+const PENDING: [Code; 3] = [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked];
+
+/// `slots` has each group with its candidacies, in the order of `directors`.
+pub(crate) fn survey<'a>(
+    config: &Config,
+    directors: &[Director<'a>],
+    slots: impl Iterator<Item = (&'a Slot<'a>, &'a [Candidacy])>,
+) -> LeaderFindings {
+    let (mut found, mut holders) = (Collector::default(), BTreeSet::new());
+    // For each group or shared instance: how many directors could serve all of it.
+    let mut able: Vec<(&str, usize)> = Vec::new();
+    for (slot, candidacies) in slots {
+        let all = directors.iter().zip(candidacies).filter(|(director, _)| {
+            director.role == Role::Director && slot.owner.is_none_or(|node| node == director.node)
+        });
+        let all: Vec<_> = all.collect();
+        for (director, candidacy) in &all {
+            let names = || slot.members.iter().map(|(name, _)| *name);
+            for condition in of_group(director, candidacy, slot, &all) {
+                found.add(Some(director.name), names(), condition);
+            }
+        }
+        let count = all.iter().filter(|(_, own)| own.severity() < Severity::Impaired).count();
+        match able.last_mut().filter(|(name, _)| slot.owner.is_some() && *name == slot.name) {
+            Some((_, shares)) => *shares += count,
+            None => able.push((slot.name, count)),
+        }
+        holders.extend(slot.members.iter().filter_map(|(name, _)| Some((slot.holder?, *name))));
+    }
+    for director in directors {
+        let holds = |instance: &str| holders.contains(&(director.node, instance));
+        let real = director.report.into_iter().flat_map(|own| real_servers(config, own, &holds));
+        for condition in of_member(director).chain(real) {
+            found.add(Some(director.name), [], condition);
+        }
+    }
+    let needed =
+        directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
+    LeaderFindings {
+        needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
+        conditions: found.into_list(),
+        spare_voters: Director::spare_voters(directors),
+        spare_directors: able.iter().map(|(_, count)| count.saturating_sub(1)).min(),
+    }
+}
+
+fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
+    let known = member_conditions(director).filter(|condition| condition.code != Code::Witness);
+    let lag = director.lag.condition().map(|lag| match director.lag == Lag::Starting {
+        true => lag.with_severity(Severity::Notice),
+        false => lag,
+    });
+    let reported = director.report.into_iter().flat_map(|report| report.conditions.of(None));
+    known.chain(lag).chain(reported.cloned())
+}
+
+fn real_servers(
+    config: &Config,
+    report: &Eligibility,
+    holds: &dyn Fn(&str) -> bool,
+) -> Vec<Condition> {
+    let Some(down) = &report.down else { return Vec::new() };
+    // With `ha_suspend`, a standby's results are out of date.
+    let is_checked = |name: &RealName| {
+        let is_held = |server| {
+            config.vip_index().of_server(server).iter().any(|(_, name)| name.is_some_and(holds))
+        };
+        config.real_server(name).is_some_and(|(server, _)| !server.ha_suspend || is_held(server))
+    };
+    let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
+        format!("real server {} of {} is down: {why}", name.address, name.virtual_server())
+    });
+    let more = (down.unnamed > 0).then(|| format!("{} more real servers are down", down.unnamed));
+    named.chain(more).map(|why| Condition::new(Code::RealServerDown, why)).collect()
+}
+
+/// The director's conditions for one group, each with the severity that it has for the cluster.
+#[expect(clippy::wildcard_enum_match_arm, reason = "most codes keep their severity")]
+fn of_group(
+    director: &Director<'_>,
+    candidacy: &Candidacy,
+    slot: &Slot<'_>,
+    all: &[(&Director<'_>, &Candidacy)],
+) -> Vec<Condition> {
+    let holds = slot.holder == Some(director.node);
+    let own = candidacy.conditions.iter().filter(|condition| !OF_MEMBER.contains(&condition.code));
+    let judge = |condition: &Condition| {
+        let severity = match condition.code {
+            _ if holds && refuses_clients(condition) => Severity::Down,
+            code if PENDING.contains(&code) || follows_a_role(code, slot, all) => Severity::Notice,
+            // A standby that runs no checks has nothing to say.
+            Code::TooFewRealServers if condition.severity == Severity::Notice => return None,
+            _ => condition.severity,
+        };
+        Some(condition.clone().with_severity(severity))
+    };
+    let mut conditions: Vec<_> = own.filter_map(judge).collect();
+    let Some(report) = director.report else { return conditions };
+    // Placement ignores a fault that all directors share, but it is still a fault.
+    let is_up = |lack: &ConnectivityFault| report.interfaces_up.contains(&lack.interface);
+    let is_unlisted = |lack: &&ConnectivityFault| {
+        let is_listed = candidacy.conditions.iter().any(|listed| listed.reason == lack.why)
+            || (!is_up(lack) && candidacy.has(Code::InterfaceDown));
+        slot.is_hit_by(lack, director.name) && (!is_listed || (lack.cut_off && holds))
+    };
+    for lack in report.ways.iter().flat_map(|ways| &ways.lacks).filter(is_unlisted) {
+        let severity = match (lack.cut_off, holds) {
+            (true, true) => Severity::Down,
+            (false, _) if is_up(lack) => Severity::Notice,
+            (true, false) | (false, _) => Severity::Warning,
+        };
+        conditions.push(Condition::new(Code::ClientNetwork, &lack.why).with_severity(severity));
+    }
+    let masters = slot.members.iter().filter_map(|(name, _)| report.foreigners.get(*name)?.master);
+    conditions.extend(masters.map(|(address, priority)| {
+        let why =
+            format!("{address} is not a director, but sends adverts with priority {priority}");
+        Condition::new(Code::ForeignMaster, why)
+    }));
+    conditions
+}
+
+/// Whether some clients get no reply if the holder has this condition.
+fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
+    let is_certain = *severity == Severity::Ineligible;
+    matches!(code, Code::BalancingFailed | Code::BalancingLate | Code::TooFewRealServers)
+        || matches!(code, Code::InterfaceDown | Code::BindFailed | Code::SharedOnLink)
+        || (is_certain && matches!(code, Code::ClientNetwork | Code::OtherCluster))
+}
+
+/// Whether a check passes on the holder and fails on every other director, as a check for a
+/// database's primary does. That is no fault of the cluster.
+fn follows_a_role(code: Code, slot: &Slot<'_>, all: &[(&Director<'_>, &Candidacy)]) -> bool {
+    let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
+        director.report.is_none() || candidacy.has(code) != (slot.holder == Some(director.node))
+    };
+    matches!(code, Code::ScriptFailed | Code::TrackingWarning)
+        && slot.holder.is_some()
+        && slot.owner.is_none()
+        && all.iter().all(fits)
+}

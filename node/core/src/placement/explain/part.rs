@@ -1,0 +1,106 @@
+//! One member's line in an explanation, as text and as JSON.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use leasehold_model::{Code, Condition};
+use serde::{Serialize, Serializer};
+
+use super::span;
+use crate::placement::{Candidacy, describe_bar};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Part {
+    pub name: String,
+    pub holds: bool,
+    pub eligible_ms: Option<u64>,
+    #[serde(flatten, serialize_with = "serialize_candidacy")]
+    pub candidacy: Candidacy,
+}
+
+/// The fields of a candidacy in `explain --json`.
+#[derive(Serialize)]
+struct Fields<'a> {
+    conditions: &'a [Condition],
+    bars: Vec<Bar<'a>>,
+    configured: u8,
+    delta: i16,
+    effective: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    foreign: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    impaired: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remark: Option<String>,
+}
+
+/// A condition under the name that it had before there were codes.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Bar<'a> {
+    Name(&'static str),
+    WithDetail(BTreeMap<&'static str, &'a str>),
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "earlier releases have no name for a newer code"
+)]
+fn bar(Condition { code, subject, reason, .. }: &Condition) -> Bar<'_> {
+    let (name, detail) = match code {
+        Code::MemberUnreachable => return Bar::Name("unheard"),
+        Code::Witness | Code::Drained | Code::Stopping => return Bar::Name(code.name()),
+        Code::InterfaceDown => ("interface_down", subject),
+        Code::SharedOnLink => ("neighbours", subject),
+        Code::Yielding => ("yields", reason),
+        Code::ClientNetwork => ("no_way", reason),
+        Code::Lagging => ("lags", reason),
+        code if code.is_tracking() => ("fault", reason),
+        _ => ("unable", reason),
+    };
+    Bar::WithDetail([(name, detail.as_str())].into())
+}
+
+fn serialize_candidacy<S: Serializer>(candidacy: &Candidacy, out: S) -> Result<S::Ok, S::Error> {
+    let &Candidacy { ref conditions, configured, delta, effective, ref foreign } = candidacy;
+    let (bars, foreign) = (candidacy.bars().map(bar).collect(), foreign.as_deref());
+    let impaired = candidacy.impairment().map(|condition| condition.reason.as_str());
+    let remark = candidacy.remark();
+    Fields { conditions, bars, configured, delta, effective, foreign, impaired, remark }
+        .serialize(out)
+}
+
+impl Part {
+    pub(super) fn rank(&self) -> String {
+        let Candidacy { configured, delta, effective, .. } = &self.candidacy;
+        match (configured, delta) {
+            (0, _) => "spare".to_owned(),
+            (_, 0) => format!("priority {effective}"),
+            (_, _) => format!("priority {effective} ({configured}{delta:+} by tracking)"),
+        }
+    }
+}
+
+/// Formats the part of a member's line that follows its priority.
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let candidacy = &self.candidacy;
+        if self.holds {
+            f.write_str(", holds it")?;
+        }
+        if let Some(foreign) = &candidacy.foreign {
+            write!(f, ", receives adverts from outside the cluster: {foreign}")?;
+        }
+        if candidacy.eligible() {
+            let since = self.eligible_ms.map(|since| format!(" for {}", span(since)));
+            write!(f, ", eligible{}", since.unwrap_or_default())?;
+            if let Some(impairment) = candidacy.impairment() {
+                write!(f, ", but impaired: {}", impairment.reason)?;
+            }
+        } else {
+            let bars: Vec<String> = candidacy.bars().map(describe_bar).collect();
+            write!(f, ", not eligible: {}", bars.join("; "))?;
+        }
+        candidacy.remark().iter().try_for_each(|remark| write!(f, "; {remark}"))
+    }
+}

@@ -1,0 +1,220 @@
+//! Conditions that are judged by comparing the directors, and the verdict that follows from them.
+
+use leasehold_model::{Config, Down, Severity, Since};
+use serde_json::json;
+
+use super::*;
+use crate::cluster_health::{ClusterHealth, ListedCondition};
+
+/// ds1 holds the group, and all three directors have checked revision 2.
+fn serving() -> World {
+    let mut world = World::of(&[150, 100, 90]);
+    world.held_by(1);
+    world.revision = Revision(2);
+    (1..=3).for_each(|node| world.report(node).tracked = Some(Revision(2)));
+    world
+}
+
+fn cannot_start(world: &mut World, node: u64) {
+    let since = Some(Since { unix_ms: 0, revision: Revision(2) });
+    let condition = Condition { since, ..Condition::script_cannot_start("chk", "is missing") };
+    world.report(node).conditions.insert(Some("web"), condition);
+}
+
+fn sees_down(world: &mut World, node: u64, unnamed: u32) {
+    world.report(node).down = Some(Down { unnamed, ..Down::default() });
+    if unnamed > 0 {
+        world.report(node).conditions.add("web", Code::TooFewRealServers, "too few");
+    }
+}
+
+fn health(world: &mut World) -> ClusterHealth {
+    let preview =
+        world.with(|_, all, slots| FailoverPreview::of(&Config::default(), all, slots, NodeId(1)));
+    ClusterHealth::new(Vec::new(), preview.findings.as_ref(), 1)
+}
+
+fn lines(world: &mut World) -> Vec<String> {
+    health(world).conditions.iter().map(ListedCondition::line).collect()
+}
+
+#[test]
+fn a_script_that_cannot_start_costs_the_vip_once_it_is_known_to_run_elsewhere() {
+    let mut world = serving();
+    cannot_start(&mut world, 1);
+    cannot_start(&mut world, 3);
+    world.report(2).tracked = Some(Revision(1));
+    assert_eq!(world.decisions(), [], "ds2 has not tried it yet");
+    world.report(2).tracked = Some(Revision(2));
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+    world.report(2).conditions.add("web", Code::ScriptFailed, "script chk exited with 1");
+    world.groups[0].over = true;
+    assert_eq!(world.decisions(), [], "it runs and fails on ds2, and passes nowhere");
+}
+
+#[test]
+fn a_script_that_starts_nowhere_is_ignored_but_degrades_the_cluster() {
+    let mut world = serving();
+    (1..=3).for_each(|node| cannot_start(&mut world, node));
+    assert_eq!(world.place(), Placement::default());
+    let line = "web on ds1, ds2, ds3: script chk is ignored: it is missing; install the script";
+    assert!(lines(&mut world)[0].starts_with(line), "{:?}", lines(&mut world));
+    assert!(health(&mut world).headline.starts_with("DEGRADED"));
+}
+
+#[test]
+fn a_holder_that_alone_lacks_real_servers_hands_over() {
+    let mut world = serving();
+    (1..=3).for_each(|node| sees_down(&mut world, node, 2));
+    world.report(3).conditions.remove(&[Code::TooFewRealServers]);
+    assert_eq!(world.place(), Placement::default(), "an older ds3 sees the same");
+    assert_eq!(health(&mut world).headline, "DOWN: 0 of 1 instances served");
+    sees_down(&mut world, 3, 0);
+    assert_eq!(world.decisions(), handover(3, Cause::Unserviceable));
+}
+
+#[test]
+fn a_fault_that_all_share_moves_nothing_but_is_down() {
+    let mut world = serving();
+    for node in 1..=3 {
+        world.report(node).conditions.add("web", Code::BalancingFailed, "ip_forward is 0");
+    }
+    assert_eq!(world.place(), Placement::default());
+    let found = health(&mut world);
+    let severities: Vec<_> = found.conditions.iter().map(|found| found.severity).collect();
+    assert_eq!((severities, found.survives), (vec![Severity::Down, Severity::Impaired], Some(0)));
+}
+
+#[test]
+fn a_check_that_only_the_holder_passes_is_no_fault() {
+    let mut world = serving();
+    world.report(2).conditions.add("web", Code::ScriptFailed, "script primary exited with 1");
+    let degraded = "DEGRADED: 1 of 1 instances served; survives 1 more failure";
+    assert_eq!(health(&mut world).headline, degraded);
+    world.report(3).conditions.add("web", Code::ScriptFailed, "script primary exited with 1");
+    let ok = "OK: 1 of 1 instances served; one more failure can cause an outage";
+    assert_eq!(health(&mut world).headline, ok);
+}
+
+#[test]
+fn no_takeover_is_promised_if_the_quorum_needs_the_holder() {
+    let mut world = serving();
+    assert_eq!(health(&mut world).headline, "OK: 1 of 1 instances served; survives 1 more failure");
+    world.silence(3);
+    assert_eq!(health(&mut world).survives, Some(0));
+    let text = world.explain();
+    assert!(text.contains("if ds1 fails, nobody takes over: the quorum needs ds1"), "{text}");
+}
+
+#[test]
+fn explain_keeps_its_json_fields() {
+    let mut world = serving();
+    world.drain(1);
+    world.report(1).interfaces_up.clear();
+    world.report(1).conditions.add("web", Code::ScriptFailed, "script chk exited with 1");
+    world.report(1).conditions.add("web", Code::BalancingFailed, "no nft");
+    world.silence(2);
+    let now = world.now;
+    let explained = world.with(|placer, all, slots| {
+        serde_json::to_value(placer.explain(all, slots, NodeId(1), now, GroupId(0))).unwrap()
+    });
+    let [first, second] = [0, 1].map(|nth| &explained["parts"][nth]);
+    let bars =
+        json!(["drained", {"interface_down": "eth0"}, {"fault": "script chk exited with 1"}]);
+    assert_eq!((&first["bars"], &first["impaired"]), (&bars, &json!("no nft")));
+    assert_eq!((&second["bars"], &second["effective"]), (&json!(["unheard"]), &json!(100)));
+}
+
+fn add(world: &mut World, node: u64, code: Code) {
+    world.report(node).conditions.add("web", code, "why");
+}
+
+fn weigh(world: &mut World, node: u64, delta: i16) {
+    world.report(node).priority_delta.insert("web".to_owned(), delta);
+}
+
+fn pin_to_ds3(world: &mut World) {
+    world.groups[0].pin = Some(NodeId(3));
+    settle(world);
+}
+
+fn stay_on(world: &mut World, node: u64) {
+    world.groups[0].instance.preempt = false;
+    world.held_by(node);
+}
+
+fn settle(world: &mut World) -> Option<u64> {
+    for _ in 0..3 {
+        let decisions = world.decisions();
+        world.carry_out(&decisions);
+        world.wait(Duration::from_secs(60));
+    }
+    world.groups[0].holder.map(|node| node.0)
+}
+
+type Arrange<'a> = &'a dyn Fn(&mut World);
+
+/// Situations that a reader of docs/placement.md must be able to work out.
+#[test]
+fn the_holder_is_the_director_that_the_manual_predicts() {
+    let situations: [(Arrange<'_>, u64); 10] = [
+        (
+            &|world| {
+                world.drain(1);
+                add(world, 2, Code::BalancingFailed);
+            },
+            3,
+        ),
+        (
+            &|world| {
+                cannot_start(world, 1);
+                add(world, 2, Code::ScriptFailed);
+            },
+            3,
+        ),
+        (&|world| (1..=3).for_each(|node| cannot_start(world, node)), 1),
+        (
+            &|world| {
+                stay_on(world, 2);
+                add(world, 2, Code::BalancingFailed);
+            },
+            1,
+        ),
+        (&|world| stay_on(world, 3), 3),
+        (
+            &|world| {
+                pin_to_ds3(world);
+                weigh(world, 3, -60);
+            },
+            3,
+        ),
+        (
+            &|world| {
+                pin_to_ds3(world);
+                add(world, 3, Code::BalancingFailed);
+            },
+            1,
+        ),
+        (
+            &|world| {
+                weigh(world, 1, -55);
+                add(world, 2, Code::ClientNetwork);
+            },
+            1,
+        ),
+        (&|world| (1..=3).for_each(|node| sees_down(world, node, 2)), 1),
+        (
+            &|world| {
+                cannot_start(world, 1);
+                add(world, 2, Code::ScriptFailed);
+                add(world, 3, Code::ScriptFailed);
+            },
+            1,
+        ),
+    ];
+    for (nth, (arrange, holder)) in situations.into_iter().enumerate() {
+        let mut world = serving();
+        arrange(&mut world);
+        assert_eq!(settle(&mut world), Some(holder), "situation {}", nth + 1);
+    }
+}

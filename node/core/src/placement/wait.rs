@@ -1,0 +1,75 @@
+//! The one rule for waiting: a decision that nothing forces waits until the directors concerned
+//! have checked the configuration.
+//!
+//! A new configuration often affects all directors alike: each fails the new script, or none can
+//! program the new service. Their reports arrive one by one, so for a moment one director looks
+//! better than the others. Without the wait, a VIP would go there and then move again.
+
+use leasehold_model::{BootNanos, Cause, Code, Eligibility, NodeId, Revision};
+
+use super::{Director, Slot};
+use crate::timers::CHECKED_WITHIN;
+
+/// A pending decision: the first grant of a new group, or a move from a holder that still serves.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    /// The director that ranks above the holder; `None` for a new group.
+    pub(super) rival: Option<NodeId>,
+    /// The revision at which the wait began. Later revisions are ignored, so that a stream of
+    /// changes can't postpone the decision.
+    revision: Revision,
+    pub(super) until: BootNanos,
+}
+
+impl Wait {
+    /// Continues the group's wait from the previous round (`before`), or starts a new wait.
+    pub(super) fn new(
+        before: Option<&Self>,
+        rival: Option<NodeId>,
+        revision: Revision,
+        now: BootNanos,
+    ) -> Self {
+        let begun = Self { rival, revision, until: now.after(CHECKED_WITHIN) };
+        let before = before.filter(|before| before.rival.is_some() == rival.is_some());
+        before.map_or(begun, |before| Self { rival, ..*before })
+    }
+
+    /// Whether the decision for `cause` may be made.
+    pub(super) fn is_over(
+        &self,
+        directors: &[Director<'_>],
+        slot: &Slot<'_>,
+        cause: Cause,
+        now: BootNanos,
+    ) -> bool {
+        let is_concerned = |director: &&Director<'_>| match self.rival {
+            Some(rival) => director.node == rival || slot.holder == Some(director.node),
+            None => !director.drained && director.lag.condition().is_none(),
+        };
+        let mut reports = directors.iter().filter(is_concerned).filter_map(|found| found.report);
+        now >= self.until || reports.all(|report| self.has_checked(report, slot, cause))
+    }
+
+    /// Whether the director has finished the checks that can change a decision for `cause`. Older
+    /// versions do not report this, and count as finished.
+    fn has_checked(&self, report: &Eligibility, slot: &Slot<'_>, cause: Cause) -> bool {
+        let is_current = |checked: Option<Revision>| checked.is_none_or(|at| at >= self.revision);
+        let priority = is_current(report.tracked);
+        let health = is_current(report.services_checked)
+            && is_current(report.ways.as_ref().map(|ways| ways.revision));
+        let is_tested = |(name, _): &(&str, _)| {
+            report.conditions.find(Some(name), Code::BindUntested).is_none()
+        };
+        match self.rival {
+            Some(_) if cause == Cause::Unserviceable => health,
+            Some(_) => priority,
+            None => {
+                priority
+                    && health
+                    && is_current(report.other_clusters_checked)
+                    && report.ways.as_ref().is_none_or(|ways| !ways.looking)
+                    && slot.members.iter().all(is_tested)
+            }
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Writes a member's report. The daemon's threads send [`Fact`]s, and the [`ReportWriter`] alone
+//! turns them into conditions.
+//!
+//! Each code belongs to one kind of fact, and a fact replaces all conditions with its codes. So no
+//! thread can undo what another thread has reported.
+//!
+//! The other types here decide what to probe and when. The threads only run the probes.
+
+mod bind_probes;
+mod obstacles;
+mod real_servers;
+mod service_failures;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use leasehold_model::{
+    BootNanos, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, OtherClusters,
+    Revision, Since,
+};
+
+use crate::timers::LATE_REPORT_INTERVAL;
+use crate::tracking::Verdict;
+
+pub use bind_probes::BindProbes;
+pub use obstacles::{Machine, obstacles};
+pub use real_servers::RealServerSummary;
+pub use service_failures::ServiceFailures;
+
+/// A reason for each instance.
+pub type Reasons = BTreeMap<String, String>;
+
+/// What a thread has found. A fact replaces the previous fact of its kind.
+#[derive(Clone, Debug)]
+pub enum Fact {
+    Interfaces {
+        up: BTreeSet<String>,
+        without_neighbours: BTreeSet<String>,
+    },
+    HasIpvs(bool),
+    Tracking {
+        verdicts: BTreeMap<String, Verdict>,
+        revision: Revision,
+        /// Every tracked item of `revision` has a result.
+        is_complete: bool,
+        /// The latest revision for whose checks the leader waits, as it does with a new group.
+        awaited: Revision,
+    },
+    Binding {
+        failures: Reasons,
+        untested: BTreeSet<String>,
+        own_addresses: BTreeSet<IpAddr>,
+    },
+    Services {
+        failures: Reasons,
+        checked: Revision,
+    },
+    /// These instances were bound before their services were programmed. The next
+    /// [`Services`](Self::Services) ends that.
+    ServicesLate(BTreeSet<String>),
+    RealServers {
+        down: Down,
+        too_few: BTreeMap<String, Condition>,
+    },
+    /// `None` if the director can't check its connectivity.
+    Connectivity(Option<Connectivity>),
+    OtherClusters(Option<OtherClusters>),
+    ForeignRouters(BTreeMap<String, ForeignRouter>),
+    /// Machines outside the cluster answer for VIPs of these instances.
+    AddressConflicts(Reasons),
+    FenceDisplaced(Option<String>),
+    DiskFull(Option<String>),
+    AddressLost(Option<String>),
+    /// One line for each path that is down while another path reaches the same voter.
+    PathsDown(Vec<String>),
+    Stopping,
+}
+
+/// How a fact changed the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Update {
+    None,
+    /// The change can wait for the next regular report.
+    Routine,
+    /// The leader should get the report at once.
+    Urgent,
+}
+
+#[derive(Debug, Default)]
+pub struct ReportWriter {
+    report: Eligibility,
+    /// The wall clock, and the latest revision that tracking has seen.
+    now: (u64, Revision),
+    awaited: Revision,
+    /// When each instance's services were last reported as late.
+    reported_late: BTreeMap<String, BootNanos>,
+}
+
+impl ReportWriter {
+    #[must_use]
+    pub fn new(first: Eligibility) -> Self {
+        Self { report: first, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn report(&self) -> &Eligibility {
+        &self.report
+    }
+
+    pub fn handle(&mut self, fact: Fact, now: BootNanos, unix_ms: u64) -> Update {
+        self.now.0 = unix_ms;
+        let report = &mut self.report;
+        match fact {
+            Fact::Interfaces { up, without_neighbours } => set(&mut report.interfaces_up, up)
+                .max(set(&mut report.without_neighbours, without_neighbours)),
+            Fact::HasIpvs(has_ipvs) => set(&mut report.ipvs, Some(has_ipvs)),
+            Fact::Tracking { verdicts, revision, is_complete, awaited } => {
+                (self.now.1, self.awaited) = (revision, awaited);
+                self.handle_tracking(&verdicts, is_complete.then_some(revision))
+            }
+            Fact::Binding { failures, untested, own_addresses } => {
+                let untested =
+                    untested.iter().map(|name| (Some(name.as_str()), Condition::bind_untested()));
+                let all = of_instances(Code::BindFailed, &failures).chain(untested);
+                set(&mut report.own_addresses, own_addresses)
+                    .max(self.replace(&[Code::BindFailed, Code::BindUntested], all))
+            }
+            Fact::Services { failures, checked } => {
+                let all = of_instances(Code::BalancingFailed, &failures);
+                advance(&mut report.services_checked, checked, self.awaited)
+                    .max(self.replace(&[Code::BalancingFailed, Code::BalancingLate], all))
+            }
+            Fact::ServicesLate(instances) => self.handle_late(instances, now),
+            Fact::RealServers { down, too_few } => {
+                let all = too_few.iter().map(|(name, found)| (Some(name.as_str()), found.clone()));
+                set(&mut report.down, Some(down)).max(self.replace(&[Code::TooFewRealServers], all))
+            }
+            Fact::Connectivity(connectivity) => set(&mut report.ways, connectivity),
+            Fact::OtherClusters(others) => {
+                let all = others.iter().flat_map(OtherClusters::conditions);
+                set(&mut report.other_clusters_checked, others.as_ref().map(|all| all.checked))
+                    .max(self.replace(&[Code::OtherCluster], all))
+            }
+            Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
+            Fact::AddressConflicts(reasons) => self
+                .replace(&[Code::AddressConflict], of_instances(Code::AddressConflict, &reasons)),
+            Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
+            Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
+            Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
+            Fact::PathsDown(lines) => {
+                let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
+                self.replace(&[Code::PathDown], lines.iter().map(condition))
+            }
+            Fact::Stopping => set(&mut report.stopping, true),
+        }
+    }
+
+    fn handle_tracking(
+        &mut self,
+        verdicts: &BTreeMap<String, Verdict>,
+        checked: Option<Revision>,
+    ) -> Update {
+        let changed = verdicts.iter().filter(|(_, verdict)| verdict.priority_delta != 0);
+        let deltas = changed.map(|(name, verdict)| (name.clone(), verdict.priority_delta));
+        let conditions = verdicts.iter().flat_map(|(name, verdict)| {
+            verdict.conditions().map(move |condition| (Some(name.as_str()), condition))
+        });
+        let codes: Vec<_> = Code::ALL.iter().copied().filter(|code| code.is_tracking()).collect();
+        let checked = checked.or(self.report.tracked).unwrap_or_default();
+        advance(&mut self.report.tracked, checked, self.awaited)
+            .max(set(&mut self.report.priority_delta, deltas.collect()))
+            .max(self.replace(&codes, conditions))
+    }
+
+    fn handle_late(&mut self, mut instances: BTreeSet<String>, now: BootNanos) -> Update {
+        self.reported_late.retain(|_, at| now.since(*at) < LATE_REPORT_INTERVAL);
+        instances.retain(|name| !self.reported_late.contains_key(name));
+        self.reported_late.extend(instances.iter().map(|name| (name.clone(), now)));
+        let late =
+            Condition::new(Code::BalancingLate, "its virtual servers are not in the kernel yet");
+        self.replace(&[], instances.iter().map(|name| (Some(name.as_str()), late.clone())))
+    }
+
+    fn replace_of_member(&mut self, code: Code, why: Option<String>) -> Update {
+        self.replace(&[code], why.map(|why| (None, Condition::new(code, why))))
+    }
+
+    /// Replaces the conditions that have one of `codes`. A condition that lasts keeps its start.
+    fn replace<'a>(
+        &mut self,
+        codes: &[Code],
+        new: impl IntoIterator<Item = (Option<&'a str>, Condition)>,
+    ) -> Update {
+        let ((unix_ms, revision), before) = (self.now, &self.report.conditions);
+        let mut after = before.clone();
+        after.remove(codes);
+        for (instance, condition) in new {
+            let known = before.find_same(instance, &condition).and_then(|known| known.since);
+            let since = known.or(Some(Since { unix_ms, revision }));
+            after.insert(instance, Condition { since, ..condition });
+        }
+        set(&mut self.report.conditions, after)
+    }
+}
+
+fn of_instances(code: Code, reasons: &Reasons) -> impl Iterator<Item = (Option<&str>, Condition)> {
+    reasons.iter().map(move |(name, why)| (Some(name.as_str()), Condition::new(code, why)))
+}
+
+fn set<T: PartialEq>(field: &mut T, value: T) -> Update {
+    if *field == value {
+        return Update::None;
+    }
+    *field = value;
+    Update::Urgent
+}
+
+/// Records that a check has reached the revision `checked`. That is urgent only if the leader waits
+/// for it. Otherwise each edit of the configuration would cause a report from every director.
+fn advance(field: &mut Option<Revision>, checked: Revision, awaited: Revision) -> Update {
+    match field.replace(checked) {
+        Some(before) if before == checked => Update::None,
+        Some(before) if before < awaited && awaited <= checked => Update::Urgent,
+        Some(_) => Update::Routine,
+        None => Update::Urgent,
+    }
+}

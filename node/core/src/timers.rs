@@ -1,0 +1,103 @@
+//! Every fixed time that affects who holds a VIP. docs/placement.md shows the same values.
+
+use std::time::Duration;
+
+use leasehold_model::Backoff;
+
+/// The longest wait for directors to check a new configuration. Without a limit, a hanging check
+/// could keep a VIP down, or on the worse director.
+pub const CHECKED_WITHIN: Duration = Duration::from_secs(3);
+
+/// How long a director must have been eligible before groups move to it just to balance the load.
+/// The delay keeps VIPs away from a flapping director.
+pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a group stays free after it was yielded to a foreign master. The leader learns of that
+/// master only from a director's next report.
+pub const YIELD_SETTLES: Duration = Duration::from_secs(1);
+
+/// How long a director waits for its real server checks to match those of a director that serves a
+/// shared instance. If the results differ for longer, the joining director may be right.
+pub const AGREES_WITHIN: Duration = Duration::from_secs(30);
+
+/// The interval between two hellos.
+pub const HELLO_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The number of consecutive hellos after which a director counts as lost, or as reachable again.
+pub const HELLO_ROUNDS: u32 = 5;
+
+/// The pauses between failed bind probes.
+pub const BIND_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// The pauses before a director tries again what passed its probe, but failed under a lease. They
+/// are long, because each attempt may cost clients an outage.
+pub const HOLDER_RETRY: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
+
+/// How often a failed service probe is repeated, in case the missing module or program was
+/// installed.
+pub const SERVICE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often sysctls and firewall rules are read. Their changes cause no event.
+pub const SETTINGS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a director looks for other nodes' fences, and for other machines that use its VIPs.
+pub const SCAN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The minimum time between two reports that an instance's services are late. If all directors are
+/// slow, frequent reports would move the VIPs from one director to the next for ever.
+pub const LATE_REPORT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The minimum time between two reports of real servers or of foreign routers. Other machines cause
+/// these changes, and could otherwise keep the leader busy.
+pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Two displacements of the fence within this time are a condition, which ends this long after the
+/// last displacement.
+pub const DISPLACEMENT_LASTS: Duration = Duration::from_secs(60);
+
+/// A holder that fails to act on a log entry keeps its lease for this many ttls.
+pub const GRACE_TTLS: u32 = 4;
+
+/// The shortest and the longest probation of a director that missed a grant, in ttls.
+pub const PROBATION_TTLS: (u32, u32) = (8, 512);
+
+/// How long a new address waits for its services. On a busy machine `nft` can need a second.
+#[must_use]
+pub fn services_within(ttl: Duration) -> Duration {
+    ttl.max(Duration::from_secs(1)) * 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_the_same_values() {
+        let page = include_str!("../../../docs/placement.md");
+        let s = |span: Duration| span.as_secs();
+        let minutes = |span: Duration| span.as_secs() / 60;
+        for text in [
+            format!("at most {} s", s(CHECKED_WITHIN)),
+            format!("eligible for {} s", s(BALANCE_AFTER)),
+            format!("stays free for {} s", s(YIELD_SETTLES)),
+            format!("or after {} s", s(AGREES_WITHIN)),
+            format!("| lost hellos | {} s", s(HELLO_INTERVAL * HELLO_ROUNDS)),
+            format!("{} s, doubling up to {} s", s(BIND_RETRY.first), s(BIND_RETRY.longest)),
+            format!(
+                "{} min, doubling up to {} min",
+                minutes(HOLDER_RETRY.first),
+                minutes(HOLDER_RETRY.longest)
+            ),
+            format!("every {} s", s(SERVICE_PROBE_INTERVAL)),
+            format!("forwarding is off | {} s", s(SETTINGS_POLL_INTERVAL)),
+            format!("another node's fence | {} s", s(SCAN_INTERVAL)),
+            format!("once in {} min", minutes(LATE_REPORT_INTERVAL)),
+            format!("twice in {} s", s(DISPLACEMENT_LASTS)),
+            format!("{GRACE_TTLS} ttls without progress"),
+            format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
+            format!("at least {} s", s(services_within(Duration::ZERO))),
+        ] {
+            assert!(page.contains(&text), "docs/placement.md lacks {text:?}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! After a change, warns of what the directors found when they checked it: VIPs that another
+//! cluster serves, and virtual servers that can't be served.
+
+use leasehold_model::{Code, Config, Eligibility, Revision};
+use leasehold_node_core::cluster_health::{Collector, ListedCondition};
+use leasehold_node_core::placement::vips_in_use;
+use leasehold_node_core::timers::CHECKED_WITHIN;
+use tokio::time::Instant;
+
+use crate::api::grpc::config::apply::Attempt;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::wait::POLL_INTERVAL;
+
+/// The maximum number of warnings about virtual servers.
+const WARNINGS_MAX: usize = 4;
+
+/// The checks that a response waits for. Later results appear in `status`.
+#[derive(Clone, Copy)]
+pub(crate) struct Awaited {
+    other_clusters: bool,
+    services: bool,
+}
+
+impl Awaited {
+    /// Most changes wait for nothing, so that a stream of edits stays fast.
+    pub(crate) fn of(before: &Config, after: &Config) -> Self {
+        let services = before.virtual_servers.is_empty() && !after.virtual_servers.is_empty();
+        Self { other_clusters: before.instances != after.instances, services }
+    }
+
+    fn is_pending(self, report: &Eligibility, revision: Revision) -> bool {
+        (self.other_clusters && report.probes_other_clusters(revision))
+            || (self.services && report.services_checked.is_some_and(|checked| checked < revision))
+    }
+}
+
+impl ControlService {
+    pub(crate) async fn warn_of_results(&self, attempt: Attempt, awaited: Awaited) -> Attempt {
+        let Some(mut answer) = attempt? else { return Ok(None) };
+        let (revision, until) =
+            (Revision(answer.get_ref().revision), Instant::now() + CHECKED_WITHIN);
+        loop {
+            let (state, reports) = (self.state(), self.view.governor.reports());
+            let reports = state.members.iter().filter_map(|(node, member)| {
+                Some((member.name.as_str(), &reports.get(*node)?.eligibility))
+            });
+            let is_pending = reports.clone().any(|(_, own)| awaited.is_pending(own, revision));
+            if !is_pending || Instant::now() >= until {
+                let in_use = vips_in_use(reports.clone().map(|(_, report)| report));
+                let failed = failed_services(reports, revision);
+                let lines = in_use.into_iter().chain(failed.iter().map(ListedCondition::line));
+                answer.get_mut().warnings.extend(lines.map(|line| format!("warning: {line}")));
+                return Ok(Some(answer));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn failed_services<'a>(
+    reports: impl Iterator<Item = (&'a str, &'a Eligibility)>,
+    revision: Revision,
+) -> Vec<ListedCondition> {
+    let mut found = Collector::default();
+    for (name, report) in reports.filter(|(_, report)| report.services_checked >= Some(revision)) {
+        for (instance, condition) in report.conditions.iter() {
+            if condition.code == Code::BalancingFailed {
+                found.add(Some(name), instance, condition.clone());
+            }
+        }
+    }
+    found.into_list().into_iter().take(WARNINGS_MAX).collect()
+}

@@ -1,0 +1,121 @@
+//! The cluster's health as this member sees it: the leader's findings, and what only it knows.
+
+use leasehold_model::{Code, Condition, ForeignMaster, Severity};
+use leasehold_node_core::cluster_health::{ClusterHealth, Collector, LeaderFindings};
+use leasehold_node_core::events::NoQuorum;
+use leasehold_node_core::placement::FailoverPreview;
+use leasehold_raft::clock::unix_ms;
+
+use super::presence::Presence;
+use super::view::View;
+use crate::support::utc::utc;
+
+impl View {
+    pub(crate) fn cluster_health(
+        &self,
+        presence: &Presence,
+        preview: Option<&FailoverPreview>,
+    ) -> ClusterHealth {
+        let findings = preview.and_then(|preview| preview.findings.clone());
+        let findings = findings.map(|found| with_addresses(found, presence));
+        let (own, mut found) = (self.eligibility.borrow().conditions.clone(), Collector::default());
+        if findings.is_none() {
+            for (instance, condition) in own.iter() {
+                found.add(Some(&self.name), instance, condition.clone());
+            }
+        }
+        if let Some(condition) = self.isolation(presence, findings.is_some()) {
+            let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
+            found.add_since(Some(&self.name), [], condition, since);
+        }
+        if let Some(silence) = presence.state.silence_at(unix_ms()) {
+            let (until, author) = (utc(silence.until_unix_ms), &silence.author);
+            let why = format!("alerts are silenced until {until} by {author}: {}", silence.message);
+            found.add(None, [], Condition::new(Code::AlertsSilenced, why));
+        }
+        if presence.no_quorum.is_none() || presence.liveness.has_quorum {
+            add_unserved(&mut found, presence, preview);
+        }
+        ClusterHealth::new(
+            found.into_list(),
+            findings.as_ref(),
+            presence.state.config.instances.len(),
+        )
+    }
+
+    /// Why this member does not know the whole truth, if it does not.
+    fn isolation(&self, presence: &Presence, has_findings: bool) -> Option<Condition> {
+        let leadership = self.raft.leadership().borrow().clone();
+        if *self.raft.removed().borrow() {
+            let why = "this node was removed from the cluster, and shows its last known state";
+            return Some(Condition::new(Code::Removed, why));
+        }
+        if let Some(lost) = &presence.no_quorum {
+            return Some(no_quorum(lost, presence));
+        }
+        let is_member = presence.state.members.contains_key(&self.node);
+        if !is_member || self.is_unreached(&leadership) {
+            let listening = self.address.listening().borrow().clone();
+            let at = listening.first().map(ToString::to_string).unwrap_or_default();
+            let why = format!("the leader can't reach this node at {at}, so it gets no VIP");
+            return Some(Condition::new(Code::NotReached, why));
+        }
+        let why = "the other members' conditions are unknown: the leader is being elected, is slow \
+                   or runs an older version";
+        (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
+    }
+}
+
+fn no_quorum(lost: &NoQuorum, presence: &Presence) -> Condition {
+    let (severity, effect) = match (presence.liveness.has_quorum, presence.others_may_serve()) {
+        (true, _) => (
+            Severity::Warning,
+            "Renewals still reach a majority. Holders keep their VIPs, but no VIP can move",
+        ),
+        (false, true) => (
+            Severity::Down,
+            "This member holds no VIP, and can't tell whether the others have a quorum and serve",
+        ),
+        (false, false) => (Severity::Down, "No VIP is served"),
+    };
+    let why = format!("no quorum since {}: {}. {effect}", utc(lost.since_unix_ms), lost.voters);
+    Condition::new(Code::NoQuorum, why).with_severity(severity)
+}
+
+fn add_unserved<'a>(
+    found: &mut Collector<'a>,
+    presence: &'a Presence,
+    preview: Option<&FailoverPreview>,
+) {
+    let prospects = preview.map(FailoverPreview::by_group).unwrap_or_default();
+    let listed = preview.and_then(|preview| preview.findings.as_ref());
+    let listed = || listed.iter().flat_map(|findings| &findings.conditions);
+    for (name, group, instance, lease) in presence.instances() {
+        let Some(why) = presence.unserved(lease, prospects.get(&group).copied()) else { continue };
+        // During a migration, the router that this instance yields to serves its clients.
+        let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
+            && listed()
+                .any(|other| other.code == Code::ForeignMaster && other.instances.contains(name));
+        let condition = Condition::new(Code::InstanceUnserved, format!("nobody holds it: {why}"));
+        let severity = if is_yielded { Severity::Warning } else { condition.severity };
+        let since = lease.holder.is_none().then_some(lease.since_unix_ms);
+        found.add_since(None, [name], condition.with_severity(severity), since);
+    }
+}
+
+/// Adds to the condition of unreachable members their addresses, and since when they are missing.
+fn with_addresses(mut findings: LeaderFindings, presence: &Presence) -> LeaderFindings {
+    let state = &presence.state;
+    for condition in &mut findings.conditions {
+        if condition.code == Code::MemberUnreachable {
+            let members = state.members.values();
+            let members = members.filter(|member| condition.members.contains(&member.name));
+            let addresses: Vec<_> = members.map(|member| member.address.as_str()).collect();
+            let absences =
+                condition.members.iter().filter_map(|name| state.journal.absent.get(name));
+            condition.since_unix_ms = absences.map(|absence| absence.since_unix_ms).min();
+            condition.reason = format!("unreachable at {}", addresses.join(", "));
+        }
+    }
+    findings
+}

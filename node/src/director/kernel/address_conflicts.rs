@@ -1,0 +1,122 @@
+//! Finds machines outside the cluster that answer for a VIP that this director holds. The other
+//! directors are fenced, but the fence can't stop other machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use leasehold_dataplane::links::Link;
+use leasehold_dataplane::plan::Binding;
+use leasehold_dataplane::probe;
+use leasehold_model::GroupId;
+use leasehold_node_core::member::Desired;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
+use tokio::sync::watch;
+
+/// How long to wait for replies to an ARP request or a neighbour solicitation.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// How many VIPs are probed in each scan, so that the traffic does not grow with the VIPs.
+const PROBES_PER_SCAN: usize = 32;
+
+/// An interface and an address.
+type Place = (String, IpAddr);
+
+#[derive(Clone)]
+pub(super) struct AddressConflicts {
+    desired: watch::Receiver<Desired>,
+    report: ReportSender,
+    /// Each conflict, with the group of its VIP and a message for the operator.
+    found: Arc<Mutex<BTreeMap<Place, (GroupId, String)>>>,
+    /// The index of the binding with which the next scan begins.
+    next: usize,
+}
+
+impl AddressConflicts {
+    pub(super) fn new(desired: watch::Receiver<Desired>, report: ReportSender) -> Self {
+        Self { desired, report, found: Arc::default(), next: 0 }
+    }
+
+    /// Probes the next few VIPs in turn, and a few of those with a known conflict.
+    pub(super) fn probe_next(&mut self, links: &BTreeMap<String, Link>) {
+        let bindings = self.desired.borrow().bindings.clone();
+        let known = self.record(&[], &BTreeMap::new());
+        let in_conflict = bindings.iter().filter(|binding| known.contains(&place(binding)));
+        let first = if self.next < bindings.len() { self.next } else { 0 };
+        self.next = first + PROBES_PER_SCAN;
+        let others = bindings[first..].iter().take(PROBES_PER_SCAN);
+        let all: Vec<_> = in_conflict.take(PROBES_PER_SCAN).chain(others).cloned().collect();
+        self.probe(&all, links);
+    }
+
+    pub(super) fn probe(&self, bindings: &[Binding], links: &BTreeMap<String, Link>) {
+        let mut by_interface: BTreeMap<&str, BTreeMap<IpAddr, Binding>> = BTreeMap::new();
+        for binding in bindings {
+            if links.get(&binding.interface).is_none_or(|link| link.has_neighbours) {
+                let list = by_interface.entry(&binding.interface).or_default();
+                list.insert(binding.address, binding.clone());
+            }
+        }
+        for (interface, bindings) in by_interface {
+            let (this, interface) = (self.clone(), interface.to_owned());
+            let (addresses, bindings): (Vec<_>, Vec<_>) = bindings.into_iter().unzip();
+            let before = self.desired.borrow().open.clone();
+            // This machine's other interfaces on the same link may answer too.
+            let own: Vec<_> = links.values().filter_map(|link| link.mac).collect();
+            tokio::task::spawn_blocking(move || {
+                let Ok(heard) = probe::who_answers(&interface, &addresses, REPLY_TIMEOUT) else {
+                    return;
+                };
+                // If the lease has moved during the probe, the reply was the next holder's.
+                let now = this.desired.borrow().open.clone();
+                let stayed =
+                    |binding: &Binding| before.get(&binding.group) == now.get(&binding.group);
+                let macs = heard.into_iter().filter_map(|(address, macs)| {
+                    let foreign = macs.iter().filter(|mac| !own.contains(mac));
+                    let text = foreign
+                        .map(ToString::to_string)
+                        .reduce(|all, mac| format!("{all} and {mac}"));
+                    Some((address, text?))
+                });
+                this.record(&Vec::from_iter(bindings.into_iter().filter(stayed)), &macs.collect());
+            });
+        }
+    }
+
+    /// Records which machines answered for the `probed` VIPs, and forgets the VIPs that this
+    /// director does not hold. Returns the conflicts.
+    fn record(&self, probed: &[Binding], macs: &BTreeMap<IpAddr, String>) -> BTreeSet<Place> {
+        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        if found.is_empty() && macs.is_empty() {
+            return BTreeSet::new();
+        }
+        // Clone: logging may be slow, and a held borrow would block the lease thread.
+        let desired = self.desired.borrow().clone();
+        let held: BTreeSet<Place> = desired.bindings.iter().map(place).collect();
+        found.retain(|place, _| held.contains(place));
+        for binding in probed.iter().filter(|binding| held.contains(&place(binding))) {
+            let Binding { address, interface, group, .. } = binding;
+            let before = found.remove(&place(binding));
+            let Some(macs) = macs.get(address) else { continue };
+            let why = format!(
+                "VIP {address} on {interface} is also in use by {macs}, outside the cluster; \
+                 remove the address there"
+            );
+            if before.is_none_or(|(_, known)| known != why) {
+                tracing::error!("{why}");
+            }
+            found.insert(place(binding), (*group, why));
+        }
+        let by_group: BTreeMap<_, _> = found.values().cloned().collect();
+        let instances = desired.state.groups.iter();
+        let why = |(name, group): (&String, _)| Some((name.clone(), by_group.get(group)?.clone()));
+        self.report.send(Fact::AddressConflicts(instances.filter_map(why).collect()));
+        found.keys().cloned().collect()
+    }
+}
+
+fn place(binding: &Binding) -> Place {
+    (binding.interface.clone(), binding.address)
+}

@@ -1,0 +1,134 @@
+//! The codes of conditions. Their names are a stable interface, and docs/conditions.md lists them.
+
+use serde::{Deserialize, Serialize};
+
+use super::Severity;
+
+macro_rules! codes {
+    ($($code:ident, $name:literal, $severity:ident, $remedy:literal;)*) => {
+        /// The kind of a condition.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum Code {
+            $(#[serde(rename = $name)] $code,)*
+            /// A code of a newer version.
+            #[serde(other, rename = "unknown")]
+            Unknown,
+        }
+
+        impl Code {
+            pub const ALL: &[Self] = &[$(Self::$code),*];
+
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$code => $name,)*
+                    Self::Unknown => "unknown",
+                }
+            }
+
+            /// The usual severity. A condition may have another.
+            #[must_use]
+            pub fn severity(self) -> Severity {
+                match self {
+                    $(Self::$code => Severity::$severity,)*
+                    Self::Unknown => Severity::Warning,
+                }
+            }
+
+            /// What to do, unless the condition's reason says so.
+            #[must_use]
+            pub fn remedy(self) -> &'static str {
+                match self {
+                    $(Self::$code => $remedy,)*
+                    Self::Unknown => "run `leasehold status` on the member concerned",
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    InstanceUnserved, "instance_unserved", Down,
+        "run `leasehold explain` with the instance's name";
+    NoQuorum, "no_quorum", Down,
+        "start or reconnect a majority of the voters, or run `leasehold recover` if they are \
+         lost for good";
+    Removed, "removed", Down,
+        "stop the daemon and wipe the data directory, which contains the cluster's keys";
+    NotReached, "not_reached", Warning,
+        "allow TCP and UDP from the other members to that port in this machine's firewall";
+    LeaderSilent, "leader_silent", Warning,
+        "ask again in a moment, or finish the upgrade";
+    AlertsSilenced, "alerts_silenced", Notice,
+        "to end the silence, run `leasehold silence --end`";
+    Witness, "witness", Ineligible,
+        "nothing to do";
+    MemberUnreachable, "member_unreachable", Ineligible,
+        "start its daemon, and check that its firewall admits TCP and UDP on that port";
+    Drained, "drained", Ineligible,
+        "run `leasehold undrain` when the maintenance is over";
+    Stopping, "stopping", Ineligible,
+        "start its daemon again when the maintenance is over";
+    Lagging, "lagging", Behind,
+        "check its load, its disk and the MTU on the path to it";
+    AddressLost, "address_lost", Warning,
+        "restore the address, or run `leasehold member address`";
+    PathDown, "path_down", Warning,
+        "check the network, and allow UDP on the members' port and EtherType 0x88b5 on the \
+         VIPs' link";
+    DiskFull, "disk_full", Warning,
+        "free some space in the data directory's file system";
+    FenceDisplaced, "fence_displaced", Impaired,
+        "make the other BPF program attach last";
+    InterfaceDown, "interface_down", Ineligible,
+        "bring the interface up, or correct its name in the configuration";
+    SharedOnLink, "shared_on_link", Ineligible,
+        "put a shared VIP on lo or a dummy interface";
+    TrackingFault, "tracking_fault", Ineligible,
+        "repair the tracked interface, process, file or script";
+    ScriptFailed, "script_failed", Ineligible,
+        "repair the service that the script checks, unless only one director is meant to pass";
+    TrackingPending, "tracking_pending", Ineligible,
+        "wait for the first result, or check that the script ends";
+    Yielding, "yielding", Ineligible,
+        "stop the other router when Leasehold is to take over";
+    BindFailed, "bind_failed", Ineligible,
+        "remove the cause, and the director tries again by itself";
+    OtherCluster, "other_cluster", Ineligible,
+        "join that cluster, or remove the VIP from one of the two configurations";
+    ScriptCannotStart, "script_cannot_start", Ineligible,
+        "install the script, or correct its path, owner or user";
+    BalancingFailed, "balancing_failed", Impaired,
+        "change that setting on the director, or install what is missing";
+    BalancingLate, "balancing_late", Impaired,
+        "check the director's load, and whether `nft` hangs";
+    TooFewRealServers, "too_few_real_servers", Impaired,
+        "repair the real servers or the route to them, see `leasehold rs list`";
+    BindUntested, "bind_untested", Impaired,
+        "wait a few seconds";
+    RoutesUnchecked, "routes_unchecked", Suspect,
+        "wait a few seconds";
+    ClientNetwork, "client_network", Suspect,
+        "check the director's addresses, routes and firewall, and the VIP's address";
+    AddressConflict, "address_conflict", Warning,
+        "remove the address from that machine";
+    ForeignMaster, "foreign_master", Warning,
+        "stop that router, or give one of the two another virtual router id";
+    TrackingWarning, "tracking_warning", Warning,
+        "repair the tracked item, unless only one director is meant to pass";
+    RealServerDown, "real_server_down", Warning,
+        "repair the real server or the route to it";
+}
+
+impl Code {
+    /// The codes of a tracked item that makes a director ineligible. An instance has at most one.
+    pub const TRACKING_FAULTS: [Self; 3] =
+        [Self::TrackingFault, Self::ScriptFailed, Self::TrackingPending];
+
+    /// Whether the condition is about a tracked item.
+    #[must_use]
+    pub fn is_tracking(self) -> bool {
+        Self::TRACKING_FAULTS.contains(&self)
+            || matches!(self, Self::ScriptCannotStart | Self::TrackingWarning)
+    }
+}

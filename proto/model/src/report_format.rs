@@ -1,0 +1,186 @@
+//! The encoded form of a member's report.
+//!
+//! Earlier releases have a field for each kind of condition. A report fills these fields too, so
+//! that an older leader understands it. A report without `conditions` is read from these fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Code, Condition, Conditions, Connectivity, Down, Eligibility, ForeignRouter, NodeId, Revision,
+    Severity,
+};
+
+/// A reason for each instance.
+type Reasons = BTreeMap<String, String>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct EncodedReport {
+    /// Each condition, with its instances. A condition without instances concerns the member.
+    conditions: Option<Vec<(Condition, Vec<String>)>>,
+    interfaces_up: BTreeSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    without_neighbours: BTreeSet<String>,
+    priority_delta: BTreeMap<String, i16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracked: Option<Revision>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    services_checked: Option<Revision>,
+    foreigners: BTreeMap<String, ForeignRouter>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    own_addresses: BTreeSet<IpAddr>,
+    ipvs: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    down: Option<Down>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ways: Option<Connectivity>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    other_clusters_checked: Option<Revision>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    silent_peers: BTreeSet<NodeId>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    avoids_leading: bool,
+    stopping: bool,
+
+    // The fields of earlier releases.
+    faults: Reasons,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    remarks: Reasons,
+    unable: Reasons,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    untried: BTreeSet<String>,
+    impaired: Reasons,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    full: Option<String>,
+}
+
+impl From<Eligibility> for EncodedReport {
+    fn from(report: Eligibility) -> Self {
+        let mut encoded = Self {
+            interfaces_up: report.interfaces_up,
+            without_neighbours: report.without_neighbours,
+            priority_delta: report.priority_delta,
+            tracked: report.tracked,
+            services_checked: report.services_checked,
+            foreigners: report.foreigners,
+            own_addresses: report.own_addresses,
+            ipvs: report.ipvs,
+            down: report.down,
+            ways: report.ways,
+            other_clusters_checked: report.other_clusters_checked,
+            silent_peers: report.silent_peers,
+            avoids_leading: report.avoids_leading,
+            stopping: report.stopping,
+            ..Self::default()
+        };
+        let mut grouped: BTreeMap<&Condition, Vec<String>> = BTreeMap::new();
+        for (instance, condition) in report.conditions.iter() {
+            grouped.entry(condition).or_default().extend(instance.map(str::to_owned));
+            match instance {
+                Some(name) => encoded.write_old_field(name, condition.clone()),
+                None if condition.code == Code::DiskFull => {
+                    encoded.full = Some(condition.reason.clone());
+                }
+                None => {}
+            }
+        }
+        let grouped = grouped.into_iter().map(|(condition, names)| (condition.clone(), names));
+        Self { conditions: Some(grouped.collect()), ..encoded }
+    }
+}
+
+impl From<EncodedReport> for Eligibility {
+    fn from(mut encoded: EncodedReport) -> Self {
+        let conditions = match encoded.conditions.take() {
+            Some(grouped) => ungroup(grouped),
+            None => encoded.read_old_fields(),
+        };
+        Self {
+            conditions,
+            interfaces_up: encoded.interfaces_up,
+            without_neighbours: encoded.without_neighbours,
+            priority_delta: encoded.priority_delta,
+            tracked: encoded.tracked,
+            services_checked: encoded.services_checked,
+            other_clusters_checked: encoded.other_clusters_checked,
+            foreigners: encoded.foreigners,
+            own_addresses: encoded.own_addresses,
+            ipvs: encoded.ipvs,
+            down: encoded.down,
+            ways: encoded.ways,
+            silent_peers: encoded.silent_peers,
+            avoids_leading: encoded.avoids_leading,
+            stopping: encoded.stopping,
+        }
+    }
+}
+
+fn ungroup(grouped: Vec<(Condition, Vec<String>)>) -> Conditions {
+    let mut conditions = Conditions::default();
+    for (condition, instances) in grouped {
+        instances.iter().for_each(|name| conditions.insert(Some(name), condition.clone()));
+        if instances.is_empty() {
+            conditions.insert(None, condition);
+        }
+    }
+    conditions
+}
+
+impl EncodedReport {
+    fn write_old_field(&mut self, instance: &str, mut condition: Condition) {
+        if condition.code == Code::ScriptCannotStart {
+            // An older leader can't compare the directors, and always ignores such a script.
+            condition.ignore_script();
+        }
+        let field = match (condition.code, condition.severity) {
+            (Code::BindUntested, _) => return self.untried.extend([instance.to_owned()]),
+            (Code::BalancingFailed | Code::BalancingLate, _) => &mut self.impaired,
+            (Code::BindFailed | Code::OtherCluster, Severity::Ineligible) => &mut self.unable,
+            (code, Severity::Ineligible) if code.is_tracking() => &mut self.faults,
+            (code, _) if code.is_tracking() => &mut self.remarks,
+            _ => return,
+        };
+        let reasons = field.entry(instance.to_owned()).or_default();
+        reasons.push_str(if reasons.is_empty() { "" } else { "; " });
+        reasons.push_str(&condition.reason);
+    }
+
+    fn read_old_fields(&self) -> Conditions {
+        let mut conditions = Conditions::default();
+        for (code, reasons) in [
+            (Code::TrackingFault, &self.faults),
+            (Code::BindFailed, &self.unable),
+            (Code::BalancingFailed, &self.impaired),
+        ] {
+            reasons.iter().for_each(|(name, why)| conditions.add(name, code, why));
+        }
+        for name in &self.untried {
+            conditions.insert(Some(name), Condition::bind_untested());
+        }
+        for (name, remarks) in &self.remarks {
+            let mut others = Vec::new();
+            for remark in remarks.split("; ") {
+                let script = remark.strip_prefix("script ");
+                match script.and_then(|rest| rest.split_once(" is ignored: it ")) {
+                    // The remark does not say whether the script has a weight.
+                    Some((script, why)) => conditions.insert(
+                        Some(name),
+                        Condition::script_cannot_start(script, why)
+                            .with_severity(Severity::Impaired),
+                    ),
+                    None => others.push(remark),
+                }
+            }
+            if !others.is_empty() {
+                conditions.add(name, Code::TrackingWarning, others.join("; "));
+            }
+        }
+        if let Some(why) = &self.full {
+            conditions.insert(None, Condition::new(Code::DiskFull, why));
+        }
+        conditions
+    }
+}
