@@ -22,7 +22,23 @@ tests:
       - { series: 'leasehold_notify_failures_total{instance="ds1",way="mail"}', values: 0x15 1x25 }
       - { series: 'leasehold_disk_full{instance="ds1"}', values: 0x10 1x30 }
       - { series: 'leasehold_certificate_expiry_timestamp_seconds{instance="ds1",certificate="ca"}', values: 7776900x41 }
+      - { series: 'leasehold_condition{instance="ds1",code="balancing_failed"}', values: 0x10 2x30 }
+      - { series: 'leasehold_condition{instance="ds1",code="path_down"}', values: 0x9 1x31 }
     alert_rule_test:
+      - { alertname: LeaseholdDown, eval_time: 9m }
+      - { alertname: LeaseholdDown, eval_time: 23m }
+      - alertname: LeaseholdDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { code: balancing_failed, severity: critical }
+            exp_annotations: { summary: "Clients are refused (balancing_failed): see `leasehold health`." }
+      - { alertname: LeaseholdDegraded, eval_time: 19m }
+      - { alertname: LeaseholdDegraded, eval_time: 23m }
+      - alertname: LeaseholdDegraded
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { code: path_down, severity: warning }
+            exp_annotations: { summary: "The cluster is degraded (path_down): see `leasehold health`." }
       - { alertname: LeaseholdVipNotHeld, eval_time: 9m }
       - { alertname: LeaseholdVipNotHeld, eval_time: 23m }
       - alertname: LeaseholdVipNotHeld

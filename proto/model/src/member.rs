@@ -65,6 +65,13 @@ impl Down {
     pub fn count(&self) -> usize {
         self.named.len().saturating_add(usize::try_from(self.unnamed).unwrap_or(usize::MAX))
     }
+
+    /// Whether a real server that is down in `other` is certainly not down here.
+    #[must_use]
+    pub fn lacks_some_of(&self, other: &Self) -> bool {
+        self.count() < other.count()
+            || (self.unnamed == 0 && other.named.keys().any(|name| !self.named.contains_key(name)))
+    }
 }
 
 /// A director's report on the VIPs that another cluster already serves.

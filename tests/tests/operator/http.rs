@@ -113,7 +113,9 @@ fn the_listener_is_optional_read_only_and_bounded() -> Result<()> {
     let code =
         |request: &str| exchange(&host, &format!("{request}\r\n\r\n")).map(|response| response.0);
     assert_eq!(code("POST /metrics HTTP/1.1"), Some(405));
-    assert_eq!(code("GET /node.json HTTP/1.1"), Some(404));
+    assert_eq!(code("GET /node.json HTTP/1.0"), Some(404));
+    assert_eq!(code("GET / HTTP/1.1"), Some(400));
+    assert_eq!(code("GET / HTTP/1.1\r\nHost: localhost\r\nHost: example.com"), Some(400));
     assert_eq!(code("GET /status.json HTTP/1.1\r\nHost: example.com:9740"), Some(421));
     assert_eq!(code("GET /status.json HTTP/1.1\r\nHost: localhost:9740"), Some(200));
     // The listener replies 431, but may close the connection before the client reads the reply.

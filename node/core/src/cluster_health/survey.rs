@@ -1,9 +1,11 @@
 //! Lists the conditions of all members, from the same candidacies that placement uses.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use leasehold_model::{
     Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity,
+    VirtualServer,
 };
 
 use super::{Collector, LeaderFindings};
@@ -49,8 +51,13 @@ pub(crate) fn survey<'a>(
         }
         holders.extend(slot.members.iter().filter_map(|(name, _)| Some((slot.holder?, *name))));
     }
+    let vips = OnceCell::new();
     for director in directors {
-        let holds = |instance: &str| holders.contains(&(director.node, instance));
+        let holds = |server: &VirtualServer| {
+            let instances = vips.get_or_init(|| config.vip_index()).of_server(server);
+            let mut names = instances.into_iter().filter_map(|(_, name)| name);
+            names.any(|name| holders.contains(&(director.node, name)))
+        };
         let real = director.report.into_iter().flat_map(|own| real_servers(config, own, &holds));
         for condition in of_member(director).chain(real) {
             found.add(Some(director.name), [], condition);
@@ -79,15 +86,12 @@ fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
 fn real_servers(
     config: &Config,
     report: &Eligibility,
-    holds: &dyn Fn(&str) -> bool,
+    holds: &dyn Fn(&VirtualServer) -> bool,
 ) -> Vec<Condition> {
     let Some(down) = &report.down else { return Vec::new() };
     // With `ha_suspend`, a standby's results are out of date.
     let is_checked = |name: &RealName| {
-        let is_held = |server| {
-            config.vip_index().of_server(server).iter().any(|(_, name)| name.is_some_and(holds))
-        };
-        config.real_server(name).is_some_and(|(server, _)| !server.ha_suspend || is_held(server))
+        config.real_server(name).is_some_and(|(server, _)| !server.ha_suspend || holds(server))
     };
     let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
         format!("real server {} of {} is down: {why}", name.address, name.virtual_server())
@@ -116,9 +120,14 @@ fn of_group(
         };
         Some(condition.clone().with_severity(severity))
     };
-    let mut conditions: Vec<_> = own.filter_map(judge).collect();
+    own.filter_map(judge).chain(unranked(director, candidacy, slot)).collect()
+}
+
+/// The faults that placement does not count against the director: those that all directors share,
+/// and routers outside the cluster.
+fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> Vec<Condition> {
+    let (holds, mut conditions) = (slot.holder == Some(director.node), Vec::new());
     let Some(report) = director.report else { return conditions };
-    // Placement ignores a fault that all directors share, but it is still a fault.
     let is_up = |lack: &ConnectivityFault| report.interfaces_up.contains(&lack.interface);
     let is_unlisted = |lack: &&ConnectivityFault| {
         let is_listed = candidacy.conditions.iter().any(|listed| listed.reason == lack.why)

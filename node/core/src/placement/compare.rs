@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, Connectivity, ConnectivityFault, Down, HelloResults, Instance, Network,
+    Code, Condition, Connectivity, ConnectivityFault, Eligibility, HelloResults, Instance, Network,
     NodeId, Severity, Vip,
 };
 
@@ -109,9 +109,13 @@ impl<'a> Comparison<'a> {
             }
             return;
         }
-        // Older members do not report this condition, so compare the real servers too.
-        let own = director.report.and_then(|own| own.down.as_ref()).map_or(0, Down::count);
-        if !free.any(|report| report.down.as_ref().is_some_and(|down| down.count() < own)) {
+        let own = director.report.and_then(|own| own.down.as_ref());
+        let is_better = |report: &Eligibility| {
+            names().all(|name| report.conditions.find(name, Code::RealServersRecovered).is_none())
+                // Older members do not report the condition, so compare the real servers too.
+                && report.down.as_ref().zip(own).is_some_and(|(down, own)| down.lacks_some_of(own))
+        };
+        if !free.any(is_better) {
             condition.severity = condition.severity.min(Severity::Warning);
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_model::{BootNanos, Cause, Config, GroupId, NodeId};
+use leasehold_model::{BootNanos, Cause, Code, Config, GroupId, NodeId};
 
 use super::{Move, Subject};
 use crate::placement::{Comparison, Decision, Director, Placer, Slot, describe_bar};
@@ -169,11 +169,14 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
         }
     };
     // If no other director can take an instance, placement does not move it off an ineligible
-    // holder. That holder still releases the lease by itself.
+    // holder. That holder releases the lease by itself, unless it can still serve.
     let comparison = Comparison::of(cluster.directors, &slots);
     let serves = |slot: &Slot<'_>, node: NodeId| {
         let mut all = cluster.directors.iter().zip(comparison.candidacies(slot));
-        all.any(|(director, candidacy)| director.node == node && candidacy.eligible())
+        all.any(|(director, candidacy)| {
+            let can_serve = |code| matches!(code, Code::Drained | Code::ScriptCannotStart);
+            director.node == node && candidacy.bars().all(|bar| can_serve(bar.code))
+        })
     };
     let lease = |slot: &Slot<'_>| {
         let holder = slot.holder.filter(|node| !slot.over && serves(slot, *node));

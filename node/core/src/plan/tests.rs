@@ -231,6 +231,13 @@ fn an_instance_without_an_eligible_director_is_listed_with_the_reasons() {
 }
 
 #[test]
+fn a_drained_holder_without_a_successor_keeps_serving() {
+    let site = Site { drained: true, ..Site::new() };
+    let config = read(&format!("{WEB}[instance.web.director.ds1]\ninterface = \"eth9\"\n"));
+    assert_eq!(site.moves(&config, &config, &[("web", 2)], &[("web", 1)]), [""; 0]);
+}
+
+#[test]
 fn a_vip_that_changes_its_instance_waits_for_its_old_holder() {
     let site = Site::new();
     let before = read(&(WEB.to_owned() + MAIL));

@@ -135,7 +135,8 @@ impl ReportWriter {
             Fact::ServicesLate(instances) => self.handle_late(instances, now),
             Fact::RealServers { down, too_few } => {
                 let all = too_few.iter().map(|(name, found)| (Some(name.as_str()), found.clone()));
-                set(&mut report.down, Some(down)).max(self.replace(&[Code::TooFewRealServers], all))
+                let codes = [Code::TooFewRealServers, Code::RealServersRecovered];
+                set(&mut report.down, Some(down)).max(self.replace(&codes, all))
             }
             Fact::Connectivity(connectivity) => set(&mut report.ways, connectivity),
             Fact::OtherClusters(others) => {

@@ -1,6 +1,7 @@
 //! Summarizes a director's health checks: which real servers are down, and which instances have a
 //! virtual server with too few of them. The size of the summary is bounded.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ pub struct RealServerSummary {
     /// The virtual servers without a quorum. Each has the time by which the other directors will
     /// have found the same, if the real servers are at fault.
     confirmed_at: BTreeMap<ServerKey, BootNanos>,
+    /// The same for the virtual servers that have just regained their quorum.
+    recovered_at: BTreeMap<ServerKey, BootNanos>,
 }
 
 impl RealServerSummary {
@@ -48,10 +51,15 @@ impl RealServerSummary {
             let known = self.confirmed_at.get(&server.key()).copied();
             (server.key(), known.unwrap_or_else(|| now.after(check_cycle(server))))
         };
-        self.confirmed_at = short.iter().map(confirmed_at).collect();
+        let confirmed_at = short.iter().map(confirmed_at).collect();
+        for key in std::mem::replace(&mut self.confirmed_at, confirmed_at).into_keys() {
+            let server = config.virtual_servers.get(&key).filter(|server| !server.ha_suspend);
+            self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
+        }
+        self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
         let fact = Fact::RealServers {
             down: summary(&excerpt, &health, why),
-            too_few: self.conditions(&excerpt, &short, now),
+            too_few: self.conditions(&config, now),
         };
         (self.health, self.config) = (health, config);
         fact
@@ -60,34 +68,39 @@ impl RealServerSummary {
     /// When the summary changes although the health does not.
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
-        self.confirmed_at.values().copied().filter(|at| *at > now).min()
+        let all = self.confirmed_at.values().chain(self.recovered_at.values());
+        all.copied().filter(|at| *at > now).min()
     }
 
-    /// For each instance, the condition of the worst of its virtual servers in `short`.
-    fn conditions(
-        &self,
-        config: &Config,
-        short: &[&VirtualServer],
-        now: BootNanos,
-    ) -> BTreeMap<String, Condition> {
-        let mut all: BTreeMap<String, Condition> = BTreeMap::new();
-        let Some(index) = (!short.is_empty()).then(|| config.vip_index()) else { return all };
-        for server in short {
-            let severity = match self.confirmed_at[&server.key()] <= now {
-                // Only the holder runs the checks, so there is nothing to compare.
-                _ if server.ha_suspend => Severity::Notice,
-                true => Severity::Impaired,
-                false => Severity::Warning,
-            };
-            for instance in index.of_server(server).into_iter().filter_map(|(_, name)| name) {
-                if all.get(instance).is_none_or(|known| known.severity < severity) {
-                    let why = format!("{} has too few real servers", server.name());
-                    let condition = Condition::new(Code::TooFewRealServers, why);
-                    all.insert(instance.to_owned(), condition.with_severity(severity));
+    /// For each instance, the condition of the worst of its virtual servers.
+    fn conditions(&self, config: &Config, now: BootNanos) -> BTreeMap<String, Condition> {
+        let (mut all, index) = (BTreeMap::<String, Condition>::new(), OnceCell::new());
+        let keys = self.confirmed_at.keys().chain(self.recovered_at.keys());
+        for server in keys.filter_map(|key| config.virtual_servers.get(key)) {
+            let condition = self.condition(server, now);
+            let instances = index.get_or_init(|| config.vip_index()).of_server(server);
+            for instance in instances.into_iter().filter_map(|(_, name)| name) {
+                if all.get(instance).is_none_or(|known| known.severity < condition.severity) {
+                    all.insert(instance.to_owned(), condition.clone());
                 }
             }
         }
         all
+    }
+
+    fn condition(&self, server: &VirtualServer, now: BootNanos) -> Condition {
+        let Some(confirmed_at) = self.confirmed_at.get(&server.key()) else {
+            let why = format!("{} has enough real servers again", server.name());
+            return Condition::new(Code::RealServersRecovered, why);
+        };
+        let severity = match *confirmed_at <= now {
+            // Only the holder runs the checks, so there is nothing to compare.
+            _ if server.ha_suspend => Severity::Notice,
+            true => Severity::Impaired,
+            false => Severity::Warning,
+        };
+        let why = format!("{} has too few real servers", server.name());
+        Condition::new(Code::TooFewRealServers, why).with_severity(severity)
     }
 }
 
@@ -208,7 +221,9 @@ mod tests {
         };
         assert_eq!(severity(all_down(&config), 100), (Some(Severity::Warning), Some(74)));
         assert_eq!(severity(all_down(&config), 174), (Some(Severity::Impaired), None));
-        assert_eq!(severity(Health::default(), 175), (None, None));
+        assert_eq!(severity(Health::default(), 175), (Some(Severity::Notice), Some(74)));
         assert_eq!(severity(all_down(&config), 176), (Some(Severity::Warning), Some(74)));
+        assert_eq!(severity(Health::default(), 177), (Some(Severity::Notice), Some(74)));
+        assert_eq!(severity(Health::default(), 251), (None, None));
     }
 }

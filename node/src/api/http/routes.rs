@@ -7,7 +7,7 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderValue};
 use hyper::http::uri::Authority;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use leasehold_model::Revision;
 use leasehold_node_core::events::{describe_event, known_events};
 use leasehold_node_core::placement::FailoverPreview;
@@ -46,6 +46,11 @@ impl Site {
             let mut refusal = line(StatusCode::METHOD_NOT_ALLOWED, "this listener is read-only");
             refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refusal;
+        }
+        // RFC 9112, 3.2.
+        let hosts = request.headers().get_all(header::HOST).iter().count();
+        if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
+            return line(StatusCode::BAD_REQUEST, "send exactly one Host header");
         }
         if is_loopback && !request.headers().get(header::HOST).is_none_or(is_local) {
             return line(

@@ -50,11 +50,13 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
         adverts: vrrp.instances.get(name),
     });
     let routers: Vec<Router<'_>> = routers.collect();
+    // An instance without addresses has one sample with an empty address, as in the exporter.
     states(out, "keepalived_vrrp_state", &routers, &view.name, |instance| {
-        &instance.virtual_ipaddress
+        let vips = &instance.virtual_ipaddress;
+        vips.iter().map(Some).chain(vips.is_empty().then_some(None)).collect()
     });
     states(out, "keepalived_vrrp_excluded_state", &routers, &view.name, |instance| {
-        &instance.virtual_ipaddress_excluded
+        instance.virtual_ipaddress_excluded.iter().map(Some).collect()
     });
     let mut count = |name: &str, of: &dyn Fn(&Router<'_>) -> u64| {
         let samples = routers.iter().map(|router| (router.labels(), of(router)));
@@ -87,15 +89,19 @@ fn states(
     name: &str,
     routers: &[Router<'_>],
     director: &str,
-    vips: fn(&Instance) -> &[Vip],
+    vips: fn(&Instance) -> Vec<Option<&Vip>>,
 ) {
     let all = routers
         .iter()
-        .flat_map(|router| vips(router.instance).iter().map(move |vip| (router, vip)));
-    let all: Vec<_> = all.map(|(router, vip)| (router, vip, format_vip(vip))).collect();
+        .flat_map(|router| vips(router.instance).into_iter().map(move |vip| (router, vip)));
+    let all: Vec<_> =
+        all.map(|(router, vip)| (router, vip, vip.map(format_vip).unwrap_or_default())).collect();
     let samples = all.iter().map(|(router, vip, address)| {
         let [iname, _, vrid] = router.labels();
-        let intf = ("intf", router.instance.interface_of(vip, director));
+        let intf = (
+            "intf",
+            vip.map_or(router.interface, |vip| router.instance.interface_of(vip, director)),
+        );
         ([iname, intf, vrid, ("ip_address", address)], router.state())
     });
     out.gauges(name, "The VRRP state: 0 INIT, 1 BACKUP, 2 MASTER, 3 FAULT.", samples);

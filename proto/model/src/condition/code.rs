@@ -104,6 +104,8 @@ codes! {
         "check the director's load, and whether `nft` hangs";
     TooFewRealServers, "too_few_real_servers", Impaired,
         "repair the real servers or the route to them, see `leasehold rs list`";
+    RealServersRecovered, "real_servers_recovered", Notice,
+        "wait for the other directors' checks";
     BindUntested, "bind_untested", Impaired,
         "wait a few seconds";
     RoutesUnchecked, "routes_unchecked", Suspect,

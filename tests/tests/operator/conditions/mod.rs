@@ -151,7 +151,12 @@ fn an_interface_is_down_on_a_standby_and_then_everywhere() -> Result<()> {
     let site = healthy()?;
     site.cluster.nodes()[1].host.ip("link set eth1 down")?;
     assert_shown(&site.cluster, "degraded", "interface_down")?;
-    on_all(&site.cluster, |host| host.ip("link set eth1 down").map(drop))?;
+    // The holder comes last, so that it has no successor and keeps the instance.
+    site.cluster.nodes()[2].host.ip("link set eth1 down")?;
+    site.cluster.wait_for("no director to be spare", |cluster| {
+        (cluster.status(0)?["health"]["survives"] == 0).then_some(())
+    })?;
+    site.cluster.nodes()[0].host.ip("link set eth1 down")?;
     assert_shown(&site.cluster, "down", "interface_down")
 }
 

@@ -70,7 +70,28 @@ fn a_holder_that_alone_lacks_real_servers_hands_over() {
     assert_eq!(world.place(), Placement::default(), "an older ds3 sees the same");
     assert_eq!(health(&mut world).headline, "DOWN: 0 of 1 instances served");
     sees_down(&mut world, 3, 0);
+    world.report(3).conditions.add("web", Code::RealServersRecovered, "just now");
+    assert_eq!(world.place(), Placement::default(), "ds3 may only have checked first");
+    world.report(3).conditions.remove(&[Code::RealServersRecovered]);
     assert_eq!(world.decisions(), handover(3, Cause::Unserviceable));
+}
+
+#[test]
+fn failures_of_other_real_servers_do_not_block_that_handover() {
+    let down = |ports: &[u16]| {
+        let service = leasehold_model::Service::Address(([192, 0, 2, 1], 80).into());
+        let name = |port: &u16| leasehold_model::RealName {
+            service: service.clone(),
+            protocol: leasehold_model::Protocol::Tcp,
+            address: ([10, 0, 0, 1], *port).into(),
+        };
+        let named = ports.iter().map(|port| (name(port), String::new())).collect();
+        Some(Down { named: std::sync::Arc::new(named), unnamed: 0 })
+    };
+    let mut world = serving();
+    sees_down(&mut world, 1, 1);
+    (world.report(1).down, world.report(2).down) = (down(&[1]), down(&[2, 3]));
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
 
 #[test]

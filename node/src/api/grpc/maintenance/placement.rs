@@ -64,7 +64,12 @@ impl ControlService {
     ) -> Result<Response<Done>, Status> {
         let DrainRequest { node: name, drain } = request;
         let node = find_node(&self.state(), &name)?;
-        let entry = self.propose_for(author, Command::Drain { node, drained: drain }).await?;
+        let propose = || self.propose_for(author, Command::Drain { node, drained: drain });
+        let entry = match propose().await {
+            // The connection may predate a restart of the leader. Repeating the command is harmless.
+            Err(unknown) if unknown.code() == tonic::Code::DeadlineExceeded => propose().await?,
+            result => result?,
+        };
         if !drain {
             return Ok(done(format!("{name} may hold instances again")));
         }

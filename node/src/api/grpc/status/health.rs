@@ -18,11 +18,10 @@ impl View {
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
         let findings = findings.map(|found| with_addresses(found, presence));
-        let (own, mut found) = (self.eligibility.borrow().conditions.clone(), Collector::default());
-        if findings.is_none() {
-            for (instance, condition) in own.iter() {
-                found.add(Some(&self.name), instance, condition.clone());
-            }
+        let own = findings.is_none().then(|| self.eligibility.borrow().conditions.clone());
+        let mut found = Collector::default();
+        for (instance, condition) in own.iter().flat_map(|own| own.iter()) {
+            found.add(Some(&self.name), instance, condition.clone());
         }
         if let Some(condition) = self.isolation(presence, findings.is_some()) {
             let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
