@@ -170,6 +170,8 @@ impl Testbed {
             logs: Some(self.folder.join(LOGS)),
             disk: Some((settings.disk.make(), DISK_MIB)),
             wall_clocks: true,
+            // The judges count a quorum among all members that the operator lets vote.
+            fixed_quorum: true,
             subnet6: Some("fd77::/64"),
             ..Plan::new(settings.binary.clone())
         };

@@ -3,6 +3,7 @@
 //!
 //! This crate does no I/O: callers pass in text and get values back.
 
+pub mod cluster_file;
 mod diagnostic;
 pub mod document;
 pub mod edit;

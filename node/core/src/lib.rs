@@ -3,6 +3,7 @@
 //! Nothing here opens a file, reads a clock or uses the network. States, reports and times are
 //! arguments, and results are return values.
 
+pub mod bootstrap;
 pub mod cluster_health;
 pub mod displacements;
 pub mod events;
@@ -22,3 +23,4 @@ pub mod report;
 pub mod timers;
 pub mod timing_measurement;
 pub mod tracking;
+pub mod votes;

@@ -1,37 +1,81 @@
-//! `apply`, `import` and `export`.
+//! `apply`, `check`, `import` and `export`.
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use leasehold_model::Config;
-use leasehold_node_config::{Diagnostic, document, keepalived, text};
+use leasehold_node_config::{Diagnostic, cluster_file, document, keepalived, text};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 use leasehold_raft::state::is_small;
 
-use super::args::{Apply, Export, Import};
+use super::args::{Apply, Export, Import, Output};
 use super::client::Target;
 use super::include::Disk;
 use super::progress::with_replication_progress;
 use super::{keep_serving, revisions};
 use crate::api::grpc::backends::BEYOND_NFTABLES;
+use crate::member::cluster_file::ClusterFile;
 use crate::support::out;
 
-pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
-    let text = read(&args.file)?;
-    let name = args.file.display().to_string();
-    let sources = [keepalived::Source { node: None, file: &name, text: &text }];
-    let extension = args.file.extension().map(|suffix| suffix.to_string_lossy().to_lowercase());
-    let extension = extension.as_deref();
-    let (config, diagnostics) = match extension {
-        Some("conf") => keepalived::to_config(&sources, &Disk),
-        Some("toml") => parse_file(&name, &text),
-        Some(_) | None => {
-            bail!("{name}: the file name must end in .toml, or in .conf for keepalived's format")
+/// A configuration file, without the `[cluster]` section that it may have.
+struct Document {
+    name: String,
+    text: String,
+    is_keepalived: bool,
+}
+
+impl Document {
+    /// `-` is TOML on standard input.
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+        let text = read(path)?;
+        let extension = path.extension().map(|suffix| suffix.to_string_lossy().to_lowercase());
+        match extension.as_deref().or(is_stdin.then_some("toml")) {
+            Some("conf") => Ok(Self { name, text, is_keepalived: true }),
+            Some("toml") => {
+                let (section, document) = cluster_file::split(&text);
+                if !section.trim().is_empty() {
+                    ClusterFile::parse(path, &text)?;
+                }
+                Ok(Self { name, text: document, is_keepalived: false })
+            }
+            Some(_) | None => {
+                bail!(
+                    "{name}: the file name must end in .toml, or in .conf for keepalived's format"
+                )
+            }
         }
-    };
-    let config = accept(config, &diagnostics, &[(&name, &text)])?;
+    }
+
+    fn sources(&self) -> [keepalived::Source<'_>; 1] {
+        [keepalived::Source { node: None, file: &self.name, text: &self.text }]
+    }
+
+    /// Prints the warnings, and fails if there is an error.
+    fn parse(&self) -> anyhow::Result<Config> {
+        let (config, diagnostics) = match self.is_keepalived {
+            true => keepalived::to_config(&self.sources(), &Disk),
+            false => parse_file(&self.name, &self.text),
+        };
+        accept(config, &diagnostics, &[(&self.name, &self.text)])
+    }
+}
+
+pub(super) fn check(file: &Path, output: Output) -> anyhow::Result<()> {
+    let document = Document::read(file)?;
+    let Config { instances, virtual_servers, .. } = document.parse()?;
+    let (name, instances, servers) = (document.name, instances.len(), virtual_servers.len());
+    let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
+    out::done(&message, false, output.json)
+}
+
+pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
+    let file = Document::read(&args.file)?;
+    let (config, Document { name, text, is_keepalived }) = (file.parse()?, &file);
     if config.instances.is_empty() && !args.allow_empty {
         bail!(
             "{name} has no instances, so applying it would remove every VIP; pass --allow-empty \
@@ -51,17 +95,17 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         // nftables check here to get the line numbers.
         let refusal = error.to_string();
         let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
-        let all = match extension == Some("conf") {
-            true => keepalived::nftables_errors(&sources, &Disk),
-            false => document::nftables_errors(&name, &text),
+        let all = match is_keepalived {
+            true => keepalived::nftables_errors(&file.sources(), &Disk),
+            false => document::nftables_errors(name, text),
         };
-        let lines = with_source_lines(&Vec::from_iter(&all), &[(&name, &text)]);
+        let lines = with_source_lines(&Vec::from_iter(&all), &[(name, text)]);
         bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
     })?;
     if !args.json && !answer.summary.is_empty() && !is_small(&config) {
         out::note(&answer.summary);
     }
-    revisions::print_applied(&answer, &name, args.dry_run, args.json)
+    revisions::print_applied(&answer, name, args.dry_run, args.json)
 }
 
 fn parse_file(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
@@ -213,7 +257,11 @@ pub(super) const MAX_FILE: u64 = 16 << 20;
 /// comments.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let reading = || format!("reading {}", path.display());
-    let file = std::fs::File::open(path).with_context(reading)?;
+    let file = match path == Path::new("-") {
+        true => std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from),
+        false => std::fs::File::open(path),
+    };
+    let file = file.with_context(reading)?;
     read_open(&file).with_context(reading)
 }
 

@@ -10,17 +10,17 @@ pub(super) const MAX_WIDTH: usize = 100;
 
 /// Each heading with its commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Set up", &["init", "token", "join", "run", "realserver"]),
+    ("Set up", &["init", "token", "join", "secret", "run", "wait", "realserver"]),
     ("Inspect", &["status", "health", "explain", "events", "ipvs", "bfd"]),
     (
         "Configure",
         &[
-            "apply", "import", "export", "instance", "vs", "rs", "global", "timing", "history",
-            "diff", "rollback",
+            "apply", "check", "import", "export", "instance", "vs", "rs", "global", "timing",
+            "history", "diff", "rollback",
         ],
     ),
     ("Maintain", &["move", "unpin", "drain", "undrain", "silence"]),
-    ("Manage members", &["member", "ca", "leave"]),
+    ("Manage members", &["member", "quorum", "ca", "leave"]),
     ("Repair", &["doctor", "close", "recover"]),
     ("Other", &["demo", "completion", "manual", "help"]),
 ];

@@ -16,10 +16,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
+use super::args::DATA_DIR;
 use super::client::Target;
 use super::close;
 use super::recover::is_mount_point;
 use crate::director::leftovers;
+use crate::member::cluster_file::{ClusterFile, DEFAULT_PATH};
 use crate::support::out;
 use crate::support::paths::pin_dir;
 
@@ -39,6 +41,12 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     }
     let data_dir = target.data_dir();
     let (Settings { name, cluster, .. }, _) = Identity::read(data_dir)?;
+    let is_listed = |file: ClusterFile| file.members.iter().any(|member| member.name == name);
+    if data_dir == Path::new(DATA_DIR)
+        && ClusterFile::read(DEFAULT_PATH.as_ref()).is_ok_and(is_listed)
+    {
+        bail!("{DEFAULT_PATH} lists {name}, so it would join again; delete that file here first");
+    }
     let standing = fetch_membership(target, &name)?;
     match standing {
         Membership::OneOfMany => remove(target, &name)?,

@@ -7,21 +7,21 @@ use std::time::Duration;
 use anyhow::bail;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
-use leasehold_proto::control::{ChangeMemberRequest, StatusRequest};
+use leasehold_proto::control::{ChangeMemberRequest, Done, StatusRequest};
 use leasehold_raft::identity::{Addresses, Directory, Identity, Moved, Token, check_address};
 use leasehold_raft::store;
 
 use super::args::Join;
 use super::client::{CallError, Target};
-use super::setup::how_to_start;
+use super::setup::{self, how_to_start};
 use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Changes the address of `node`, and returns the message to print.
-pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<String> {
+/// Changes the address of `node`, and returns the result to print.
+pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Result<Done> {
     check_address(address)?;
     let request = ChangeMemberRequest {
         node: node.to_owned(),
@@ -30,13 +30,14 @@ pub(super) fn change(target: &Target, node: &str, address: &str) -> anyhow::Resu
         author: String::new(),
     };
     match target.changing("status").call(async |mut client| client.change_member(request).await) {
-        Ok(answer) => Ok(answer.into_inner().message),
+        Ok(answer) => Ok(answer.into_inner()),
         Err(refusal) if refusal.is::<CallError>() => Err(refusal),
         Err(error) if target.is_remote() => Err(error),
         // The daemon is not running. This node's own address can still be changed on disk.
         Err(error) => match Identity::read(target.data_dir()) {
             Ok((settings, _)) if settings.name == node => {
-                save_own_address(target.data_dir(), node, address)
+                let message = save_own_address(target.data_dir(), node, address)?;
+                Ok(Done { message, unchanged: settings.address() == address })
             }
             Ok(_) | Err(_) => Err(error),
         },
@@ -52,32 +53,43 @@ fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Resul
     ))
 }
 
-/// Handles `join` on a machine that is already a member of the token's cluster, but has a new
-/// address. Changes the address, and leaves the token unused. Returns false if the machine is not
-/// such a member.
+/// Handles `join` on a machine that is already a member of the token's cluster. Changes at most the
+/// address, and leaves the token unused. Returns false if the machine is not such a member.
 pub(super) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
-    let same = settings.name == args.name && token.ca() == identity.ca_fingerprint();
-    let addresses = Addresses::from(&args.addresses);
-    if !same || settings.address() == addresses.public() || !is_member(&identity, &args.peer)? {
+    let (name, addresses) = (&args.name, Addresses::from(&args.addresses));
+    if settings.name != *name || token.ca() != identity.ca_fingerprint() {
+        return Ok(false);
+    }
+    let accepts = is_member(&identity, &args.peer)?;
+    if settings.addresses() == addresses && accepts != Some(false) {
+        return setup::print_existing(&settings, args.output).map(|()| true);
+    }
+    if settings.address() == addresses.public() || accepts != Some(true) {
         return Ok(false);
     }
     out::note(&format!(
-        "{} is already a member, so only its address is changed; the token remains valid",
-        args.name
+        "{name} is already a member, so only its address is changed; the token remains valid"
     ));
-    change(target, &args.name, addresses.public())?;
+    let done = change(target, name, addresses.public())?;
+    if args.output.json {
+        out::done(&done.message, true, true)?;
+    }
     Ok(true)
 }
 
-/// Whether `peer` still accepts this node; a removed node has to join again.
-fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<bool> {
+/// Whether `peer` still accepts this node; a removed node has to join again. `None` if `peer` does not
+/// answer.
+fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<Option<bool>> {
     let endpoint = identity.any_endpoint(peer)?;
     let endpoint = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(async {
-        let Ok(channel) = dial::from_command(endpoint).await else { return false };
-        ControlClient::new(channel).status(StatusRequest { members_only: true }).await.is_ok()
+        let mut client = ControlClient::new(dial::from_command(endpoint).await.ok()?);
+        match client.status(StatusRequest { members_only: true }).await {
+            Ok(_) => Some(true),
+            Err(status) => (status.code() == tonic::Code::PermissionDenied).then_some(false),
+        }
     }))
 }
 

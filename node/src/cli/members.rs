@@ -4,14 +4,15 @@ use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
-    ChangeMemberRequest, CreateTokenRequest, Done, DrainRequest, MoveRequest, SilenceRequest,
+    ChangeMemberRequest, CreateTokenRequest, Done, DrainRequest, MoveRequest, SetQuorumRequest,
+    SilenceRequest,
 };
 use leasehold_raft::identity::{Identity, Rights};
 use serde_json::json;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::args::{ClientRole, Member, Output, Role, Silence, Token};
+use super::args::{ClientRole, Member, Output, QuorumKind, Role, Silence, Token};
 use super::client::Target;
 use super::progress::with_elapsed_time;
 use super::{member_address, show};
@@ -26,14 +27,19 @@ pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
     let request = CreateTokenRequest { role: role.to_owned(), ttl_seconds: *expires };
     let token =
         target.call(async |mut client| client.create_token(request).await)?.into_inner().token;
-    out::data(&if output.json { json!({ "token": token }).to_string() } else { token })
+    out::data(&if output.json {
+        json!({ "token": token, "changed": true }).to_string()
+    } else {
+        token
+    })
 }
 
 pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     let (node, output, change, doing) = match command {
         Member::List { json } => return show::members(target, *json),
         Member::Address { node, address, output } => {
-            return out::done(&member_address::change(target, node, address)?, output.json);
+            let done = member_address::change(target, node, address)?;
+            return out::done(&done.message, !done.unchanged, output.json);
         }
         Member::Certificate { name, role } => return certificate(target, name, *role),
         Member::Promote { node, output } => (node, output, Change::Promote, "promoting"),
@@ -92,6 +98,26 @@ pub(super) fn drain(
     })
 }
 
+pub(super) fn quorum(
+    target: &Target,
+    kind: Option<QuorumKind>,
+    output: Output,
+) -> anyhow::Result<()> {
+    let Some(kind) = kind else {
+        let status = show::fetch(target)?;
+        let kind = status["cluster"]["quorum"].as_str().unwrap_or("fixed");
+        return out::data(&if output.json {
+            json!({ "quorum": kind }).to_string()
+        } else {
+            kind.into()
+        });
+    };
+    let request = SetQuorumRequest { dynamic: matches!(kind, QuorumKind::Dynamic) };
+    request_change(target, "asking the leader", output, async |mut client| {
+        client.set_quorum(request).await
+    })
+}
+
 pub(super) fn silence(target: &Target, args: Silence) -> anyhow::Result<()> {
     let request = SilenceRequest {
         seconds: args.duration.unwrap_or(0),
@@ -111,5 +137,5 @@ pub(super) fn request_change(
 ) -> anyhow::Result<()> {
     let target = target.changing("status");
     let answer = target.call(async |client| with_elapsed_time(doing, call(client)).await)?;
-    out::done(&answer.into_inner().message, output.json)
+    out::done(&answer.get_ref().message, !answer.get_ref().unchanged, output.json)
 }

@@ -37,6 +37,7 @@ mod setup;
 mod sheet;
 mod show;
 mod timing;
+mod wait;
 
 use std::process::ExitCode;
 
@@ -57,6 +58,10 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Init(args) => setup::init(&arguments.data_dir, &args),
         Command::Join(args) => setup::join(&target, &args),
         Command::Run(args) => run::run(arguments.data_dir, &args),
+        Command::Secret { command } => setup::secret(&command),
+        Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
+        Command::Check { file, output } => config::check(&file, output),
+        Command::Quorum { kind, output } => members::quorum(&target, kind, output),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
         Command::Token { command } => members::token(&target, &command),
         Command::Member { command } => members::member(&target, &command),

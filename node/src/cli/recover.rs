@@ -158,7 +158,8 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
     out::note(&format!(
         "{} has the log of cluster {} up to entry {}; entries up to {committed} are known to be \
          committed.\nConfiguration: revision {}, instances: {}.\nMembers to be removed \
-         permanently: {}.\nIf a majority of the old cluster runs again, both clusters will hold \
+         permanently: {}.\nChanges that were made while this node was down or cut off are \
+         lost.\nIf a majority of the old cluster runs again, both clusters will hold \
          the same VIPs.",
         settings.name,
         settings.cluster,

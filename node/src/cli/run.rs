@@ -1,14 +1,15 @@
 //! `run`, which starts the daemon, and the hidden `guard` command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tracing::Level;
 
-use super::args::{Fence, Guard, LogLevel, Run, WatchdogMode};
+use super::args::{DATA_DIR, Fence, Guard, LogLevel, Run, WatchdogMode};
 use crate::daemon;
 use crate::director::guard;
 use crate::director::guard::watchdog;
+use crate::member::cluster_file;
 use crate::support::{log, priority};
 
 /// Threads that serve the control API. With two, a large `apply` does not block `status`.
@@ -38,7 +39,10 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
         WatchdogMode::On => Some(watchdog::Need::Optional),
         WatchdogMode::Required => Some(watchdog::Need::Required),
     };
+    let default_file = (data_dir == Path::new(DATA_DIR)).then(|| cluster_file::DEFAULT_PATH.into());
     let settings = daemon::Settings {
+        cluster_file: args.cluster_file.clone().or(default_file),
+        name: args.name.clone(),
         data_dir,
         profile: args.profile,
         fence,

@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::Channels;
 use super::start::Http;
 use super::stop::{Running, Serving};
+use crate::api::grpc::config::first;
 use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::peers::Peers;
@@ -66,6 +67,7 @@ pub(super) struct Parts {
     pub(super) listeners: Vec<TcpListener>,
     pub(super) socket: UnixListener,
     pub(super) http: Option<Http>,
+    pub(super) cluster_file: Option<PathBuf>,
 }
 
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
@@ -91,6 +93,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         timing,
         raft: raft.clone(),
         dialer: dialer.clone(),
+        cluster_file: parts.cluster_file,
     };
     let node = raft.node();
     daemon.start_events(operators);
@@ -115,7 +118,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     };
     let (control, ending) =
         daemon.control(daemon.view(address.clone()), Probe::new(&store), parts.unfit);
-    operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
+    daemon.start_operator_tasks(&control, operators);
     let run = (node, daemon.settings.incarnation);
     tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
     let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
@@ -123,9 +126,11 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
     let (recorder, orders) = (daemon.recorder(), daemon.orders);
+    let (node, incarnation) = run;
     Ok(Running {
         address,
         node,
+        incarnation,
         raft,
         report,
         orders,
@@ -155,6 +160,7 @@ struct Daemon {
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
+    cluster_file: Option<PathBuf>,
 }
 
 impl Daemon {
@@ -346,6 +352,14 @@ impl Daemon {
         }));
     }
 
+    /// Starts the tasks that change the cluster as an operator would.
+    fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
+        operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
+        if let Some(file) = self.cluster_file.clone().filter(|_| control.view.is_director) {
+            operators.spawn(first::follow_cluster_file(control.clone(), file, self.report.clone()));
+        }
+    }
+
     fn start_http(
         &self,
         http: Http,
@@ -439,7 +453,9 @@ impl Daemon {
             lease: LeaseService { raft: raft.clone(), governor, voter },
             admission: AdmissionService {
                 raft: raft.clone(),
-                identity: identity.clone(),
+                dialer: dialer.clone(),
+                settings: self.settings.clone(),
+                cluster_file: self.cluster_file.clone(),
                 refusals: RefusalLog::default(),
                 join_permits: Semaphore::new(MAX_CONCURRENT_JOINS),
             },

@@ -2,6 +2,7 @@
 //! and `stop` shuts them down in order.
 
 mod assemble;
+mod bootstrap;
 mod channels;
 mod start;
 mod stop;

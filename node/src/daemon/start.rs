@@ -19,16 +19,20 @@ use leasehold_raft::store;
 use tokio::runtime::Handle;
 
 use super::assemble::{Parts, assemble};
-use super::stop;
+use super::{bootstrap, stop};
 use crate::director::guard::watchdog;
 use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
 use crate::member::dial::Dialer;
-use crate::member::{self, listen};
+use crate::member::{self, incarnation, listen};
 use crate::support::paths::pin_dir;
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
+    /// Where to look for the cluster file. It need not exist.
+    pub(crate) cluster_file: Option<PathBuf>,
+    /// Which member of the cluster file this machine is, if its addresses do not decide that.
+    pub(crate) name: Option<String>,
     pub(crate) profile: Option<Profile>,
     pub(crate) fence: FenceKind,
     /// The watchdog device to use, if any.
@@ -53,13 +57,11 @@ pub(crate) enum FenceKind {
 }
 
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!(
-            "`leasehold run` needs root to bind addresses and load the fence; start it as root \
-             or with systemd"
-        );
+    if let Some(file) = &settings.cluster_file {
+        bootstrap::run(&settings.data_dir, file, settings.name.as_deref()).await?;
     }
     let mut directory = Directory::open(&settings.data_dir)?;
+    require_rights(directory.settings().role)?;
     crate::support::log::name_node(&directory.settings().name);
     guard::wait_for_predecessor(&settings.data_dir).await?;
     match directory.renew(SystemTime::now()) {
@@ -69,6 +71,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     }
     let timing = member::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
+    let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
+    incarnation::refuse_copy(directory.settings(), &dialer).await?;
     let mut watchdog = None;
     if role == Role::Director {
         if let Some((device, need)) = &settings.watchdog {
@@ -77,7 +81,8 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         clear_leftovers(&directory, &timing, settings.fence).await?;
     }
     let store = open_store(&mut directory)?;
-    let listeners = listen::bind_all(directory.settings())?;
+    let listeners =
+        listen::bind_all(directory.settings(), dialer.identity.host_addresses()).await?;
     let socket = directory.listen_for_clients()?;
     // The fence loads after all other checks, and before anything that could take a lease.
     let fencing = match (role, settings.fence) {
@@ -88,7 +93,6 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
     // Return memory to the system: loading the fence parsed the kernel's BTF, tens of megabytes.
     crate::support::sys::trim();
-    let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     let raft = RaftNode::start(
         RaftSettings {
             node: directory.settings().node,
@@ -115,10 +119,21 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         listeners,
         socket,
         http: settings.http,
+        cluster_file: settings.cluster_file,
     };
     let running = assemble(parts, &settings.operators)?;
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
     tokio::spawn(stop::wait_for_signal(running)).await.context("waiting for the stop signal")?
+}
+
+pub(super) fn require_rights(role: Role) -> anyhow::Result<()> {
+    if role == Role::Director && !nix::unistd::geteuid().is_root() {
+        bail!(
+            "a director needs root to bind addresses and load the fence; start it as root or with \
+             systemd"
+        );
+    }
+    Ok(())
 }
 
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
@@ -201,6 +216,6 @@ fn open_store(directory: &mut Directory) -> anyhow::Result<store::Opened> {
         );
     }
     let opened = store::open(&path)?;
-    directory.update(|settings| settings.incarnation += 1)?;
+    incarnation::begin(directory)?;
     Ok(opened)
 }

@@ -1,5 +1,5 @@
 //! Waits for the signal to stop, then stops in order: closes the fence and releases the leases,
-//! hands the leadership over, and ends the threads.
+//! gives up the vote and the leadership, and ends the threads.
 
 use std::process::Child;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::director::leftovers;
-use crate::member::address;
 use crate::member::events::Recorder;
+use crate::member::{address, membership};
 use crate::support::paths::pin_dir;
 use crate::support::thread::{Thread, die};
 
@@ -32,6 +32,7 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Running {
     pub(super) address: address::Handle,
     pub(super) node: NodeId,
+    pub(super) incarnation: u64,
     pub(super) raft: RaftNode,
     pub(super) report: ReportSender,
     pub(super) orders: mpsc::Sender<Order>,
@@ -91,6 +92,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     let Running {
         address,
         node,
+        incarnation,
         raft,
         report,
         orders,
@@ -121,6 +123,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         // because a `drain` may have released its leases a moment ago.
         tokio::time::sleep(ANNOUNCED_WITHIN).await;
     }
+    membership::give_up_vote(&raft, incarnation).await;
     if raft.leadership().borrow().is_leader
         && let Some(to) = raft.successor()
         && let Err(error) = raft.transfer_leadership(to).await
@@ -134,7 +137,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         join(thread, name).await?;
     }
     // All threads that open the fence or bind addresses have exited.
-    if let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await {
+    if is_director
+        && let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await
+    {
         tracing::warn!("{error:#}");
     }
     recorder.record_stop().await;

@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use super::{certificate, listen};
+use super::{certificate, dns, incarnation, listen};
 use crate::member::dial::Dialer;
 use crate::member::own_address;
 use crate::support::paced::{Paced, paced};
@@ -70,6 +70,14 @@ impl Handle {
     /// See [`Directory::install_certificate`].
     pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
         with_directory(&self.directory, move |directory| directory.install_certificate(&pem)).await
+    }
+
+    pub(super) async fn save_incarnation(&self, incarnation: u64) -> anyhow::Result<()> {
+        with_directory(&self.directory, move |dir| dir.begin_incarnation(incarnation)).await
+    }
+
+    pub(super) async fn save_host_addresses(&self) -> anyhow::Result<()> {
+        with_directory(&self.directory, |dir| dir.save_host_addresses()).await
     }
 
     pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
@@ -118,6 +126,12 @@ pub(crate) fn spawn(
     ));
     let handle =
         Handle { orders, listening: listening.subscribe(), directory: Arc::clone(&directory) };
+    tokio::spawn(dns::refresh(raft.clone(), dialer.clone(), handle.clone()));
+    tokio::spawn(incarnation::exit_if_superseded(
+        raft.state(),
+        (node, incarnation),
+        handle.clone(),
+    ));
     if identity.authority().is_err() {
         tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
     }

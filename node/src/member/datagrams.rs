@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::join_all;
 use leasehold_dataplane::frame::Mac;
 use leasehold_dataplane::link_socket::LinkSocket;
 use leasehold_model::NodeId;
@@ -18,9 +17,9 @@ use leasehold_raft::network::Channels;
 use leasehold_raft::node::RaftNode;
 use nix::net::if_::if_indextoname;
 use tokio::io::ReadBuf;
-use tokio::net::{UdpSocket, lookup_host};
+use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::dial::Dialer;
 use super::listen;
@@ -28,9 +27,6 @@ use crate::support::paced::paced;
 
 /// How often the peers' addresses are read again, if the log does not change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// How often a peer's name is resolved again.
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The datagram paths to each peer.
 pub(crate) type PathsByPeer = BTreeMap<NodeId, Vec<Path>>;
@@ -60,7 +56,7 @@ impl Sockets {
         links: Option<watch::Receiver<PathsByPeer>>,
     ) -> Self {
         let (resolved, addresses) = watch::channel(PathsByPeer::new());
-        tokio::spawn(resolve_peers(raft, dialer, resolved));
+        tokio::spawn(publish_peers(raft, dialer, resolved));
         let has_links = links.is_some();
         let links = links.unwrap_or_else(|| watch::channel(PathsByPeer::new()).1);
         Self { listen, addresses, links, has_links, opened: None }
@@ -163,28 +159,19 @@ pub(crate) fn describe(path: Path) -> String {
     }
 }
 
-/// Publishes the UDP addresses of every peer. It runs apart from the lease thread, which must not wait
-/// for DNS. While none of a peer's names resolves, the last addresses stay.
-async fn resolve_peers(raft: RaftNode, dialer: Arc<Dialer>, resolved: watch::Sender<PathsByPeer>) {
-    let mut state = paced(raft.state());
-    let mut looked_up: BTreeMap<NodeId, (Vec<String>, Instant)> = BTreeMap::new();
-    while !resolved.is_closed() {
+/// Publishes the UDP addresses of every peer.
+async fn publish_peers(raft: RaftNode, dialer: Arc<Dialer>, paths: watch::Sender<PathsByPeer>) {
+    let (mut state, known) = (paced(raft.state()), dialer.identity.host_addresses());
+    while !paths.is_closed() {
         let members = raft.members();
         for (node, peer) in members.voters.into_iter().chain(members.learners) {
             let mut hosts = vec![dialer.peer_address(node, &peer.address)];
             hosts.extend_from_slice(raft.state().borrow().spare_addresses_of(node));
-            let is_fresh = |(known, at): &(Vec<String>, Instant)| {
-                *known == hosts && at.elapsed() < RESOLVE_INTERVAL
-            };
-            if node == raft.node() || looked_up.get(&node).is_some_and(is_fresh) {
-                continue;
+            let found = hosts.iter().filter_map(|host| known.get(host)).flatten();
+            let found: Vec<_> = found.map(Path::Udp).collect();
+            if node != raft.node() && !found.is_empty() {
+                paths.send_modify(|all| drop(all.insert(node, found)));
             }
-            let found = join_all(hosts.iter().map(lookup_host)).await.into_iter().flatten();
-            let paths: Vec<_> = found.flatten().map(Path::Udp).collect();
-            if !paths.is_empty() {
-                resolved.send_modify(|all| drop(all.insert(node, paths)));
-            }
-            looked_up.insert(node, (hosts, Instant::now()));
         }
         if let Ok(Err(_)) = timeout(POLL_INTERVAL, state.changed()).await {
             return;

@@ -13,12 +13,13 @@ use leasehold_dataplane::Sources;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::plan::{Bound, SourceTable};
 use leasehold_model::NodeId;
-use leasehold_raft::identity::Identity;
+use leasehold_raft::identity::{HostAddresses, Identity};
 use leasehold_raft::network::{ChannelError, Channels, Transport, into_transport};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
+use super::dns;
 use gathered::Gathered;
 
 /// The timeout for name lookup, TCP connect and TLS handshake together.
@@ -40,8 +41,19 @@ impl Dialer {
     ) -> anyhow::Result<Channel> {
         let (endpoint, spares) =
             (self.identity.endpoint(node, address)?, self.identity.spare_addresses(node));
-        open(endpoint, spares, self.sources.clone(), limit).await
+        open(endpoint, spares, self.routing(), limit).await
     }
+
+    fn routing(&self) -> Routing {
+        Routing { sources: self.sources.clone(), hosts: self.identity.host_addresses().clone() }
+    }
+}
+
+/// What is needed to choose both ends of a connection.
+#[derive(Clone)]
+struct Routing {
+    sources: Sources,
+    hosts: HostAddresses,
 }
 
 impl Channels for Dialer {
@@ -58,9 +70,9 @@ impl Channels for Dialer {
         // would apply the timeout to the TLS handshake too. The connector therefore enforces the
         // timeout itself.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
-        let (identity, sources) = (self.identity.clone(), self.sources.clone());
+        let (identity, routing) = (self.identity.clone(), self.routing());
         let connector = service_fn(move |uri| {
-            dial(sources.clone(), uri, identity.spare_addresses(node), limit)
+            dial(routing.clone(), uri, identity.spare_addresses(node), limit)
         });
         into_transport(
             endpoint.connect_timeout(ESTABLISHED_WITHIN).connect_with_connector_lazy(connector),
@@ -72,7 +84,8 @@ impl Channels for Dialer {
 /// by their short address lifetimes.
 pub(crate) async fn from_command(endpoint: Endpoint) -> anyhow::Result<Channel> {
     let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
-    open(endpoint, Vec::new(), read_sources(|address| !address.own).await, limit).await
+    let sources = read_sources(|address| !address.own).await;
+    open(endpoint, Vec::new(), Routing { sources, hosts: HostAddresses::default() }, limit).await
 }
 
 /// Reads the usable source addresses, for a process other than the daemon. If the addresses cannot
@@ -94,17 +107,17 @@ pub(crate) fn cause(error: &dyn std::error::Error) -> String {
 async fn open(
     endpoint: Endpoint,
     spares: Vec<String>,
-    sources: Sources,
+    routing: Routing,
     limit: Duration,
 ) -> anyhow::Result<Channel> {
-    let connector = service_fn(move |uri| dial(sources.clone(), uri, spares.clone(), limit));
+    let connector = service_fn(move |uri| dial(routing.clone(), uri, spares.clone(), limit));
     endpoint.connect_with_connector(connector).await.map_err(|error| anyhow!(cause(&error)))
 }
 
 /// Connects to `uri` or to one of the peer's `spares`. A spare starts after a quarter of `limit`, so
 /// that a dead network costs little time, and a working first address is preferred.
 async fn dial(
-    sources: Sources,
+    routing: Routing,
     uri: Uri,
     spares: Vec<String>,
     limit: Duration,
@@ -112,12 +125,12 @@ async fn dial(
     let first = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut attempts = Vec::new();
     for (host, nth) in [first].into_iter().chain(spares).zip(0..) {
-        let sources = sources.clone();
+        let routing = routing.clone();
         attempts.push(Box::pin(async move {
             if nth > 0 {
                 tokio::time::sleep(limit / 4 * nth).await;
             }
-            connect(&sources, &host, limit).await
+            connect(&routing, &host, limit).await
         }));
     }
     let (stream, _) = select_ok(attempts).await?;
@@ -126,10 +139,10 @@ async fn dial(
 }
 
 /// Tries each address of `host` in turn, with a timeout of `limit` for each.
-async fn connect(sources: &Sources, host: &str, limit: Duration) -> io::Result<TcpStream> {
+async fn connect(routing: &Routing, host: &str, limit: Duration) -> io::Result<TcpStream> {
     let mut failure = io::Error::other(format!("{host} does not resolve to an address"));
-    for address in lookup_host(host).await? {
-        match tokio::time::timeout(limit, sources.connect(address)).await {
+    for address in dns::lookup(&routing.hosts, host).await? {
+        match tokio::time::timeout(limit, routing.sources.connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
             Err(late) => failure = late.into(),

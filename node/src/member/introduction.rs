@@ -54,15 +54,16 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
     }
     let mut state = raft.state();
     loop {
-        let (founded, started) = {
-            let state = state.borrow_and_update();
-            let own = state.members.get(&settings.node);
-            (!state.cluster.is_empty(), own.is_some_and(|member| member.incarnation >= incarnation))
-        };
-        if founded && started {
+        let now = state.borrow_and_update().clone();
+        let recorded = now.members.get(&settings.node).map(|member| member.incarnation);
+        if recorded >= Some(incarnation) {
             return;
         }
-        let command = if founded || settings.node != NodeId(1) {
+        let is_founder = settings.node == NodeId(1);
+        let is_new_cluster = is_founder && recorded == Some(0) && now.revision.0 == 0;
+        let command = if is_new_cluster && !now.dynamic_quorum {
+            Command::DynamicQuorum(true)
+        } else if !now.cluster.is_empty() || !is_founder {
             Command::Started { node: settings.node, incarnation, format: FORMAT }
         } else {
             Command::Found {

@@ -6,25 +6,44 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::Context;
-use leasehold_raft::identity::Settings;
+use leasehold_raft::identity::{HostAddresses, Settings};
 use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 
+use crate::member::dns;
 use crate::member::own_address::own_addresses;
 
 /// The backlog of `listen(2)`.
 const BACKLOG: u32 = 1024;
 
 /// Listens on every address of this node, the first address first.
-pub(crate) fn bind_all(settings: &Settings) -> anyhow::Result<Vec<TcpListener>> {
-    [&settings.listen].into_iter().chain(&settings.also_listen).map(|listen| bind(listen)).collect()
+pub(crate) async fn bind_all(
+    settings: &Settings,
+    known: &HostAddresses,
+) -> anyhow::Result<Vec<TcpListener>> {
+    let (own, mut listeners) = (own_addresses(), Vec::new());
+    for listen in [&settings.listen].into_iter().chain(&settings.also_listen) {
+        // Ask DNS only if the name is new, or if this machine has lost the name's last address.
+        let last = known.get(listen);
+        let addresses = match last.clone() {
+            Some(last) if last.iter().any(|socket| own.contains(&socket.ip())) => Ok(last),
+            Some(last) if listen.parse::<SocketAddr>().is_ok() => Ok(last),
+            Some(_) | None => dns::resolve(known, listen).await.or_else(|error| last.ok_or(error)),
+        };
+        let addresses = addresses.with_context(|| format!("cannot resolve {listen}"))?;
+        listeners.push(bind_first(listen, addresses)?);
+    }
+    Ok(listeners)
 }
 
 /// Resolves `listen`, and listens on the first of its addresses that can be bound.
 pub(crate) fn bind(listen: &str) -> anyhow::Result<TcpListener> {
     let addresses = listen.to_socket_addrs();
-    let addresses = addresses.with_context(|| format!("cannot resolve {listen}"))?;
+    bind_first(listen, addresses.with_context(|| format!("cannot resolve {listen}"))?.collect())
+}
+
+fn bind_first(listen: &str, addresses: Vec<SocketAddr>) -> anyhow::Result<TcpListener> {
     let mut outcome = None;
     for address in addresses {
         outcome = Some(bind_to(address));

@@ -10,12 +10,17 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
+use leasehold_node_core::votes::{may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
-use leasehold_raft::state::State;
+use leasehold_raft::state::{Command, State};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a stop waits for the votes to move. The unit allows 30 s for the whole stop.
+const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A blocked step is logged only after this long, because the member may be about to start.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -39,7 +44,7 @@ pub(crate) async fn reconcile(raft: RaftNode) {
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
             if now.is_leader && is_settled {
-                current_view(&raft, timing.ttl).steps(&wanted(&state))
+                current_view(&raft, timing.ttl).steps(&wanted(&raft, &state))
             } else {
                 Steps::default()
             }
@@ -78,8 +83,44 @@ pub(crate) async fn reconcile(raft: RaftNode) {
 }
 
 /// The desired membership: each member, and whether it should vote.
-fn wanted(state: &State) -> BTreeMap<NodeId, bool> {
-    state.members.iter().map(|(node, member)| (*node, member.votes)).collect()
+fn wanted(raft: &RaftNode, state: &State) -> BTreeMap<NodeId, bool> {
+    let mut absent = raft.liveness().borrow().failed_members();
+    // Renewals show a failure late, and a failed member must not count towards a new vote.
+    let view = current_view(raft, raft.timing().ttl + state.idle_interval());
+    absent.extend(&view.learners - &(&view.answering & &view.caught_up));
+    let voters = wanted_voters(state, &absent);
+    state.members.keys().map(|node| (*node, voters.contains(node))).collect()
+}
+
+/// With a dynamic quorum, announces that this daemon stops, and waits until the quorum does not need
+/// its vote.
+pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
+    let (node, mut states) = (raft.node(), raft.state());
+    let is_shared = {
+        let state = states.borrow();
+        state.dynamic_quorum && state.members.len() > 1
+    };
+    if !is_shared || !(raft.has_leader() || raft.liveness().borrow().has_quorum) {
+        return;
+    }
+    let given_up = async {
+        // The second entry follows any promotion that the leader began before it knew of the stop.
+        for _ in 0..2 {
+            let index = raft.propose(Command::Stopping { node, incarnation }).await.ok()?.index;
+            states.wait_for(|state| state.applied >= index).await.ok()?;
+        }
+        loop {
+            let (state, liveness) = (states.borrow().clone(), raft.liveness().borrow().clone());
+            if may_exit(&state, &raft.members().voter_sets, &liveness.failed_members(), node) {
+                return Some(());
+            }
+            liveness.has_quorum.then_some(())?;
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
+    };
+    if !matches!(tokio::time::timeout(GIVE_UP_VOTE_WITHIN, given_up).await, Ok(Some(()))) {
+        tracing::warn!("could not give up the vote; the quorum may be lost until this node starts");
+    }
 }
 
 /// The membership as this leader sees it. A member counts as up if it replied within `timeout`.

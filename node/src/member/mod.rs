@@ -3,10 +3,13 @@
 
 pub(crate) mod address;
 mod certificate;
+pub(crate) mod cluster_file;
 pub(crate) mod datagrams;
 pub(crate) mod dial;
 pub(crate) mod disk_space;
+pub(crate) mod dns;
 pub(crate) mod events;
+pub(crate) mod incarnation;
 pub(crate) mod introduction;
 pub(crate) mod listen;
 pub(crate) mod membership;

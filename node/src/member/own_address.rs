@@ -40,6 +40,32 @@ pub(crate) fn check_here(listen: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether this machine has an address of `listen`.
+pub(crate) fn is_here(listen: &str) -> bool {
+    resolve(listen).is_ok() && missing_ip(listen).is_none()
+}
+
+/// Fails if no other machine could ever reach a member that listens on `listen`.
+pub(crate) fn check_reachable(listen: &str) -> anyhow::Result<()> {
+    let Some(ip) = resolve(listen).ok().and_then(|all| all.first().map(SocketAddr::ip)) else {
+        return Ok(());
+    };
+    if matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()) {
+        bail!(
+            "{listen} is link-local, and its zone would differ between members; use a global or \
+             unique local address"
+        );
+    }
+    if ip.is_loopback() && listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost")
+    {
+        bail!(
+            "{listen} resolves to {ip} on this machine, where no other member can connect; use an \
+             IP address, or correct /etc/hosts"
+        );
+    }
+    Ok(())
+}
+
 /// Returns a warning if this machine lacks the address of `listen`. The warning suggests a new
 /// address: the source address of the route to `peers` (host:port). A VIP is never suggested.
 pub(crate) fn notice<'a>(

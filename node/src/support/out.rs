@@ -22,8 +22,11 @@ pub(crate) fn text(text: &str) -> anyhow::Result<()> {
 }
 
 /// Prints a command's confirmation, as a line of text or as JSON.
-pub(crate) fn done(message: &str, json: bool) -> anyhow::Result<()> {
-    if json { data(&serde_json::json!({ "message": message }).to_string()) } else { data(message) }
+pub(crate) fn done(message: &str, changed: bool, json: bool) -> anyhow::Result<()> {
+    match json {
+        true => data(&serde_json::json!({ "message": message, "changed": changed }).to_string()),
+        false => data(message),
+    }
 }
 
 /// The height of the terminal; `None` if stdout is not a terminal.

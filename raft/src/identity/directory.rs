@@ -6,6 +6,7 @@
 //! ca-key.pem     the CA's key, on directors
 //! node.pem       this node's certificate
 //! node-key.pem   this node's key, which never leaves this directory
+//! hosts.json     the last addresses of members that are known by name
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
@@ -26,13 +27,14 @@ use tokio::net::UnixListener;
 
 use super::addresses::PeerAddresses;
 use super::files::Lock;
-use super::{Authority, Error, Fingerprint, Settings, files, pem, tls};
+use super::{Authority, Error, Fingerprint, HostAddresses, Settings, files, pem, tls};
 
 pub(super) const SETTINGS: &str = "node.json";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CA_KEY: &str = "ca-key.pem";
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const KEY: &str = "node-key.pem";
+const HOSTS: &str = "hosts.json";
 const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const GUARD_LOCK: &str = "guard.lock";
@@ -96,6 +98,16 @@ impl Directory {
         Ok(())
     }
 
+    /// Sets the incarnation. It applies to this process even if it can't be saved.
+    pub fn begin_incarnation(&mut self, incarnation: u64) -> Result<(), Error> {
+        self.settings.incarnation = incarnation;
+        self.write(SETTINGS, &self.settings.to_text())
+    }
+
+    pub fn save_host_addresses(&self) -> Result<(), Error> {
+        self.write(HOSTS, &self.identity.hosts.to_text())
+    }
+
     pub(super) fn write(&self, name: &str, content: &str) -> Result<(), Error> {
         files::write(&self.path, name, content.as_bytes())
     }
@@ -110,17 +122,19 @@ impl Directory {
     /// Listens on the control socket. An existing socket file is replaced: this process holds the
     /// directory's lock, so the file was left by a dead daemon.
     pub fn listen_for_clients(&self) -> Result<UnixListener, Error> {
-        let path = Self::control_socket(&self.path)?;
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(Error::io("remove", &path)(error));
-            }
-            Ok(()) | Err(_) => {}
-        }
-        let listener = UnixListener::bind(&path).map_err(Error::io("listen on", &path))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600))
-            .map_err(Error::io("set the permissions of", &path))?;
-        Ok(listener)
+        listen_on_socket(&self.path)
+    }
+
+    /// Whether `dir` holds a node, or the remains of a node that has run.
+    #[must_use]
+    pub fn is_occupied(dir: &Path) -> bool {
+        dir.join(SETTINGS).exists() || first_leftover(dir).is_some()
+    }
+
+    /// Listens on the control socket of a directory that is to hold a node.
+    pub fn listen_while_empty(dir: &Path) -> Result<UnixListener, Error> {
+        let _claim = Claim::take(dir)?;
+        listen_on_socket(dir)
     }
 
     /// Removes the node from this machine: first its log, then its keys. The directory itself
@@ -130,7 +144,7 @@ impl Directory {
     pub fn wipe(self) -> Result<(), Error> {
         let store = self.store();
         ignore_not_found(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
-        for name in [SOCKET, GUARD_LOCK, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK] {
+        for name in [SOCKET, GUARD_LOCK, HOSTS, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK] {
             let path = self.path.join(name);
             ignore_not_found(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
         }
@@ -145,6 +159,15 @@ impl Directory {
         }
         Ok(path)
     }
+}
+
+fn listen_on_socket(dir: &Path) -> Result<UnixListener, Error> {
+    let path = Directory::control_socket(dir)?;
+    ignore_not_found(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
+    let listener = UnixListener::bind(&path).map_err(Error::io("listen on", &path))?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))
+        .map_err(Error::io("set the permissions of", &path))?;
+    Ok(listener)
 }
 
 /// Treats a file that is already missing as removed.
@@ -167,6 +190,7 @@ pub struct Identity {
     pub(super) key_pem: String,
     pub(super) authority: Option<Authority>,
     pub(super) peer_addresses: Mutex<PeerAddresses>,
+    hosts: HostAddresses,
 }
 
 impl Identity {
@@ -184,6 +208,11 @@ impl Identity {
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    #[must_use]
+    pub fn host_addresses(&self) -> &HostAddresses {
+        &self.hosts
     }
 
     /// The CA's fingerprint. Join tokens carry it, so that a joining node can verify the cluster.
@@ -265,6 +294,7 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
         key_pem,
         authority,
         peer_addresses: places,
+        hosts: HostAddresses::parse(&fs::read(dir.join(HOSTS)).unwrap_or_default()),
     };
     Ok((settings, identity))
 }
@@ -314,7 +344,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io("read", dir)(error)),
     };
-    let unfinished = [CA, CA_KEY, CERTIFICATE, KEY, LOCK];
+    let unfinished = [CA, CA_KEY, CERTIFICATE, KEY, LOCK, SOCKET];
     for entry in entries {
         let name = entry.map_err(Error::io("read", dir))?.file_name();
         let name = name.to_string_lossy();

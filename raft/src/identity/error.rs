@@ -8,7 +8,7 @@ use leasehold_raft_core::model::NodeId;
 /// Each message says what is wrong and what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no node in {}; run `leasehold init` or `leasehold join` first", .dir.display())]
+    #[error("no node in {}; run `leasehold init` or `leasehold join` first, or write a cluster file", .dir.display())]
     NoNode { dir: PathBuf },
     #[error(
         "{} already holds node {name} of cluster {cluster}; choose another --data-dir, or remove \
@@ -39,6 +39,11 @@ pub enum Error {
          someone may have read the file", .path.display()
     )]
     Exposed { path: PathBuf, mode: u32 },
+    #[error(
+        "the secret in {} has fewer than {min} characters; make one with `leasehold secret create`",
+        .path.display()
+    )]
+    ShortSecret { path: PathBuf, min: usize },
     #[error("cannot {action} {}: {source}{}", .path.display(), hint(.source))]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error("`{name}` is not a valid {what} name; use {rule}")]

@@ -101,8 +101,10 @@ pub(super) fn lock(dir: &Path) -> Result<Lock, Error> {
         }
         Err((_, errno)) => return Err(Error::io("lock", &path)(errno.into())),
     };
-    lock.set_len(0)
-        .and_then(|()| lock.write_all(format!("{}\n", std::process::id()).as_bytes()))
+    // Overwrite in place: on a full disk, a block that was freed may be gone at once.
+    let pid = format!("{}\n", std::process::id());
+    lock.write_all(pid.as_bytes())
+        .and_then(|()| lock.set_len(pid.len() as u64))
         .map_err(Error::io("write", &path))?;
     Ok(lock)
 }

@@ -31,7 +31,7 @@ pub struct Settings {
     /// The cluster's timing, as JSON that this module does not interpret.
     #[serde(default)]
     pub timing: serde_json::Value,
-    /// The number of times that the daemon has started on this directory.
+    /// Identifies the daemon's latest start on this directory; 0 before the first.
     #[serde(default)]
     pub incarnation: u64,
     /// The peers to contact after a start. This list may be out of date; the log is authoritative.

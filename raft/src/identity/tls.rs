@@ -16,7 +16,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, ServerTlsConfig};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::names::Principal;
-use super::{ClientCertificate, Error, Fingerprint, Identity, names, pem};
+use super::{ClientCertificate, Error, Fingerprint, Identity, authority, names, pem};
 
 /// Bounds the wait for a peer that stalls in the middle of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -82,6 +82,27 @@ pub fn any_node_endpoint(
     trusted: Vec<Fingerprint>,
     client: Option<&ClientCertificate>,
 ) -> Result<Endpoint, Error> {
+    endpoint(address, Some(trusted), client)
+}
+
+/// An endpoint that accepts any server. Use it only for messages that are signed, and not secret.
+pub fn unverified_endpoint(address: &str) -> Result<Endpoint, Error> {
+    endpoint(address, None, None)
+}
+
+/// The TLS configuration of a host that has no identity yet.
+pub fn anonymous_server_config() -> Result<ServerTlsConfig, Error> {
+    let key = authority::new_key()?;
+    let certificate = rcgen::CertificateParams::default().self_signed(&key)?;
+    let own = tonic::transport::Identity::from_pem(certificate.pem(), key.serialize_pem());
+    Ok(ServerTlsConfig::new().identity(own).timeout(HANDSHAKE_TIMEOUT))
+}
+
+fn endpoint(
+    address: &str,
+    trusted: Option<Vec<Fingerprint>>,
+    client: Option<&ClientCertificate>,
+) -> Result<Endpoint, Error> {
     let mut tls = ClientTlsConfig::new().timeout(HANDSHAKE_TIMEOUT);
     if let Some(client) = client {
         let own = tonic::transport::Identity::from_pem(&client.certificate_pem, &client.key_pem);
@@ -98,7 +119,8 @@ pub fn any_node_endpoint(
 /// Accepts any node certificate signed by a CA in `trusted`. Refuses client certificates.
 #[derive(Debug)]
 struct AnyNode {
-    trusted: Vec<Fingerprint>,
+    /// `None` accepts every certificate.
+    trusted: Option<Vec<Fingerprint>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -111,9 +133,10 @@ impl ServerCertVerifier for AnyNode {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
         let refuse = |why: &str| rustls::Error::General(why.to_owned());
         let mut roots = RootCertStore::empty();
-        for ca in intermediates.iter().filter(|der| self.trusted.contains(&Fingerprint::of(der))) {
+        for ca in intermediates.iter().filter(|der| trusted.contains(&Fingerprint::of(der))) {
             roots.add(ca.clone().into_owned())?;
         }
         if roots.is_empty() {

@@ -106,6 +106,14 @@ impl Fingerprint {
     }
 }
 
+impl FromStr for Fingerprint {
+    type Err = TokenError;
+
+    fn from_str(text: &str) -> Result<Self, TokenError> {
+        unhex(text).map(Self).ok_or(TokenError::Damaged)
+    }
+}
+
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&hex(&self.0))
@@ -118,7 +126,7 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -46,6 +46,8 @@ impl Network {
         Client {
             me: self.me,
             target: NodeId(target),
+            name: node.name.clone(),
+            stored: None,
             address: node.address.clone(),
             lane,
             peers: Arc::clone(&self.peers),
@@ -75,6 +77,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub(crate) struct Client {
     me: NodeId,
     target: NodeId,
+    name: String,
+    /// The last index that the peer has confirmed to this client.
+    stored: Option<u64>,
     address: String,
     lane: Lane,
     peers: Arc<Peers>,
@@ -125,6 +130,26 @@ impl Client {
         let message = self.upload_if_large(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
         let mut service = self.service(self.lane)?;
         self.await_reply(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
+    }
+
+    /// Warns if the peer lacks an entry that it had confirmed.
+    fn check_for_rollback(
+        &mut self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        reply: &AppendEntriesResponse<TypeConfig>,
+    ) {
+        let previous = rpc.prev_log_id.map(|id| id.index);
+        if reply.is_success() {
+            self.stored = self.stored.max(rpc.entries.last().map(|last| last.log_id.index));
+            self.stored = self.stored.max(previous);
+        } else if matches!(reply, AppendEntriesResponse::Conflict) && previous <= self.stored {
+            self.stored = None;
+            tracing::warn!(
+                member = self.name,
+                "the member has lost log entries: it was rolled back to a snapshot, or its disk \
+                 drops writes; sending the entries again"
+            );
+        }
     }
 
     /// Removes large entries of earlier terms from `rpc` if the peer already has them.
@@ -236,7 +261,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if asked > 0 && rpc.entries.is_empty() {
             return Ok(AppendEntriesResponse::Success);
         }
-        self.append(&rpc, limit).await
+        let reply = self.append(&rpc, limit).await?;
+        self.check_for_rollback(&rpc, &reply);
+        Ok(reply)
     }
 
     async fn vote(

@@ -25,6 +25,8 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
         let (engine, settings) = (node.engine(), node.settings());
         let silence = boot_now().since(node.inner.acks.latest_before(u64::MAX));
         let leadership = node.leadership().borrow().clone();
+        let votes_alone = status::votes_alone(&engine.raft);
+        engine.raft.runtime_config().elect(!settings.is_patient || !votes_alone);
         let is_led = leadership.leader.is_some() && silence < node.leader_silence_limit();
         if leadership.is_leader || is_led || !settings.is_patient {
             elections = 0;
@@ -39,9 +41,9 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
         let is_voter = node.members().voters.contains_key(&node.node());
         if has_voted && vote.is_some_and(|vote| !vote.committed) {
             elections = DOUBLINGS_MAX.min(elections + 1);
-        } else if !has_voted && is_voter {
+        } else if !has_voted && is_voter && !(votes_alone && node.has_missed_a_leader().await) {
             // An engine that is being replaced refuses, and the next round tries again.
-            _ = engine.raft.trigger().elect(!status::votes_alone(&engine.raft)).await;
+            _ = engine.raft.trigger().elect(!votes_alone).await;
         }
         let random = rand::random_range(settings.timing.election_min..settings.timing.election_max);
         drop((node, engine));

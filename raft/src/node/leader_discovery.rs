@@ -135,6 +135,21 @@ impl RaftNode {
         asking
     }
 
+    /// For the only voter: whether another member has been elected. Then the vote has moved, and
+    /// this node's log was restored from before that. It must not elect itself.
+    pub(super) async fn has_missed_a_leader(&self) -> bool {
+        for (peer, reply) in self.ask_all().join_all().await {
+            if let Some(LeaderReply::Follows(vote)) = reply {
+                self.follow(peer, vote).await;
+            }
+        }
+        let vote = self.engine().raft.with_raft_state(|state| *state.vote_ref()).await;
+        let learners = self.members().learners;
+        vote.is_ok_and(|vote| {
+            vote.committed && learners.contains_key(&NodeId(vote.leader_id.voted_for))
+        })
+    }
+
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {
         let leader = NodeId(vote.leader_id.voted_for);
         if !vote.committed || leader == self.node() {

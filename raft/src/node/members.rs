@@ -11,6 +11,7 @@ use openraft::raft::{ClientWriteResponse, Precondition};
 
 use super::{Leadership, RaftNode};
 use crate::TypeConfig;
+use crate::state::State;
 use crate::types::{Peer, voter_sets};
 
 /// How long a change of the membership may take.
@@ -73,6 +74,10 @@ impl RaftNode {
     /// Makes a learner a voter, once it has caught up with the log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.caught_up(node).await?;
+        let is_stopping = |state: &State| state.dynamic_quorum && state.stopped.contains(&node);
+        if is_stopping(&self.inner.state.borrow()) {
+            return Err(MembershipError::Refused(format!("node {node} is stopping")));
+        }
         self.change_voters(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
     }
 
@@ -152,35 +157,30 @@ impl RaftNode {
         self.await_change(self.engine().raft.change_membership(change, retain)).await
     }
 
+    /// On the leader: waits until `node` has stored the log up to `index`.
+    pub async fn wait_until_stored(&self, node: NodeId, index: u64) -> Result<(), MembershipError> {
+        let mut metrics = self.engine().raft.metrics();
+        loop {
+            let stored = metrics.borrow_and_update().replication.as_ref().map(|all| {
+                all.get(&node.0).copied().flatten().is_some_and(|last| last.index >= index)
+            });
+            let Some(is_stored) = stored else {
+                let leader = self.inner.leadership.borrow().leader;
+                return Err(MembershipError::NotLeader { leader });
+            };
+            if is_stored {
+                return Ok(());
+            }
+            if metrics.changed().await.is_err() {
+                return Err(MembershipError::Unknown("Raft has stopped".to_owned()));
+            }
+        }
+    }
+
     /// Waits until `node` has the log up to its current end. A voter that lags would raise the
     /// quorum size without helping to commit.
     async fn caught_up(&self, node: NodeId) -> Result<(), MembershipError> {
-        let mut metrics = self.engine().raft.metrics();
-        let last = metrics.borrow_watched().last_log_index;
-        let wait = async {
-            loop {
-                let (leads, matched) = {
-                    let metrics = metrics.borrow_and_update();
-                    let matched = metrics
-                        .replication
-                        .as_ref()
-                        .and_then(|all| all.get(&node.0).copied().flatten())
-                        .map(|id| id.index);
-                    (metrics.replication.is_some(), matched)
-                };
-                if !leads {
-                    return Err(MembershipError::NotLeader {
-                        leader: self.inner.leadership.borrow().leader,
-                    });
-                }
-                if matched >= last {
-                    return Ok(());
-                }
-                if metrics.changed().await.is_err() {
-                    return Err(MembershipError::Unknown("Raft has stopped".to_owned()));
-                }
-            }
-        };
+        let wait = self.wait_until_stored(node, self.status().last_log.unwrap_or_default());
         tokio::time::timeout(CATCH_UP_LIMIT, wait).await.unwrap_or_else(|_| {
             Err(MembershipError::Refused(format!(
                 "node {node} did not catch up with the log within {CATCH_UP_LIMIT:?}; check that \

@@ -88,7 +88,10 @@ impl RaftSettings {
             // A patient leader without a quorum keeps sending heartbeats, so that a returning member
             // finds it at once. If the others could do better, its renewals fail, and they replace it.
             quorum_loss_probe_interval: (!self.is_patient).then_some(max * 2),
-            allow_log_reversion: Some(false),
+            // A member that was restored from a disk snapshot gets the missing entries again.
+            allow_log_reversion: Some(true),
+            // `campaign.rs` turns elections on, except for the only voter.
+            enable_elect: !self.is_patient,
             ..Config::default()
         }
         .validate()

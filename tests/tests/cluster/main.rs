@@ -3,11 +3,15 @@
 mod address;
 mod bootstrap;
 mod certificate;
+mod cluster_file;
+mod copies;
 mod damaged_log;
 mod durability;
 mod large_changes;
 mod membership;
 mod overload;
+mod quorum;
 mod recover;
 mod rejected_callers;
+mod repeatable;
 mod timing;

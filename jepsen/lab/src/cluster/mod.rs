@@ -9,6 +9,7 @@ mod pair;
 #[cfg(feature = "full")]
 mod power;
 mod rejoin;
+mod waits;
 
 use std::fs;
 use std::io::Write;
@@ -22,7 +23,7 @@ use crate::capture::Capture;
 use crate::disk::{Disk, Make};
 use crate::flows::Flows;
 use crate::wall_clock::WallClock;
-use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch, until};
+use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch};
 
 pub use fault::Fault;
 pub use flows::{FLOWS_INSTANCE, FLOWS_VIPS};
@@ -43,6 +44,8 @@ pub struct Plan {
     pub binary: PathBuf,
     pub directors: usize,
     pub witness: bool,
+    /// Whether to turn off the dynamic quorum, so that every member keeps its vote.
+    pub fixed_quorum: bool,
     /// The timing profile, as passed to `init --profile`.
     pub profile: &'static str,
     /// The subnet of the VIPs, which also carries all other traffic.
@@ -76,6 +79,7 @@ impl Plan {
             binary,
             directors: 3,
             witness: false,
+            fixed_quorum: false,
             profile: "relaxed",
             subnet: "192.168.1.0/24",
             subnet6: None,
@@ -168,8 +172,21 @@ impl Cluster {
         if plan.witness {
             cluster.add("w1", "witness", plan.profile)?;
         }
+        if plan.fixed_quorum {
+            cluster.fix_quorum()?;
+        }
         cluster.wait_for_voters()?;
         Ok(cluster)
+    }
+
+    /// Turns off the dynamic quorum, so that a clean stop can cost the quorum.
+    pub fn fix_quorum(&self) -> Result<()> {
+        let member = self.any_up()?;
+        // Earlier versions have neither the setting nor the command.
+        if self.status(member).is_some_and(|status| status["cluster"]["quorum"].is_null()) {
+            return Ok(());
+        }
+        self.cli(member, &["quorum", "fixed"]).map(drop)
     }
 
     /// Adds a member and starts it.
@@ -358,53 +375,6 @@ impl Cluster {
         let mut values = up.map(|index| extract(&self.status(index)?));
         let first = values.next()??;
         values.all(|value| value.as_ref() == Some(&first)).then_some(first)
-    }
-
-    /// Waits until the members agree on a leader, and that leader reports every member as a voter
-    /// in state `up` or `drained`.
-    pub fn wait_for_voters(&self) -> Result<()> {
-        self.wait_for("all members to be up and to be voters", |this| {
-            let status = this.status(this.leader()?)?;
-            let nodes = status["nodes"].as_array()?;
-            let healthy = nodes.iter().filter(|node| {
-                node["voter"] == true && (node["state"] == "up" || node["state"] == "drained")
-            });
-            (healthy.count() == this.nodes.len()).then_some(())
-        })
-    }
-
-    /// Waits until all running members agree on the instance's holder.
-    pub fn wait_for_holder(&self, instance: &str) -> Result<usize> {
-        self.wait_for(&format!("a holder of {instance}"), |this| this.holder(instance))
-    }
-
-    pub fn wait_for<T>(&self, what: &str, condition: impl Fn(&Self) -> Option<T>) -> Result<T> {
-        self.wait_longer_for(what, SOON, || condition(self))
-    }
-
-    /// Polls like [`wait_for`](Self::wait_for), with a custom timeout.
-    pub fn wait_longer_for<T>(
-        &self,
-        what: &str,
-        limit: Duration,
-        condition: impl FnMut() -> Option<T>,
-    ) -> Result<T> {
-        until(what, limit, condition).map_err(|error| self.with_log_tails("waiting", error))
-    }
-
-    /// Appends the last lines of each daemon's log to `error`.
-    fn with_log_tails(&self, during: &str, error: LabError) -> LabError {
-        LabError::Argument(format!("{during}: {error}{}", self.log_tails()))
-    }
-
-    /// The last lines of each daemon's log.
-    fn log_tails(&self) -> String {
-        let of = |node: &Node| {
-            let lines = node.daemon.as_ref().map(Process::output).unwrap_or_default();
-            let tail = lines.iter().rev().take(20).rev().map(|line| format!("\n    {line}"));
-            format!("\n  {}:{}", node.name, tail.collect::<String>())
-        };
-        self.nodes.iter().map(of).collect()
     }
 
     /// A member's listen address, as `host:port`.

@@ -175,6 +175,8 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         OperatorAction::Silence { until_unix_ms, message } => {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
+        OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
+        OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),
         OperatorAction::EndSilence => format!("{author} turned alerts back on"),
         OperatorAction::Timing { timing, auto: false } => {
             format!("{author} set the timing to {timing}")

@@ -37,6 +37,7 @@ use leasehold_raft_core::state::State;
 use crate::placement::{Explanation, Lag, Placer};
 use crate::renewals::Liveness;
 use crate::timers::GRACE_TTLS;
+use crate::votes::wanted_voters;
 use expiry::Failures;
 use in_flight::InFlight;
 use overdue::OverdueHolders;
@@ -402,8 +403,10 @@ impl Leader {
             return None;
         }
         let load = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
-        let voters = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
-        let fit = voters.filter(|node| self.reports.can_lead(*node));
+        // While votes move, a member that loses its vote or has not got it yet must not lead.
+        let wanted = wanted_voters(state, &self.failures.liveness.failed_members());
+        let votes = |node: &NodeId| state.voters.iter().all(|voters| voters.contains(node));
+        let fit = wanted.into_iter().filter(|node| votes(node) && self.reports.can_lead(*node));
         if let Some(to) = fit.min_by_key(|node| (load(*node), *node))
             && load(to) < load(self.node)
         {

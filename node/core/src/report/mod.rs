@@ -73,6 +73,8 @@ pub enum Fact {
     FenceDisplaced(Option<String>),
     DiskFull(Option<String>),
     AddressLost(Option<String>),
+    /// The cluster file is invalid, or the cluster falls short of it.
+    ClusterFile(Option<String>),
     /// One line for each path that is down while another path reaches the same voter.
     PathsDown(Vec<String>),
     Stopping,
@@ -150,6 +152,7 @@ impl ReportWriter {
             Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
+            Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
             Fact::PathsDown(lines) => {
                 let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
                 self.replace(&[Code::PathDown], lines.iter().map(condition))

@@ -12,8 +12,8 @@ use leasehold_proto::control::{
     Done, DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
     MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, RollbackRequest,
-    SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
-    WatchRequest,
+    SetQuorumRequest, SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse,
+    SurveyRequest, SurveyResponse, WatchRequest,
 };
 use leasehold_raft::identity::Fingerprint;
 use leasehold_raft::lease::Profile;
@@ -183,6 +183,14 @@ impl Control for ControlService {
         self.change_timing(request.into_inner(), &author).await
     }
 
+    async fn set_quorum(
+        &self,
+        request: Request<SetQuorumRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.change_quorum(request.into_inner().dynamic, &author).await
+    }
+
     async fn create_token(
         &self,
         request: Request<CreateTokenRequest>,
@@ -219,5 +227,10 @@ impl ControlService {
 }
 
 pub(super) fn done(message: String) -> Response<Done> {
-    Response::new(Done { message })
+    done_if(true, message)
+}
+
+/// The reply to a request that may have found nothing to change.
+pub(super) fn done_if(changed: bool, message: String) -> Response<Done> {
+    Response::new(Done { message, unchanged: !changed })
 }

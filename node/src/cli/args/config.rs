@@ -12,7 +12,8 @@ use crate::cli::edit_args::{
 
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
-    /// The configuration file: FILE.toml, or FILE.conf in keepalived's format.
+    /// The configuration file: FILE.toml, FILE.conf in keepalived's format, or - for TOML on
+    /// standard input.
     pub(crate) file: PathBuf,
     /// Show what would happen, and change nothing.
     #[arg(long)]

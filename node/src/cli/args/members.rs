@@ -25,6 +25,14 @@ pub(crate) enum Role {
     Witness,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum QuorumKind {
+    /// Votes move, so that a clean stop never costs the quorum. In a pair, the holder has the vote.
+    Dynamic,
+    /// Every member votes, unless it was demoted.
+    Fixed,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
     /// List the members.

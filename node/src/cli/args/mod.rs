@@ -70,6 +70,33 @@ pub(super) enum Command {
     ///
     /// It logs to the journal under systemd, and otherwise to standard error.
     Run(Run),
+    /// Make the shared secret of a cluster file.
+    Secret {
+        #[command(subcommand)]
+        command: Secret,
+    },
+    /// Wait until every member is up and every instance is served.
+    Wait {
+        /// Fail after this long.
+        #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = duration)]
+        timeout: std::time::Duration,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Check a configuration or cluster file, without a daemon.
+    Check {
+        /// FILE.toml, FILE.conf in keepalived's format, or - for TOML on standard input.
+        file: PathBuf,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Show or set whether votes move when members stop.
+    Quorum {
+        /// The new setting.
+        kind: Option<QuorumKind>,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Supervise a daemon. `run` starts this command.
     #[command(hide = true)]
     Guard(Guard),

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use leasehold_raft::identity::Addresses;
@@ -42,6 +43,33 @@ pub(crate) struct Init {
         value_name = "fastest|fast|default|relaxed|wan|lifetime"
     )]
     pub(crate) profile: Profile,
+    #[command(flatten)]
+    pub(crate) output: super::Output,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Secret {
+    /// Write a new secret to a file, unless the file has one.
+    Create {
+        /// The secret's file.
+        #[arg(default_value = SECRET_FILE)]
+        file: PathBuf,
+        #[command(flatten)]
+        output: super::Output,
+    },
+    /// Print the secret for a witness, with which no director can join.
+    Witness {
+        /// The directors' secret.
+        #[arg(default_value = SECRET_FILE)]
+        file: PathBuf,
+    },
+}
+
+const SECRET_FILE: &str = "/etc/leasehold/secret";
+
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let span = humantime::parse_duration(text).ok().filter(|span| span.as_secs() < 1 << 32);
+    span.ok_or_else(|| "expected a duration, such as 30s or 5m".to_owned())
 }
 
 #[derive(Debug, Args)]
@@ -78,8 +106,17 @@ pub(crate) struct Join {
     #[command(flatten)]
     pub(crate) addresses: OwnAddresses,
     /// The token that `leasehold token create` printed.
-    #[arg(long)]
-    pub(crate) token: String,
+    #[arg(long, required_unless_present = "token_file")]
+    pub(crate) token: Option<String>,
+    /// Read the token from this file, or from standard input if it is -.
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Keep trying while the peer does not answer or has no quorum. The default is 5m.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
+    pub(crate) wait: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) output: super::Output,
     /// The address of any member of the cluster.
     #[arg(value_name = "PEER:PORT")]
     pub(crate) peer: String,
@@ -87,6 +124,13 @@ pub(crate) struct Join {
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
+    /// The file that lists the members. With an empty data directory, the daemon founds or joins
+    /// their cluster. With the default data directory, the default is /etc/leasehold/cluster.toml.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cluster_file: Option<PathBuf>,
+    /// Which member of the cluster file to be, if this machine has the addresses of several.
+    #[arg(long)]
+    pub(crate) name: Option<String>,
     /// Refuse to start if the cluster was created with another profile. This option is ignored once
     /// the cluster's timing has been changed.
     #[arg(long, value_name = "fastest|fast|default|relaxed|wan|lifetime")]

@@ -77,7 +77,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let hello = Hello {
         cluster: mark_of(&inputs.cluster),
         director: inputs.node,
-        start: u32::try_from(inputs.incarnation).unwrap_or(u32::MAX),
+        start: u32::try_from(inputs.incarnation & u64::from(u32::MAX)).unwrap_or_default(),
     };
     let mut thread = ConnectivityThread {
         inputs,

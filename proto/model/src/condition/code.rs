@@ -61,6 +61,10 @@ codes! {
         "ask again in a moment, or finish the upgrade";
     AlertsSilenced, "alerts_silenced", Notice,
         "to end the silence, run `leasehold silence --end`";
+    NeedsWitness, "needs_witness", Notice,
+        "add a witness to the cluster file, or with `leasehold token create --role witness`";
+    ClusterFile, "cluster_file", Warning,
+        "start Leasehold on every listed host, or correct the file";
     Witness, "witness", Ineligible,
         "nothing to do";
     MemberUnreachable, "member_unreachable", Ineligible,

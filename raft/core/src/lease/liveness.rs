@@ -19,3 +19,10 @@ pub struct Liveness {
     /// See [`Renewer::cleared`](super::Renewer::cleared).
     pub cleared: u64,
 }
+
+impl Liveness {
+    #[must_use]
+    pub fn failed_members(&self) -> BTreeSet<NodeId> {
+        self.failed.keys().copied().collect()
+    }
+}

@@ -100,7 +100,7 @@
 //!
 //! * The clock *rates* of any two members differ by at most `max_clock_drift_ppm`.
 //! * All members begin with the same timing.
-//! * Raft's log is safe, and no member is cloned or rolled back to an earlier disk image.
+//! * Raft's log is safe, and no two daemons run as one member.
 //! * A promise can't be forged. It may be lost, delayed or repeated.
 //! * One thread executes the holder's commands in order, and the fence compares absolute times, so
 //!   a delayed write cannot open a lease whose deadline has passed.

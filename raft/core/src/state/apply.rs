@@ -7,8 +7,7 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 
 use super::shares::{self, Shares};
 use super::{
-    Cause, Command, Entry, FIRST, Lease, Member, Note, Outcome, Retiring, RevisionView, State,
-    Token,
+    Cause, Command, Entry, Lease, Member, Note, Outcome, Retiring, RevisionView, State, Token,
 };
 
 impl State {
@@ -65,6 +64,14 @@ impl State {
             Command::Admit { token_hash, name, address } => {
                 self.admit(index, at, token_hash, name, address)
             }
+            Command::Enrol { name, address, role, replaces } => {
+                self.enrol(index, at, Member::new(name, address, *role), *replaces)
+            }
+            Command::Stopping { node, incarnation } => self.stopping(*node, *incarnation),
+            Command::DynamicQuorum(is_dynamic) => {
+                self.dynamic_quorum = *is_dynamic;
+                Outcome::Done
+            }
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
             Command::SpareAddresses { node, addresses } => {
@@ -99,26 +106,6 @@ impl State {
         self.draft = None;
     }
 
-    fn found(&mut self, cluster: &str, name: &str, address: &str) -> Outcome {
-        if !self.cluster.is_empty() {
-            return Outcome::Refused(format!("cluster {} already exists", self.cluster));
-        }
-        self.cluster = cluster.to_owned();
-        self.members.insert(
-            NodeId(1),
-            Member {
-                name: name.to_owned(),
-                address: address.to_owned(),
-                role: Role::Director,
-                drained: false,
-                votes: true,
-                incarnation: 0,
-                format: FIRST,
-            },
-        );
-        Outcome::Done
-    }
-
     /// Returns a conflict if `expected` is set and is not the current revision.
     pub(super) fn conflict(&self, expected: Option<Revision>) -> Option<Outcome> {
         let RevisionView { revision: in_force, origin, .. } = self.current_revision();
@@ -145,7 +132,7 @@ impl State {
     }
 
     /// Creates the shares of directors that joined, and drops those of removed directors.
-    fn reconcile_shares(&mut self, index: u64, at: u64) {
+    pub(super) fn reconcile_shares(&mut self, index: u64, at: u64) {
         if !self.shares.is_empty() {
             self.reconcile_groups(index, at, &self.config.clone());
         }
@@ -355,6 +342,7 @@ impl State {
             return Outcome::Done;
         }
         member.incarnation = incarnation;
+        self.stopped.remove(&node);
         for lease in self.leases.values_mut().filter(|lease| lease.holder == Some(node)) {
             *lease = Lease {
                 holder: None,
@@ -365,82 +353,6 @@ impl State {
             };
         }
         self.retiring.retain(|item| item.holder != node);
-        Outcome::Done
-    }
-
-    fn drain(&mut self, node: NodeId, drained: bool) -> Outcome {
-        let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
-        };
-        member.drained = drained;
-        if drained {
-            self.pins.retain(|_, pinned| *pinned != node);
-        }
-        Outcome::Done
-    }
-
-    fn vote(&mut self, node: NodeId, votes: bool) -> Outcome {
-        let others =
-            self.members.iter().filter(|(id, member)| **id != node && member.votes).count();
-        let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
-        };
-        if !votes && others == 0 {
-            return Outcome::Refused(format!("{} is the last voter", member.name));
-        }
-        member.votes = votes;
-        Outcome::Done
-    }
-
-    fn admit(&mut self, index: u64, at: u64, hash: &str, name: &str, address: &str) -> Outcome {
-        let Some(token) = self.tokens.get(hash) else {
-            return Outcome::Refused("the token is unknown or was already used".to_owned());
-        };
-        if token.expires_unix_ms <= at {
-            return Outcome::Refused("the token has expired".to_owned());
-        }
-        for (id, member) in &self.members {
-            if member.name == name {
-                return Outcome::Refused(format!("{name} is already the name of node {id}"));
-            }
-            if member.address == address {
-                let owner = &member.name;
-                return Outcome::Refused(format!("{address} is already the address of {owner}"));
-            }
-        }
-        let role = token.role;
-        self.tokens.remove(hash);
-        let node = NodeId(index);
-        let (name, address) = (name.to_owned(), address.to_owned());
-        let member = Member {
-            name,
-            address,
-            role,
-            drained: false,
-            votes: true,
-            incarnation: 0,
-            format: FIRST,
-        };
-        self.members.insert(node, member);
-        self.reconcile_shares(index, at);
-        Outcome::Admitted { node, role }
-    }
-
-    fn remove(&mut self, index: u64, at: u64, node: NodeId) -> Outcome {
-        if !self.members.iter().any(|(id, member)| *id != node && member.votes) {
-            return Outcome::Refused("the last voter cannot be removed".to_owned());
-        }
-        if self.members.remove(&node).is_none() {
-            return Outcome::Refused(format!("node {node} is not a member"));
-        }
-        self.spare_addresses.remove(&node);
-        self.pins.retain(|_, pinned| *pinned != node);
-        for lease in self.leases.values_mut() {
-            if lease.handover == Some(node) {
-                lease.handover = None;
-            }
-        }
-        self.reconcile_shares(index, at);
         Outcome::Done
     }
 }

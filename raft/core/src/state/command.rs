@@ -162,6 +162,21 @@ pub enum Command {
         node: NodeId,
         addresses: Vec<String>,
     },
+    /// Turn the dynamic quorum on or off. Since format 7.
+    DynamicQuorum(bool),
+    /// This run of the daemon is about to stop in good order. Since format 7.
+    Stopping {
+        node: NodeId,
+        incarnation: u64,
+    },
+    /// Add a member that has proved the shared secret. It `replaces` the member of the same name,
+    /// whose data is gone. Since format 7.
+    Enrol {
+        name: String,
+        address: String,
+        role: Role,
+        replaces: Option<NodeId>,
+    },
 }
 
 /// The result of applying an entry.

@@ -169,6 +169,9 @@ pub enum OperatorAction {
         timing: String,
         auto: bool,
     },
+    Quorum {
+        dynamic: bool,
+    },
 }
 
 /// A record that a member adds to the journal.

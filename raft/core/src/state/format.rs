@@ -22,8 +22,12 @@ use crate::lease::Timing;
 /// 4. [`Command::Asked`], [`Command::Record`], [`Command::Silence`] and shared instances;
 /// 5. [`Command::Retime`] and [`Command::Shortened`];
 /// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
-///    election.
-pub const FORMAT: u8 = 6;
+///    election;
+/// 7. [`Command::DynamicQuorum`], [`Command::Stopping`] and [`Command::Enrol`].
+pub const FORMAT: u8 = 7;
+
+/// The first format with a dynamic quorum and a cluster file.
+const DYNAMIC_QUORUM: u8 = 7;
 
 /// The first format in which the voters confirm renewals.
 pub const VOTER_RENEWALS: u8 = 6;
@@ -58,6 +62,10 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::DynamicQuorum(_) | Self::Stopping { .. } | Self::Enrol { .. } => DYNAMIC_QUORUM,
+            Self::Asked { command, .. } if let Self::DynamicQuorum(_) = &**command => {
+                DYNAMIC_QUORUM
+            }
             Self::RenewWithVoters | Self::SpareAddresses { .. } => VOTER_RENEWALS,
             Self::Retime { to, .. } => format_of_timing(to),
             Self::Shortened { .. } => TIMING,
@@ -195,6 +203,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.dynamic_quorum || !self.stopped.is_empty() {
+            return DYNAMIC_QUORUM;
+        }
         if self.renews_with_voters() || !self.spare_addresses.is_empty() {
             return VOTER_RENEWALS;
         }

@@ -253,7 +253,16 @@ impl State {
             Command::Drain { node, drained: false } => OperatorAction::Undrain { node: name(node) },
             Command::Vote { node, votes: true } => OperatorAction::Promote { node: name(node) },
             Command::Vote { node, votes: false } => OperatorAction::Demote { node: name(node) },
-            Command::Admit { name, .. } => OperatorAction::Join { node: name.clone() },
+            Command::Admit { name, .. } | Command::Enrol { name, .. } => {
+                OperatorAction::Join { node: name.clone() }
+            }
+            // The founder's own entry comes before its start, and is no operator's command.
+            Command::DynamicQuorum(_)
+                if self.members.values().all(|member| member.incarnation == 0) =>
+            {
+                return None;
+            }
+            Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
             Command::Override { real_server, word } => OperatorAction::RealServer {
                 virtual_server: real_server.virtual_server(),
@@ -284,6 +293,7 @@ impl State {
             | Command::Shortened { .. }
             | Command::RenewWithVoters
             | Command::SpareAddresses { .. }
+            | Command::Stopping { .. }
             | Command::Record { .. } => return None,
         })
     }

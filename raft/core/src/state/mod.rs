@@ -12,6 +12,7 @@ mod format;
 mod history;
 mod journal;
 mod lease;
+mod members;
 mod packed;
 mod recover;
 mod revocations;
@@ -100,6 +101,12 @@ pub struct State {
     /// `None` while the leader still confirms renewals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocations: Option<Revocations>,
+    /// Whether the leader moves votes, so that a clean stop never costs the quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dynamic_quorum: bool,
+    /// The members that announced a clean stop, and have not started since.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped: BTreeSet<NodeId>,
     /// A quorum is a majority of each of these sets. A snapshot has them in Raft's own metadata.
     #[serde(skip)]
     pub voters: Vec<BTreeSet<NodeId>>,
@@ -118,7 +125,7 @@ pub struct Member {
     /// The operator wants this member to vote. It becomes a voter once it has caught up.
     #[serde(default)]
     pub votes: bool,
-    /// The number of the daemon's latest start. A daemon uses no lease until its own incarnation is
+    /// Identifies the daemon's latest start, and grows with each start. A daemon uses no lease until its own incarnation is
     /// recorded here. The same entry releases the leases of earlier incarnations.
     #[serde(default)]
     pub incarnation: u64,

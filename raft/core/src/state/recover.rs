@@ -54,6 +54,7 @@ impl State {
         }
         self.voters = vec![[NodeId(1)].into()];
         self.retiring.clear();
+        self.stopped.clear();
         self.spare_addresses.clear();
         self.draft = None;
         self.pins.clear();

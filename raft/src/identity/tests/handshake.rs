@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use leasehold_proto::peer::Signed;
 use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_proto::peer::admission_server::{Admission, AdmissionServer};
 use leasehold_proto::peer::lease_client::LeaseClient;
@@ -69,6 +70,14 @@ struct JoinService(Arc<Identity>);
 
 #[tonic::async_trait]
 impl Admission for JoinService {
+    async fn inquire(&self, _: Request<Signed>) -> Result<Response<Signed>, Status> {
+        Err(Status::failed_precondition("no cluster file"))
+    }
+
+    async fn enrol(&self, _: Request<Signed>) -> Result<Response<JoinResponse>, Status> {
+        Err(Status::failed_precondition("no cluster file"))
+    }
+
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let csr = SigningRequest::parse(&request.get_ref().csr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;

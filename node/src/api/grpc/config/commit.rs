@@ -51,10 +51,10 @@ impl ControlService {
         let answer = self.prepare_response(&config)?;
         let awaited = Awaited::of(&self.state().config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
-        let attempt =
-            complete_response(answer, &check_proposal(self.raft.propose(command).await)?.outcome);
+        let proposed = check_proposal(self.raft.propose(command).await)?;
         drop(shared);
-        self.warn_of_results(attempt, awaited).await
+        self.wait_for_standbys(proposed.index).await?;
+        self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
     }
 
     /// Takes the exclusive lock. Returns `None` if no quorum confirms that this node is the leader.
@@ -88,8 +88,9 @@ impl ControlService {
                 Ok(None)
             }
             proposed => {
-                let attempt = complete_response(answer, &check_proposal(proposed)?.outcome);
-                self.warn_of_results(attempt, awaited).await
+                let proposed = check_proposal(proposed)?;
+                self.wait_for_standbys(proposed.index).await?;
+                self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
             }
         }
     }

@@ -4,6 +4,7 @@ pub(super) mod apply;
 pub(crate) mod checks;
 mod commit;
 pub(crate) mod edit;
+pub(crate) mod first;
 mod history;
 mod parse;
 mod plan;

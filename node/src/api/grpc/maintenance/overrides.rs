@@ -7,7 +7,7 @@ use leasehold_proto::control::{Done, OverrideRealServerRequest};
 use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
@@ -20,8 +20,9 @@ impl ControlService {
             return reply::change(leader.override_real_server(request).await, "status");
         }
         let (command, message) = to_command(&request, &self.state())?;
+        let before = self.state().overrides.clone();
         self.propose_for(&request.author, command).await?;
-        Ok(done(message))
+        Ok(done_if(self.state().overrides != before, message))
     }
 }
 

@@ -7,7 +7,7 @@ use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
 use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::errors::{find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
 
@@ -39,7 +39,7 @@ impl ControlService {
             )
         };
         self.wait_for_state(there, pending).await?;
-        Ok(done(format!("{instance} is on {to}")))
+        Ok(done_if(state.pins.get(&group) != Some(&node), format!("{instance} is on {to}")))
     }
 
     async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
@@ -54,7 +54,8 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         self.propose_for(&author, command).await?;
-        Ok(done(format!("{instance} is unpinned; priorities decide which director holds it")))
+        let message = format!("{instance} is unpinned; priorities decide which director holds it");
+        Ok(done_if(state.pins.contains_key(&group), message))
     }
 
     pub(crate) async fn drain_node(
@@ -63,7 +64,9 @@ impl ControlService {
         author: &str,
     ) -> Result<Response<Done>, Status> {
         let DrainRequest { node: name, drain } = request;
-        let node = find_node(&self.state(), &name)?;
+        let state = self.state();
+        let node = find_node(&state, &name)?;
+        let changed = state.members[&node].drained != drain;
         let propose = || self.propose_for(author, Command::Drain { node, drained: drain });
         let entry = match propose().await {
             // The connection may predate a restart of the leader. Repeating the command is harmless.
@@ -71,7 +74,7 @@ impl ControlService {
             result => result?,
         };
         if !drain {
-            return Ok(done(format!("{name} may hold instances again")));
+            return Ok(done_if(changed, format!("{name} may hold instances again")));
         }
         // Also wait until the drain's log entry is applied here. Before that, a lagging follower
         // may not know which leases the drained node holds.
@@ -83,11 +86,15 @@ impl ControlService {
         self.wait_for_state(empty, why).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
+        let is_needed = is_needed && !state.dynamic_quorum;
         let warning = match is_needed {
             true => "; warning: the quorum needs its vote, so stopping it takes every VIP down",
             false => "",
         };
-        Ok(done(format!("{name} is drained; it holds no instances and will get none{warning}")))
+        Ok(done_if(
+            changed,
+            format!("{name} is drained; it holds no instances and will get none{warning}"),
+        ))
     }
 }
 

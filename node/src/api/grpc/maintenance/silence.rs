@@ -5,7 +5,7 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, MESSAGE_MAX, Silence};
 use tonic::{Response, Status};
 
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done_if};
 use crate::support::utc::utc;
 
 /// The longest silence is a week, so that a forgotten silence ends by itself.
@@ -31,10 +31,14 @@ impl ControlService {
         if let Some(why) = self.state().unsupported_reason(&command) {
             return Err(Status::failed_precondition(why));
         }
+        let changed = seconds > 0 || self.state().silence_at(unix_ms()).is_some();
         self.propose_for(author, command).await?;
-        Ok(done(match seconds {
-            0 => "mail and alerts are enabled again".to_owned(),
-            _ => format!("mail and alerts are silenced until {}", utc(until_unix_ms)),
-        }))
+        Ok(done_if(
+            changed,
+            match seconds {
+                0 => "mail and alerts are enabled again".to_owned(),
+                _ => format!("mail and alerts are silenced until {}", utc(until_unix_ms)),
+            },
+        ))
     }
 }

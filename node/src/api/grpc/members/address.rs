@@ -9,7 +9,7 @@ use leasehold_raft::state::{Command, State};
 use tonic::{Code, Response, Status};
 
 use crate::api::grpc::config::checks::addresses;
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::errors::{check_proposal, find_node};
 use crate::api::grpc::forwarding::reply;
 
@@ -47,10 +47,11 @@ impl ControlService {
         {
             return Err(Status::failed_precondition(why));
         }
+        let changed = state.members[&node].address != *address;
         if node == self.raft.node() {
             let listening = self.view.address.listen(address.clone()).await;
             listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
-            return Ok(done(self.wait_until_recorded(node, name, address).await));
+            return Ok(done_if(changed, self.wait_until_recorded(node, name, address).await));
         }
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.change_member(request).await, "status")
@@ -60,7 +61,7 @@ impl ControlService {
             return answer;
         }
         check_proposal(self.raft.propose(command).await)?;
-        Ok(done(format!("the other members now connect to {name} at {address}")))
+        Ok(done_if(changed, format!("the other members now connect to {name} at {address}")))
     }
 
     /// Forwards the request to the member whose address changes. Returns `None` if that member is

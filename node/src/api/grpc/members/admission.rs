@@ -1,13 +1,14 @@
-//! Admits a machine that presents a join token.
+//! Admits a machine that presents a join token, and routes the calls of a cluster file's hosts.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_model::NodeId;
 use leasehold_proto::peer::admission_server::Admission;
-use leasehold_proto::peer::{JoinRequest, JoinResponse};
+use leasehold_proto::peer::{JoinRequest, JoinResponse, Signed};
 use leasehold_raft::identity::{
-    Caller, Identity, KnownPeer, RefusalLog, SigningRequest, Token, answer_join, caller,
+    Caller, KnownPeer, RefusalLog, Settings, SigningRequest, Token, answer_join, caller,
     check_address, check_name,
 };
 use leasehold_raft::node::RaftNode;
@@ -17,10 +18,13 @@ use tonic::{Request, Response, Status};
 
 use crate::api::grpc::config::checks::addresses;
 use crate::api::grpc::errors::check_proposal;
+use crate::member::dial::Dialer;
 
 pub(crate) struct AdmissionService {
     pub(crate) raft: RaftNode,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) settings: Settings,
+    pub(crate) cluster_file: Option<PathBuf>,
     pub(crate) refusals: RefusalLog,
     pub(crate) join_permits: Semaphore,
 }
@@ -37,12 +41,33 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 impl Admission for AdmissionService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         if request.get_ref().token.is_empty()
-            && let Ok(Caller::Node(member)) = caller(&request, self.identity.cluster())
+            && let Ok(Caller::Node(member)) = caller(&request, self.dialer.identity.cluster())
         {
             return self.renew(member, &request.into_inner()).map(Response::new);
         }
         let stranger = request.remote_addr();
-        let answer = self.admit(request.into_inner()).await;
+        self.log_outcome(stranger, self.admit(request.into_inner()).await)
+    }
+
+    async fn inquire(&self, request: Request<Signed>) -> Result<Response<Signed>, Status> {
+        self.reply_as_member(request.get_ref()).await.map(Response::new)
+    }
+
+    async fn enrol(&self, request: Request<Signed>) -> Result<Response<JoinResponse>, Status> {
+        self.log_outcome(request.remote_addr(), self.admit_listed(request.get_ref()).await)
+    }
+}
+
+pub(super) fn refused(error: impl std::fmt::Display) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+impl AdmissionService {
+    fn log_outcome(
+        &self,
+        stranger: Option<std::net::SocketAddr>,
+        answer: Result<JoinResponse, Status>,
+    ) -> Result<Response<JoinResponse>, Status> {
         match &answer {
             Ok(joined) => tracing::info!(?stranger, id = joined.node, "a machine joined"),
             Err(refusal) => {
@@ -54,28 +79,28 @@ impl Admission for AdmissionService {
         }
         answer.map(Response::new)
     }
-}
 
-impl AdmissionService {
-    async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
-        let refused =
-            |error: &dyn std::fmt::Display| Status::failed_precondition(error.to_string());
-        // Run all other checks before the token is used, so that a failed join does not consume it.
-        self.identity.authority().map_err(|error| refused(&error))?;
+    pub(super) fn permit(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Status> {
         let busy =
             |_| Status::resource_exhausted("too many machines are joining at once; try again");
-        let _slot = self.join_permits.try_acquire().map_err(busy)?;
-        let token: Token = request.token.parse().map_err(|error| refused(&error))?;
-        if token.ca() != self.identity.ca_fingerprint() {
+        self.join_permits.try_acquire().map_err(busy)
+    }
+
+    async fn admit(&self, request: JoinRequest) -> Result<JoinResponse, Status> {
+        // Run all other checks before the token is used, so that a failed join does not consume it.
+        self.dialer.identity.authority().map_err(refused)?;
+        let _slot = self.permit()?;
+        let token: Token = request.token.parse().map_err(refused)?;
+        if token.ca() != self.dialer.identity.ca_fingerprint() {
             return Err(Status::failed_precondition("the token belongs to another cluster"));
         }
-        check_name(&request.name).map_err(|error| refused(&error))?;
-        check_address(&request.address).map_err(|error| refused(&error))?;
+        check_name(&request.name).map_err(refused)?;
+        check_address(&request.address).map_err(refused)?;
         let config = self.raft.state().borrow().config.clone();
         if let Some(why) = addresses::refuse_member(&config, &request.address) {
             return Err(Status::failed_precondition(why));
         }
-        let signing = SigningRequest::parse(&request.csr).map_err(|error| refused(&error))?;
+        let signing = SigningRequest::parse(&request.csr).map_err(refused)?;
         self.wait_for_token(&token.secret_hash()).await?;
         let JoinRequest { name, address, .. } = request;
         let command = Command::Admit {
@@ -83,6 +108,15 @@ impl AdmissionService {
             name: name.clone(),
             address: address.clone(),
         };
+        self.commit(command, &signing).await
+    }
+
+    /// Commits the entry that adds a member, and builds the reply to that member.
+    pub(super) async fn commit(
+        &self,
+        command: Command,
+        signing: &SigningRequest,
+    ) -> Result<JoinResponse, Status> {
         let proposed = check_proposal(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, role } = proposed.outcome else {
             return Err(Status::internal("internal error: unexpected result of a join"));
@@ -100,7 +134,7 @@ impl AdmissionService {
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
         let timing = crate::member::timing::stored(&state, self.raft.timing());
-        answer_join(&self.identity, &signing, node, role, &members, &timing)
+        answer_join(&self.dialer.identity, signing, node, role, &members, &timing)
             .map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -112,7 +146,7 @@ impl AdmissionService {
             return Err(Status::permission_denied(format!("node {member} is not a member")));
         }
         let signed = SigningRequest::parse(&request.csr)
-            .and_then(|signing| self.identity.authority()?.sign(&signing, member));
+            .and_then(|signing| self.dialer.identity.authority()?.sign(&signing, member));
         let certificate_pem =
             signed.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use leasehold_node_core::votes::{FAULT_TOLERANT, standbys};
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
 use super::address;
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done, done_if};
 use crate::api::grpc::errors::find_node;
 use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
@@ -31,24 +32,33 @@ impl ControlService {
         let (name, author) = (request.node.clone(), &request.author);
         let state = self.state();
         let node = find_node(&state, &name)?;
+        let voted = state.members[&node].votes;
         match change {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
+                let state = self.state();
+                let chosen = state.members.values().filter(|member| member.votes).count();
+                if state.dynamic_quorum && chosen < FAULT_TOLERANT {
+                    let message = format!("{name} may vote; of two members, one has the vote");
+                    return Ok(done_if(!voted, message));
+                }
                 self.wait_for_voter_set(node, true).await?;
-                Ok(done(format!("{name} is now a voter")))
+                Ok(done_if(!voted, format!("{name} is now a voter")))
             }
             Change::Demote | Change::Remove if self.raft.node() == node => {
+                self.pass_on_only_vote(node, author).await?;
                 self.hand_over_leadership(&name).await?;
                 let mut leader = self.leader().await?.ok_or_else(|| {
                     Status::aborted(format!("{name} was elected leader again; try again"))
                 })?;
-                reply::change(leader.change_member(request).await, "status")
+                let done = reply::change(leader.change_member(request).await, "status")?;
+                Ok(done.map(|done| Done { unchanged: false, ..done }))
             }
             Change::Demote => {
                 self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
                 self.propose_for(author, Command::Vote { node, votes: false }).await?;
                 self.wait_for_voter_set(node, false).await?;
-                Ok(done(format!("{name} is no longer a voter")))
+                Ok(done_if(voted, format!("{name} is no longer a voter")))
             }
             Change::Remove => {
                 self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
@@ -75,10 +85,23 @@ impl ControlService {
         }
     }
 
+    /// If this node has the only vote and a standby runs, waits until that standby has it.
+    async fn pass_on_only_vote(&self, node: NodeId, author: &str) -> Result<(), Status> {
+        let failed = self.raft.liveness().borrow().failed_members();
+        if standbys(&self.state(), &failed).is_empty() {
+            return Ok(());
+        }
+        self.propose_for(author, Command::Vote { node, votes: false }).await?;
+        self.wait_for_voter_set(node, false).await
+    }
+
     /// Transfers the leadership to another voter, so that this node can be demoted or removed.
     async fn hand_over_leadership(&self, name: &str) -> Result<(), Status> {
         let node = self.raft.node();
         let mut leadership = self.raft.leadership();
+        if !leadership.borrow().is_leader {
+            return Ok(());
+        }
         let Some(to) = self.raft.successor() else {
             return Err(Status::failed_precondition(format!("{name} is the only voter")));
         };

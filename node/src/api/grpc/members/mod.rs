@@ -2,5 +2,7 @@
 
 mod address;
 pub(crate) mod admission;
+mod enrolment;
 mod membership;
+mod quorum;
 mod token;

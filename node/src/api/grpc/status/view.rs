@@ -12,6 +12,7 @@ use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_core::renewals::{Liveness, PathStatus};
+use leasehold_node_core::votes::wanted_voters;
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -132,12 +133,17 @@ impl View {
                 "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
                 "term": leadership.term, "revision": state.revision, "applied": state.applied,
+                "quorum": if state.dynamic_quorum { "dynamic" } else { "fixed" },
+                "voters_settled": self.raft.voters_are_settled()
+                    && state.voters == [wanted_voters(state, &presence.liveness.failed_members())],
                 "no_quorum": no_quorum, "timing": self.timing(state),
                 "silence": state.silence_at(unix_ms()),
                 "warnings": outlook.map(|outlook| &outlook.warnings),
             },
             "node": {
                 "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
+                "started": state.members.get(&self.node).map(|own| own.incarnation)
+                    == Some(self.incarnation),
                 "unreached": self.is_unreached(&leadership),
                 "lease_thread_late": self.lateness.borrow().json(),
                 "notice": self.lost_address(), "disk_full": own.full_disk(),

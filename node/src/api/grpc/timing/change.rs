@@ -9,7 +9,7 @@ use leasehold_raft::state::{Command, TimingSource};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
-use crate::api::grpc::control::{ControlService, done};
+use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
 impl ControlService {
@@ -33,6 +33,7 @@ impl ControlService {
                 "the timing was not changed from {current}: {why}"
             )));
         }
+        let was_auto = self.state().retimed.is_some_and(|retimed| retimed.auto);
         let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
         let mut message = format!("the timing is {timing}");
         if timeout(COMPLETION_TIMEOUT + current.ttl, self.wait_until_applied(index)).await.is_err()
@@ -45,7 +46,7 @@ impl ControlService {
         } else if timing.slack < survey.slack_needed() && timing.name() != Some(recommended) {
             message += &format!("; current measurements recommend the profile {recommended}");
         }
-        Ok(done(message))
+        Ok(done_if(timing != current || was_auto != asked.is_none(), message))
     }
 
     /// Waits until the timing change at `index` is complete, and this node's Raft uses the new

@@ -36,7 +36,7 @@ pub(crate) const MESSAGE_LIMIT: usize = 32 * 1024 * 1024;
 pub(crate) const LONGEST_CALL: Duration = Duration::from_secs(600);
 
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
-const JOIN_LIMIT: usize = 16 * 1024;
+pub(crate) const JOIN_LIMIT: usize = 16 * 1024;
 
 /// The maximum number of concurrent calls on one connection.
 const STREAMS: u32 = 256;

@@ -1,0 +1,89 @@
+//! Decides which members vote. With a fixed quorum, those that the operator chose. With a dynamic
+//! quorum, fewer of them at times: see docs/quorum.md.
+//!
+//! Votes move by ordinary changes of the [membership](crate::membership), so these rules affect only
+//! availability. Two voters are avoided, because the failure of either would cost the quorum.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{NodeId, Role};
+use leasehold_raft_core::state::State;
+
+/// The fewest voters of which one may fail.
+pub const FAULT_TOLERANT: usize = 3;
+
+/// The members that should vote. `absent` are known to be down, or not ready to vote.
+#[must_use]
+pub fn wanted_voters(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let chosen = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
+    let Some(voters) = state.voters.last().filter(|_| state.dynamic_quorum) else {
+        return chosen.collect();
+    };
+    let staying = staying(state, absent);
+    let kept: BTreeSet<_> = chosen.filter(|node| voters.contains(node)).collect();
+    if kept.len() >= FAULT_TOLERANT && is_majority(&staying, &kept) {
+        return &kept | &staying;
+    }
+    if staying.len() >= FAULT_TOLERANT {
+        return staying;
+    }
+    let holds = |node| state.leases.values().any(|lease| lease.holder == Some(node));
+    let sole_voter = directors(state, &staying)
+        .max_by_key(|node| (holds(*node), voters.contains(node), std::cmp::Reverse(*node)));
+    sole_voter.map_or(kept, |node| [node].into())
+}
+
+/// Whether `node`, which has announced its stop, may exit. It may if the quorum does not need it, or
+/// if no director is left to take its vote. `voter_sets` is the latest membership in its log.
+#[must_use]
+pub fn may_exit(
+    state: &State,
+    voter_sets: &[BTreeSet<NodeId>],
+    failed: &BTreeSet<NodeId>,
+    node: NodeId,
+) -> bool {
+    let staying = staying(state, failed);
+    let is_dispensable =
+        |voters: &BTreeSet<NodeId>| !voters.contains(&node) || is_majority(&staying, voters);
+    directors(state, &staying).next().is_none()
+        || voter_sets.iter().chain(&state.voters).all(is_dispensable)
+}
+
+/// The running directors that are meant to vote, but don't while a single member has the vote.
+#[must_use]
+pub fn standbys(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    match state.voters.as_slice() {
+        [voters] if state.dynamic_quorum && voters.len() == 1 => {
+            directors(state, &(&staying(state, failed) - voters)).collect()
+        }
+        _ => BTreeSet::new(),
+    }
+}
+
+/// Whether the members that are meant to vote are exactly two directors.
+#[must_use]
+pub fn is_pair(state: &State) -> bool {
+    let chosen = || state.members.values().filter(|member| member.votes);
+    chosen().count() == 2 && chosen().all(|member| member.role == Role::Director)
+}
+
+/// The members that are meant to vote, are running, and are not about to stop.
+fn staying(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let chosen = state.members.iter().filter(|(_, member)| member.votes && member.incarnation > 0);
+    let is_staying = |node: &NodeId| !absent.contains(node) && !state.stopped.contains(node);
+    chosen.map(|(node, _)| *node).filter(is_staying).collect()
+}
+
+fn directors<'a>(
+    state: &'a State,
+    among: &'a BTreeSet<NodeId>,
+) -> impl Iterator<Item = NodeId> + 'a {
+    among.iter().copied().filter(|node| state.members[node].role == Role::Director)
+}
+
+fn is_majority(some: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
+    voters.intersection(some).count() > voters.len() / 2
+}
+
+#[cfg(test)]
+mod tests;

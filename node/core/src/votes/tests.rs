@@ -1,0 +1,159 @@
+//! The rules for votes, driven through the steps of the membership.
+
+use leasehold_model::GroupId;
+use leasehold_raft_core::state::{FORMAT, Lease, Member};
+use leasehold_random::Random;
+
+use super::*;
+use crate::membership::{MembershipView, Step};
+
+fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+struct Site {
+    state: State,
+    down: BTreeSet<NodeId>,
+}
+
+impl Site {
+    fn of(count: u64) -> Self {
+        let member = |id| Member {
+            name: format!("ds{id}"),
+            address: String::new(),
+            role: Role::Director,
+            drained: false,
+            votes: true,
+            incarnation: 1,
+            format: FORMAT,
+        };
+        let members = (1..=count).map(|id| (NodeId(id), member(id))).collect();
+        let voters = vec![nodes(&[1])];
+        let state = State { members, voters, dynamic_quorum: true, ..State::default() };
+        let mut site = Self { state, down: BTreeSet::new() };
+        site.settle();
+        site
+    }
+
+    fn up(&self) -> BTreeSet<NodeId> {
+        self.state.members.keys().copied().filter(|node| !self.down.contains(node)).collect()
+    }
+
+    fn voters(&self) -> &BTreeSet<NodeId> {
+        &self.state.voters[0]
+    }
+
+    fn has_quorum(&self) -> bool {
+        is_majority(&self.up(), self.voters())
+    }
+
+    /// Lets stopping members exit as early as they may, and takes steps until none is left.
+    fn settle(&mut self) {
+        for _ in 0..30 {
+            let may = |node: &&NodeId| may_exit(&self.state, &[], &self.down, **node);
+            let exiting: Vec<_> = self.state.stopped.iter().filter(may).copied().collect();
+            self.down.extend(exiting);
+            let wanted = wanted_voters(&self.state, &self.down);
+            let all: BTreeSet<_> = self.state.members.keys().copied().collect();
+            let view = MembershipView {
+                voter_sets: self.state.voters.clone(),
+                learners: &all - self.voters(),
+                answering: self.up(),
+                caught_up: self.up(),
+            };
+            let wanted = all.iter().map(|node| (*node, wanted.contains(node))).collect();
+            match view.steps(&wanted).ready.first().filter(|_| self.has_quorum()) {
+                None => return,
+                Some(Step::Promote(node)) => self.state.voters[0].insert(*node),
+                Some(Step::Demote(node)) => self.state.voters[0].remove(node),
+                Some(other) => panic!("{other:?}"),
+            };
+        }
+        panic!("the voters do not settle");
+    }
+
+    fn stop(&mut self, ids: &[u64]) {
+        self.state.stopped.extend(nodes(ids));
+        self.settle();
+    }
+
+    fn start(&mut self, id: u64) {
+        self.state.stopped.remove(&NodeId(id));
+        self.down.remove(&NodeId(id));
+        self.settle();
+    }
+
+    fn hold(&mut self, id: u64) {
+        let lease = Lease { holder: Some(NodeId(id)), ..Lease::default() };
+        self.state.leases.insert(GroupId(1), lease);
+        self.settle();
+    }
+}
+
+#[test]
+fn the_vote_of_a_pair_follows_the_holder() {
+    let mut site = Site::of(2);
+    assert_eq!(site.voters(), &nodes(&[1]));
+    assert_eq!(standbys(&site.state, &site.down), nodes(&[2]));
+    site.hold(2);
+    assert_eq!(site.voters(), &nodes(&[2]));
+    site.stop(&[2]);
+    assert_eq!((site.voters(), &site.down), (&nodes(&[1]), &nodes(&[2])));
+    assert_eq!(standbys(&site.state, &site.down), nodes(&[]));
+}
+
+#[test]
+fn votes_move_only_if_a_stop_would_cost_the_quorum() {
+    let mut site = Site::of(3);
+    site.stop(&[3]);
+    assert_eq!(site.voters(), &nodes(&[1, 2, 3]));
+    site.stop(&[1]);
+    assert_eq!(site.voters(), &nodes(&[2]));
+    site.start(3);
+    assert_eq!(site.voters(), &nodes(&[2]), "two voters would be worse than one");
+    site.start(1);
+    assert_eq!(site.voters(), &nodes(&[1, 2, 3]));
+}
+
+#[test]
+fn a_demoted_member_and_a_witness_never_get_the_only_vote() {
+    let mut site = Site::of(3);
+    site.state.members.entry(NodeId(2)).and_modify(|member| member.votes = false);
+    site.state.members.entry(NodeId(3)).and_modify(|member| member.role = Role::Witness);
+    site.hold(2);
+    site.stop(&[1]);
+    assert_eq!((site.voters(), &site.down), (&nodes(&[1]), &nodes(&[1])));
+}
+
+#[test]
+fn a_fixed_quorum_has_the_chosen_voters() {
+    let mut site = Site::of(2);
+    site.state.dynamic_quorum = false;
+    site.settle();
+    assert_eq!(site.voters(), &nodes(&[1, 2]));
+}
+
+/// Members stop alone or together, start, and crash if the quorum can spare them.
+#[test]
+fn clean_stops_never_cost_the_quorum_while_a_director_stays() {
+    for seed in 0..200 {
+        let (mut random, count) = (Random::new(seed), 2 + seed % 6);
+        let mut site = Site::of(count);
+        for _ in 0..60 {
+            let [first, second] = [(); 2].map(|()| 1 + random.word() % count);
+            let others = &site.up() - &nodes(&[first, second]);
+            match random.below(4) {
+                0 if !others.is_empty() => site.stop(&[first, second]),
+                1 if is_majority(&others, site.voters()) => drop(site.down.insert(NodeId(first))),
+                2 if site.up().contains(&NodeId(first)) => site.hold(first),
+                _ => site.start(first),
+            }
+            site.settle();
+            assert!(site.has_quorum(), "seed {seed}");
+            assert!(site.state.stopped.is_subset(&site.down), "seed {seed}: a stop hangs");
+            assert_ne!(site.voters().len(), 2, "seed {seed}");
+        }
+        (1..=count).for_each(|id| site.start(id));
+        assert_eq!(site.voters().len() as u64, if count == 2 { 1 } else { count }, "seed {seed}");
+    }
+}

@@ -1,0 +1,86 @@
+//! Admits a host that is listed in this member's cluster file, and that proves the shared secret.
+
+use std::time::Duration;
+
+use leasehold_model::NodeId;
+use leasehold_node_config::cluster_file::ListedMember;
+use leasehold_node_core::bootstrap::HostState;
+use leasehold_proto::peer::{JoinResponse, Signed};
+use leasehold_raft::identity::{Purpose, SharedSecret, SigningRequest};
+use leasehold_raft::state::Command;
+use tonic::Status;
+
+use super::admission::{AdmissionService, refused};
+use crate::api::grpc::config::checks::addresses;
+use crate::member::cluster_file::{ClusterFile, Enrolment, reply_to_inquiry, signer, wrong_secret};
+
+/// How long the member that is to be replaced has to show that it still runs.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+
+impl AdmissionService {
+    pub(super) async fn reply_as_member(&self, inquiry: &Signed) -> Result<Signed, Status> {
+        let _slot = self.permit()?;
+        let (_, secret) = self.read_cluster_file().await?;
+        let identity = &self.dialer.identity;
+        let (cluster, ca) = (identity.cluster().to_owned(), identity.ca_fingerprint().to_string());
+        reply_to_inquiry(&secret, inquiry, &self.settings.name, HostState::Member { cluster, ca })
+    }
+
+    pub(super) async fn admit_listed(&self, signed: &Signed) -> Result<JoinResponse, Status> {
+        let (_slot, identity) = (self.permit()?, &self.dialer.identity);
+        identity.authority().map_err(refused)?;
+        let (file, secret) = self.read_cluster_file().await?;
+        let is_valid = |enrolment: &Enrolment| {
+            enrolment.member.role == signer(signed)
+                && enrolment.ca == identity.ca_fingerprint().to_string()
+        };
+        let enrolment = secret.open(signer(signed), Purpose::Enrolment, signed);
+        let Enrolment { member, csr, .. } = enrolment.filter(is_valid).ok_or_else(wrong_secret)?;
+        if !file.members.contains(&member) {
+            let ListedMember { name, address, role } = member;
+            return Err(refused(format!(
+                "its cluster file does not list {name} as a {role} at {address}; copy the file there"
+            )));
+        }
+        let config = self.raft.state().borrow().config.clone();
+        if let Some(why) = addresses::refuse_member(&config, &member.address) {
+            return Err(refused(why));
+        }
+        if !self.raft.has_leader() {
+            return Err(Status::unavailable(
+                "it has no quorum; if the voters are lost for good, run `leasehold recover` there",
+            ));
+        }
+        let signing = SigningRequest::parse(&csr).map_err(refused)?;
+        let replaces = self.predecessor(&member).await?;
+        let ListedMember { name, address, role } = member;
+        self.commit(Command::Enrol { name, address, role, replaces }, &signing).await
+    }
+
+    /// The member that has the name of `new`. Fails if it must not be replaced.
+    async fn predecessor(&self, new: &ListedMember) -> Result<Option<NodeId>, Status> {
+        let (state, name) = (self.raft.state().borrow().clone(), &new.name);
+        let Some((node, old)) = state.node_named(name) else { return Ok(None) };
+        if old.role != new.role {
+            let role = old.role;
+            let why = format!("{name} is a {role}; run `leasehold member remove {name}` first");
+            return Err(refused(why));
+        }
+        let dialled = self.dialer.open(node, &old.address, ANSWERS_WITHIN);
+        if let Ok(Ok(_)) = tokio::time::timeout(ANSWERS_WITHIN, dialled).await {
+            return Err(refused(format!("{name} still runs at {}; stop it first", old.address)));
+        }
+        Ok(Some(node))
+    }
+
+    /// The caller is not authenticated yet, so the error has no details. They are in `status`.
+    async fn read_cluster_file(&self) -> Result<(ClusterFile, SharedSecret), Status> {
+        let path = self.cluster_file.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let file = ClusterFile::read(&path?).ok()?;
+            file.secret().ok().map(|secret| (file, secret))
+        });
+        let why = "it is in a cluster, but has no valid cluster file and secret; copy them there";
+        read.await.ok().flatten().ok_or_else(|| refused(why))
+    }
+}
