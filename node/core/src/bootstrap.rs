@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::Role;
+use leasehold_model::{NodeId, Role};
 use leasehold_node_config::cluster_file::ListedMember;
 use serde::{Deserialize, Serialize};
 
@@ -23,11 +23,16 @@ pub enum HostState {
     },
     /// The host is founding or joining right now.
     Joining,
-    Member {
-        cluster: String,
-        /// The fingerprint of the cluster's CA.
-        ca: String,
-    },
+    Member(MemberIdentity),
+}
+
+/// What a joining host needs to verify a member's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberIdentity {
+    pub cluster: String,
+    pub node: NodeId,
+    /// The fingerprint of the cluster's CA.
+    pub ca: String,
 }
 
 /// Another listed host, with its reply or the reason why there is none.
@@ -36,8 +41,8 @@ pub type Reply = (ListedMember, Result<HostState, String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Found,
-    /// Join through the first of these directors that agrees. Each comes with its CA.
-    Join(Vec<(ListedMember, String)>),
+    /// Join through the first of these directors that agrees.
+    Join(Vec<(ListedMember, MemberIdentity)>),
     /// Ask everyone again at once.
     Confirm,
     /// Ask again later. The text says for whom this host waits, and why.
@@ -56,9 +61,9 @@ impl Bootstrap {
         let previous = self.all_empty.take();
         let (mut clusters, mut directors) = (BTreeSet::new(), Vec::new());
         for (host, reply) in round.iter().filter(|(host, _)| host.role == Role::Director) {
-            if let Ok(HostState::Member { cluster, ca }) = reply {
-                clusters.insert(cluster);
-                directors.push((host.clone(), ca.clone()));
+            if let Ok(HostState::Member(identity)) = reply {
+                clusters.insert(&identity.cluster);
+                directors.push((host.clone(), identity.clone()));
             }
         }
         if clusters.len() > 1 {
@@ -93,7 +98,7 @@ fn obstacle(own_list: &[ListedMember], (host, reply): &Reply) -> Option<String> 
         Ok(HostState::Empty { members, .. }) if members == own_list => return None,
         Ok(HostState::Empty { .. }) => format!("the cluster file of {name} lists other members"),
         Ok(HostState::Joining) => format!("{name} is joining a cluster"),
-        Ok(HostState::Member { cluster, .. }) => {
+        Ok(HostState::Member(MemberIdentity { cluster, .. })) => {
             format!("the witness {name} is in cluster {cluster}, of which no director answers")
         }
         Err(why) => format!("{name} at {address}: {why}"),

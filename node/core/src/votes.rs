@@ -4,6 +4,7 @@
 //! Votes move by ordinary changes of the [membership](crate::membership), so these rules affect only
 //! availability. Two voters are avoided, because the failure of either would cost the quorum.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use leasehold_model::{NodeId, Role};
@@ -24,13 +25,20 @@ pub fn wanted_voters(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeI
     if kept.len() >= FAULT_TOLERANT && is_majority(&staying, &kept) {
         return &kept | &staying;
     }
-    if staying.len() >= FAULT_TOLERANT {
-        return staying;
-    }
     let holds = |node| state.leases.values().any(|lease| lease.holder == Some(node));
-    let sole_voter = directors(state, &staying)
-        .max_by_key(|node| (holds(*node), voters.contains(node), std::cmp::Reverse(*node)));
-    sole_voter.map_or(kept, |node| [node].into())
+    let rank = |node: &NodeId| (holds(*node), voters.contains(node), Reverse(*node));
+    let mut wanted = match directors(state, &staying).max_by_key(rank) {
+        _ if staying.len() >= FAULT_TOLERANT => staying.clone(),
+        Some(director) => [director].into(),
+        None => return kept,
+    };
+    // Stopping members lose their votes in the order of their announcements. The first may have
+    // exited already, and the others wait for it.
+    let mut stopping: Vec<_> =
+        state.stopped.iter().filter(|(node, _)| kept.contains(node)).collect();
+    stopping.sort_by_key(|(_, index)| **index);
+    wanted.extend(stopping.into_iter().skip(1).map(|(node, _)| *node));
+    wanted
 }
 
 /// Whether `node`, which has announced its stop, may exit. It may if the quorum does not need it, or
@@ -70,7 +78,7 @@ pub fn is_pair(state: &State) -> bool {
 /// The members that are meant to vote, are running, and are not about to stop.
 fn staying(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let chosen = state.members.iter().filter(|(_, member)| member.votes && member.incarnation > 0);
-    let is_staying = |node: &NodeId| !absent.contains(node) && !state.stopped.contains(node);
+    let is_staying = |node: &NodeId| !absent.contains(node) && !state.stopped.contains_key(node);
     chosen.map(|(node, _)| *node).filter(is_staying).collect()
 }
 

@@ -168,6 +168,13 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
         state.config.instances.len(),
         list.join(", ")
     ));
+    let is_sole_voter = |(id, _): &&(NodeId, &Member)| state.voters == [[*id].into()];
+    if let Some((_, Member { name, .. })) = others.iter().find(is_sole_voter) {
+        out::note(&format!(
+            "{name} has the only vote, so it is a majority by itself: wipe its data directory before \
+             its daemon starts again."
+        ));
+    }
 }
 
 /// If this machine lacks its listen address, prints a hint: the other members may still exist at

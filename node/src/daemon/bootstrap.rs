@@ -10,10 +10,10 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
 use leasehold_model::Role;
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::{Bootstrap, HostState, Step};
+use leasehold_node_core::bootstrap::{Bootstrap, HostState, MemberIdentity, Step};
 use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_raft::identity::{
-    Directory, Purpose, SharedSecret, Token, complete_join, found, prepare_join,
+    Directory, Purpose, SharedSecret, Token, complete_join, found, node_endpoint, prepare_join,
     unverified_endpoint,
 };
 use leasehold_raft::lease::Timing;
@@ -102,14 +102,22 @@ impl Host {
         Ok(reply.state)
     }
 
-    async fn enrol(&self, data_dir: &Path, address: &str, ca: String) -> anyhow::Result<()> {
+    async fn enrol(
+        &self,
+        data_dir: &Path,
+        address: &str,
+        director: MemberIdentity,
+    ) -> anyhow::Result<()> {
+        // The request is sent to this director alone: a witness could use it to get the CA's key.
+        let MemberIdentity { node, ca, .. } = director;
+        let endpoint = node_endpoint(address, ca.parse()?, node)?;
         let ListedMember { name, address: own, role } = &self.own;
         // The token only names the CA to trust, and is not sent.
         let pending = prepare_join(data_dir, name, own.as_str(), Token::new(ca.parse()?))?;
         let enrolment = Enrolment { member: self.own.clone(), ca, csr: pending.request().csr };
         let signed =
             self.secret.sign(*role, Purpose::Enrolment, &enrolment).context("no secret")?;
-        let mut client = connect(pending.endpoint(address)?, ENROLMENT_TIMEOUT).await?;
+        let mut client = connect(endpoint, ENROLMENT_TIMEOUT).await?;
         let answer =
             client.enrol(signed).await.map_err(|status| anyhow!("{}", status.message()))?;
         let directory = complete_join(pending, answer.into_inner())?;
@@ -163,8 +171,8 @@ impl Founding {
             Step::Join(directors) => {
                 server.set_joining();
                 let mut refusals = Vec::new();
-                for (director, ca) in directors {
-                    match host.enrol(data_dir, &director.address, ca).await {
+                for (director, identity) in directors {
+                    match host.enrol(data_dir, &director.address, identity).await {
                         Ok(()) => return Ok(()),
                         Err(why) => refusals.push(format!("{} refused: {why:#}", director.name)),
                     }

@@ -106,20 +106,39 @@ pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
     let given_up = async {
         // The second entry follows any promotion that the leader began before it knew of the stop.
         for _ in 0..2 {
-            let index = raft.propose(Command::Stopping { node, incarnation }).await.ok()?.index;
-            states.wait_for(|state| state.applied >= index).await.ok()?;
+            let index = loop {
+                match raft.propose(Command::Stopping { node, incarnation }).await {
+                    Ok(proposed) => break proposed.index,
+                    Err(_) => tokio::time::sleep(EXIT_POLL_INTERVAL).await,
+                }
+            };
+            drop(states.wait_for(|state| state.applied >= index).await);
         }
-        loop {
-            let (state, liveness) = (states.borrow().clone(), raft.liveness().borrow().clone());
-            if may_exit(&state, &raft.members().voter_sets, &liveness.failed_members(), node) {
-                return Some(());
-            }
-            liveness.has_quorum.then_some(())?;
+        let is_free = || {
+            let (state, failed) =
+                (states.borrow().clone(), raft.liveness().borrow().failed_members());
+            may_exit(&state, &raft.members().voter_sets, &failed, node)
+        };
+        while !is_free() {
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
     };
-    if !matches!(tokio::time::timeout(GIVE_UP_VOTE_WITHIN, given_up).await, Ok(Some(()))) {
-        tracing::warn!("could not give up the vote; the quorum may be lost until this node starts");
+    tokio::select! {
+        () = given_up => return,
+        () = quorum_is_lost(raft) => {}
+        () = tokio::time::sleep(GIVE_UP_VOTE_WITHIN) => {}
+    }
+    tracing::warn!("could not give up the vote; the quorum may be lost until this node starts");
+}
+
+/// Resolves once renewals have had no quorum for a ttl. A change of the voters causes a shorter gap.
+async fn quorum_is_lost(raft: &RaftNode) {
+    let mut liveness = raft.liveness();
+    while liveness.wait_for(|now| !now.has_quorum).await.is_ok() {
+        let is_back = async { liveness.wait_for(|now| now.has_quorum).await.is_ok() };
+        if tokio::time::timeout(raft.timing().ttl, is_back).await != Ok(true) {
+            return;
+        }
     }
 }
 

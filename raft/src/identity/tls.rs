@@ -82,12 +82,17 @@ pub fn any_node_endpoint(
     trusted: Vec<Fingerprint>,
     client: Option<&ClientCertificate>,
 ) -> Result<Endpoint, Error> {
-    endpoint(address, Some(trusted), client)
+    endpoint(address, Trust::Nodes { cas: trusted, only: None }, client)
+}
+
+/// An endpoint that accepts only `node` of the cluster with this CA.
+pub fn node_endpoint(address: &str, ca: Fingerprint, node: NodeId) -> Result<Endpoint, Error> {
+    endpoint(address, Trust::Nodes { cas: vec![ca], only: Some(node) }, None)
 }
 
 /// An endpoint that accepts any server. Use it only for messages that are signed, and not secret.
 pub fn unverified_endpoint(address: &str) -> Result<Endpoint, Error> {
-    endpoint(address, None, None)
+    endpoint(address, Trust::Anyone, None)
 }
 
 /// The TLS configuration of a host that has no identity yet.
@@ -100,7 +105,7 @@ pub fn anonymous_server_config() -> Result<ServerTlsConfig, Error> {
 
 fn endpoint(
     address: &str,
-    trusted: Option<Vec<Fingerprint>>,
+    trust: Trust,
     client: Option<&ClientCertificate>,
 ) -> Result<Endpoint, Error> {
     let mut tls = ClientTlsConfig::new().timeout(HANDSHAKE_TIMEOUT);
@@ -111,20 +116,29 @@ fn endpoint(
     #[expect(deprecated, reason = "it lacks post-quantum algorithms only; the others build C")]
     let provider = rustls::crypto::ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = Arc::new(AnyNode { trusted, algorithms });
+    let verifier = Arc::new(Verifier { trust, algorithms });
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?;
     Ok(endpoint.tls_config_with_verifier(tls, verifier)?)
 }
 
-/// Accepts any node certificate signed by a CA in `trusted`. Refuses client certificates.
+/// Which servers a client accepts.
 #[derive(Debug)]
-struct AnyNode {
-    /// `None` accepts every certificate.
-    trusted: Option<Vec<Fingerprint>>,
+enum Trust {
+    Anyone,
+    /// The nodes of these CAs, or `only` one of them. Client certificates are refused.
+    Nodes {
+        cas: Vec<Fingerprint>,
+        only: Option<NodeId>,
+    },
+}
+
+#[derive(Debug)]
+struct Verifier {
+    trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for AnyNode {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -133,7 +147,9 @@ impl ServerCertVerifier for AnyNode {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let Trust::Nodes { cas: trusted, only } = &self.trust else {
+            return Ok(ServerCertVerified::assertion());
+        };
         let refuse = |why: &str| rustls::Error::General(why.to_owned());
         let mut roots = RootCertStore::empty();
         for ca in intermediates.iter().filter(|der| trusted.contains(&Fingerprint::of(der))) {
@@ -147,6 +163,9 @@ impl ServerCertVerifier for AnyNode {
         let algorithms = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
         match names::of_certificate(end_entity).map(|subject| subject.principal) {
+            Some(Principal::Node(node)) if only.is_some_and(|only| only != node) => {
+                Err(refuse("the server is another node of the cluster"))
+            }
             Some(Principal::Node(_)) => Ok(ServerCertVerified::assertion()),
             Some(Principal::Client(..)) | None => Err(refuse("the server has no node certificate")),
         }

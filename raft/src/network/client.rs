@@ -99,7 +99,7 @@ impl Client {
     }
 
     fn message(&self, payload: Vec<u8>) -> RaftMessage {
-        RaftMessage { to: self.target.0, payload, parcel: None }
+        RaftMessage { to: self.target.0, payload, ..RaftMessage::default() }
     }
 
     /// Builds a message for `payload`. A large payload is first sent as a chunked upload, and the

@@ -15,8 +15,9 @@ use crate::TypeConfig;
 /// A peer's reply to a leader query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderReply {
-    /// The peer's current vote. A committed vote names an elected leader.
-    Follows(VoteOf<TypeConfig>),
+    /// The peer's current vote. A committed vote names an elected leader. Earlier versions omit the
+    /// applied index.
+    Follows { vote: VoteOf<TypeConfig>, applied: Option<u64> },
     /// The node that asked has been removed from the cluster.
     Removed,
 }
@@ -34,7 +35,8 @@ pub(crate) async fn query_leader(
 ) -> Option<LeaderReply> {
     let channel = peers.channel(peer, address, Lane::Urgent).ok()?;
     let question = VoteRequest::<TypeConfig>::new(VoteOf::<TypeConfig>::new(0, me.0), None);
-    let message = RaftMessage { to: peer.0, payload: wire::encode(&question), parcel: None };
+    let message =
+        RaftMessage { to: peer.0, payload: wire::encode(&question), ..RaftMessage::default() };
     let mut service = RaftClient::new(channel);
     let answer = match tokio::time::timeout(limit, service.pre_vote(message)).await.ok()? {
         Ok(answer) => answer.into_inner(),
@@ -43,6 +45,6 @@ pub(crate) async fn query_leader(
         }
         Err(_) => return None,
     };
-    let answer: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
-    Some(LeaderReply::Follows(answer.vote))
+    let response: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
+    Some(LeaderReply::Follows { vote: response.vote, applied: answer.applied })
 }

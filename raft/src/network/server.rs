@@ -7,6 +7,7 @@ use leasehold_model::NodeId;
 use leasehold_proto::peer::raft_server::{Raft as RaftRpc, RaftServer};
 use leasehold_proto::peer::{Piece, RaftMessage, Received};
 use openraft::Snapshot;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
@@ -118,7 +119,7 @@ impl RaftHandler {
     }
 
     fn reply<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
-        Response::new(RaftMessage { to: 0, payload: wire::encode(message), parcel: None })
+        Response::new(RaftMessage { payload: wire::encode(message), ..RaftMessage::default() })
     }
 }
 
@@ -176,7 +177,10 @@ impl RaftRpc for RaftHandler {
             self.discovery.record_query(NodeId(rpc.vote.leader_id.voted_for), boot_now());
         }
         self.may_vote()?;
-        Ok(self.reply(&self.engine().raft.pre_vote(rpc).await.map_err(stopped)?))
+        let raft = &self.engine().raft;
+        let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
+        reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
+        Ok(reply)
     }
 
     async fn transfer_leader(

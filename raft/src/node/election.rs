@@ -155,7 +155,9 @@ impl RaftNode {
         let state = self.inner.state.borrow();
         let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
         let others = self.members().voters.into_keys().filter(|id| *id != me && stays(id));
-        others.max_by_key(|id| (!self.is_silent(*id), !state.stopped.contains(id), last_reply(id)))
+        others.max_by_key(|id| {
+            (!self.is_silent(*id), !state.stopped.contains_key(id), last_reply(id))
+        })
     }
 
     /// Transfers leadership to `to` and waits for a new leader. From this call on, this node

@@ -40,6 +40,8 @@ pub(crate) struct LeaderDiscovery {
     renewals: Mutex<BTreeMap<NodeId, LastRenewal>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
     leader_replied_at: AtomicU64,
+    /// The highest applied index that a peer has reported to this node as the only voter.
+    applied_elsewhere: AtomicU64,
     /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not reply to the last query. Queries repeat until these peers reply.
@@ -100,7 +102,9 @@ pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Opt
                     removed.send_replace(true);
                     return None;
                 }
-                Ok((peer, Some(LeaderReply::Follows(vote)))) => node.follow(peer, vote).await,
+                Ok((peer, Some(LeaderReply::Follows { vote, .. }))) => {
+                    node.follow(peer, vote).await
+                }
                 Ok((peer, None)) => drop(unresponsive.insert(peer)),
                 Err(_) => {}
             }
@@ -135,19 +139,25 @@ impl RaftNode {
         asking
     }
 
-    /// For the only voter: whether another member has been elected. Then the vote has moved, and
-    /// this node's log was restored from before that. It must not elect itself.
-    pub(super) async fn has_missed_a_leader(&self) -> bool {
+    /// For the only voter: whether another member has applied an entry that this node lacks. Every
+    /// committed entry is in the only voter's log, so that log was rolled back. Then this node must not
+    /// elect itself. If the vote has moved since, the new leader repairs the log.
+    pub(super) async fn is_rolled_back(&self) -> bool {
+        let known = &self.inner.discovery.applied_elsewhere;
         for (peer, reply) in self.ask_all().join_all().await {
-            if let Some(LeaderReply::Follows(vote)) = reply {
-                self.follow(peer, vote).await;
+            let Some(LeaderReply::Follows { vote, applied }) = reply else { continue };
+            self.follow(peer, vote).await;
+            let index = applied.unwrap_or_default();
+            if known.fetch_max(index, Ordering::Relaxed) < index && applied > self.status().last_log
+            {
+                tracing::error!(
+                    "this node was rolled back to a snapshot, and {} has entries that it lacks; if \
+                     this node does not catch up, wipe it and run `leasehold recover` there",
+                    self.state().borrow().name_of(peer)
+                );
             }
         }
-        let vote = self.engine().raft.with_raft_state(|state| *state.vote_ref()).await;
-        let learners = self.members().learners;
-        vote.is_ok_and(|vote| {
-            vote.committed && learners.contains_key(&NodeId(vote.leader_id.voted_for))
-        })
+        known.load(Ordering::Relaxed) > self.status().last_log.unwrap_or_default()
     }
 
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {

@@ -74,7 +74,7 @@ impl RaftNode {
     /// Makes a learner a voter, once it has caught up with the log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.caught_up(node).await?;
-        let is_stopping = |state: &State| state.dynamic_quorum && state.stopped.contains(&node);
+        let is_stopping = |state: &State| state.dynamic_quorum && state.stopped.contains_key(&node);
         if is_stopping(&self.inner.state.borrow()) {
             return Err(MembershipError::Refused(format!("node {node} is stopping")));
         }

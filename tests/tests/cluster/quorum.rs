@@ -14,6 +14,7 @@ fn pair() -> Result<(Cluster, IpAddr)> {
     let cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
     let preferred = format!("[instance.{INSTANCE}.director.ds1]\npriority = 150\n");
     cluster.apply("toml", &(instance(INSTANCE, 88, &[vip]) + &preferred))?;
+    cluster.cli(1, &["wait"])?;
     wait_for_voters(&cluster, &["ds1"])?;
     Ok((cluster, vip))
 }
@@ -48,7 +49,7 @@ fn assert_served(
 #[test]
 fn a_pair_serves_through_clean_stops_a_crash_of_the_standby_and_a_partition() -> Result<()> {
     let (mut cluster, vip) = pair()?;
-    let health = cluster.cli(1, &["health"])?;
+    let health = cluster.wait_for("the verdict ok", |this| this.cli(1, &["health"]).ok())?;
     assert!(health.starts_with("OK") && health.contains("a pair needs a witness"), "{health}");
     assert_served(&mut cluster, vip, |cluster| {
         for (member, other) in [(1, "ds1"), (0, "ds2")] {
@@ -59,7 +60,7 @@ fn a_pair_serves_through_clean_stops_a_crash_of_the_standby_and_a_partition() ->
         }
         cluster.daemon(1)?.kill_tree()?;
         cluster.mark_down(1);
-        cluster.cli(0, &["instance", "set", INSTANCE, "--advert-int-ms", "2000"])?;
+        cluster.cli(0, &["instance", "set", INSTANCE, "advert_int_ms=2000"])?;
         cluster.run(1)?;
         cluster.cli(1, &["wait"])?;
         cluster.lan.partition(&[&cluster.nodes()[0].host], &[&cluster.nodes()[1].host])?;
@@ -73,7 +74,7 @@ fn a_pair_serves_through_clean_stops_a_crash_of_the_standby_and_a_partition() ->
 fn the_standby_recovers_every_acknowledged_change_after_the_voters_death() -> Result<()> {
     let (mut cluster, vip) = pair()?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-    cluster.cli(0, &["instance", "set", INSTANCE, "--advert-int-ms", "3000"])?;
+    cluster.cli(0, &["instance", "set", INSTANCE, "advert_int_ms=3000"])?;
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     cluster.wait_for("the advice", |this| {

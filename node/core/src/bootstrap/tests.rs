@@ -4,6 +4,14 @@ use leasehold_random::Random;
 
 use super::*;
 
+fn member_of(cluster: &str) -> HostState {
+    HostState::Member(MemberIdentity {
+        cluster: cluster.to_owned(),
+        node: NodeId(1),
+        ca: String::new(),
+    })
+}
+
 #[derive(Default)]
 struct Host {
     /// The cluster in the data directory.
@@ -50,7 +58,7 @@ impl World {
         let host = &self.hosts[to];
         match (host.disk, host.joining) {
             _ if !host.is_up || self.cut.contains(&(from, to)) => Err("no answer".to_owned()),
-            (Some(id), _) => Ok(HostState::Member { cluster: id.to_string(), ca: id.to_string() }),
+            (Some(id), _) => Ok(member_of(&id.to_string())),
             (None, Some(_)) => Ok(HostState::Joining),
             (None, None) => Ok(HostState::Empty { run: host.run, members: self.members.clone() }),
         }
@@ -76,9 +84,9 @@ impl World {
         self.hosts[nth].joining = match step {
             Step::Found => Some(self.counter),
             Step::Confirm => self.skips_confirmation.then_some(self.counter),
-            Step::Join(directors) => directors.iter().find_map(|(director, ca)| {
+            Step::Join(directors) => directors.iter().find_map(|(director, identity)| {
                 let disk = self.hosts[director.name.parse::<usize>().unwrap()].disk;
-                disk.filter(|id| id.to_string() == *ca)
+                disk.filter(|id| id.to_string() == identity.cluster)
             }),
             Step::Wait(_) => None,
         };
@@ -132,7 +140,7 @@ fn another_list_and_a_witness_of_a_cluster_each_prevent_founding() {
     let mut members = World::new(3).members;
     members[2].role = Role::Witness;
     let other_list = HostState::Empty { run: 1, members: members[..2].to_vec() };
-    let member = HostState::Member { cluster: "c1".to_owned(), ca: String::new() };
+    let member = member_of("c1");
     let round = vec![(members[1].clone(), Ok(other_list)), (members[2].clone(), Ok(member))];
     let why = "the cluster file of 1 lists other members; the witness 2 is in cluster c1, of which \
                no director answers";

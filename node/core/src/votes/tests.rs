@@ -47,18 +47,26 @@ impl Site {
         is_majority(&self.up(), self.voters())
     }
 
-    /// Lets stopping members exit as early as they may, and takes steps until none is left.
+    fn exit_early(&mut self) {
+        let may = |node: &&NodeId| may_exit(&self.state, &[], &self.down, **node);
+        let exiting: Vec<_> = self.state.stopped.keys().filter(may).copied().collect();
+        self.down.extend(exiting);
+    }
+
+    /// Takes steps until none is left. The leader has not noticed that stopped members have exited.
     fn settle(&mut self) {
         for _ in 0..30 {
-            let may = |node: &&NodeId| may_exit(&self.state, &[], &self.down, **node);
-            let exiting: Vec<_> = self.state.stopped.iter().filter(may).copied().collect();
-            self.down.extend(exiting);
+            self.exit_early();
             let wanted = wanted_voters(&self.state, &self.down);
             let all: BTreeSet<_> = self.state.members.keys().copied().collect();
             let view = MembershipView {
                 voter_sets: self.state.voters.clone(),
                 learners: &all - self.voters(),
-                answering: self.up(),
+                answering: self
+                    .up()
+                    .into_iter()
+                    .chain(self.state.stopped.keys().copied())
+                    .collect(),
                 caught_up: self.up(),
             };
             let wanted = all.iter().map(|node| (*node, wanted.contains(node))).collect();
@@ -73,7 +81,11 @@ impl Site {
     }
 
     fn stop(&mut self, ids: &[u64]) {
-        self.state.stopped.extend(nodes(ids));
+        for id in ids {
+            self.state.applied += 1;
+            self.state.stopped.entry(NodeId(*id)).or_insert(self.state.applied);
+            self.exit_early();
+        }
         self.settle();
     }
 
@@ -150,7 +162,10 @@ fn clean_stops_never_cost_the_quorum_while_a_director_stays() {
             }
             site.settle();
             assert!(site.has_quorum(), "seed {seed}");
-            assert!(site.state.stopped.is_subset(&site.down), "seed {seed}: a stop hangs");
+            assert!(
+                site.state.stopped.keys().all(|node| site.down.contains(node)),
+                "seed {seed}: a stop hangs"
+            );
             assert_ne!(site.voters().len(), 2, "seed {seed}");
         }
         (1..=count).for_each(|id| site.start(id));

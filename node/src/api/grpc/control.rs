@@ -222,7 +222,10 @@ impl ControlService {
         author: &str,
         command: Command,
     ) -> Result<Proposed, Status> {
-        check_proposal(self.raft.propose(self.state().with_author(author, command)).await)
+        let command = self.state().with_author(author, command);
+        let proposed = check_proposal(self.raft.propose(command).await)?;
+        self.wait_for_standbys(proposed.index).await?;
+        Ok(proposed)
     }
 }
 

@@ -81,7 +81,7 @@ impl State {
         if self.members.get(&node).is_none_or(|member| member.incarnation != incarnation) {
             return Outcome::Stale;
         }
-        self.stopped.insert(node);
+        self.stopped.entry(node).or_insert(self.applied);
         Outcome::Done
     }
 

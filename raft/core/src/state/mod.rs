@@ -104,9 +104,10 @@ pub struct State {
     /// Whether the leader moves votes, so that a clean stop never costs the quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dynamic_quorum: bool,
-    /// The members that announced a clean stop, and have not started since.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub stopped: BTreeSet<NodeId>,
+    /// The members that announced a clean stop, and have not started since. Each has the log index
+    /// of its announcement.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped: BTreeMap<NodeId, u64>,
     /// A quorum is a majority of each of these sets. A snapshot has them in Raft's own metadata.
     #[serde(skip)]
     pub voters: Vec<BTreeSet<NodeId>>,

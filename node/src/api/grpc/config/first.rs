@@ -72,6 +72,12 @@ impl ControlService {
         if !missing.is_empty() {
             bail!("listed in the cluster file, but not joined: {}", missing.join(", "));
         }
+        // If every listed host were wiped, they would found a second cluster beside this member.
+        let is_listed =
+            |name: &str| listed.is_empty() || listed.iter().any(|host| host.name == name);
+        if let Some(member) = state.members.values().find(|member| !is_listed(&member.name)) {
+            bail!("the cluster file does not list {}; add it, or remove that member", member.name);
+        }
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::HostState;
+use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
 use leasehold_proto::peer::{JoinResponse, Signed};
 use leasehold_raft::identity::{Purpose, SharedSecret, SigningRequest};
 use leasehold_raft::state::Command;
@@ -23,7 +23,8 @@ impl AdmissionService {
         let (_, secret) = self.read_cluster_file().await?;
         let identity = &self.dialer.identity;
         let (cluster, ca) = (identity.cluster().to_owned(), identity.ca_fingerprint().to_string());
-        reply_to_inquiry(&secret, inquiry, &self.settings.name, HostState::Member { cluster, ca })
+        let state = HostState::Member(MemberIdentity { cluster, node: identity.node(), ca });
+        reply_to_inquiry(&secret, inquiry, &self.settings.name, state)
     }
 
     pub(super) async fn admit_listed(&self, signed: &Signed) -> Result<JoinResponse, Status> {
