@@ -14,10 +14,9 @@ use crate::support::out;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 10] = [
+const NOT_READY: [Code; 9] = [
     Code::NoQuorum,
     Code::NotReached,
-    Code::LeaderSilent,
     Code::ClusterFile,
     Code::MemberUnreachable,
     Code::Stopping,
@@ -45,14 +44,15 @@ pub(super) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow
 fn check_ready(target: &Target) -> anyhow::Result<String> {
     let status = show::fetch(target)?;
     let health = health::of_status(&status)?;
-    let is_in_the_way = |condition: &&ListedCondition| {
-        condition.severity == Severity::Down || NOT_READY.contains(&condition.code)
-    };
-    let mut obstacles = health.conditions.iter().filter(is_in_the_way);
     // A leader of an earlier version lists no conditions, so a rolling upgrade relies on `nodes`.
-    let has_leader = !status["cluster"]["leader"].is_null();
-    if let Some(condition) = obstacles.find(|found| found.code != Code::LeaderSilent || !has_leader)
-    {
+    let cluster = &status["cluster"];
+    let is_upgrading = cluster["timing"]["renews_with"] == "leader" && !cluster["leader"].is_null();
+    let is_obstacle = |condition: &&ListedCondition| {
+        condition.severity == Severity::Down
+            || NOT_READY.contains(&condition.code)
+            || (condition.code == Code::LeaderSilent && !is_upgrading)
+    };
+    if let Some(condition) = health.conditions.iter().find(is_obstacle) {
         bail!("{}", condition.line());
     }
     for node in status["nodes"].as_array().into_iter().flatten() {
@@ -60,6 +60,6 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
         ensure!(is_up, "member {} is {}", node["name"], node["state"]);
     }
     ensure!(status["node"]["started"] == true, "this member has not caught up with the log yet");
-    ensure!(status["cluster"]["voters_settled"] == true, "the voters are still changing");
+    ensure!(cluster["voters_settled"] == true, "the voters are still changing");
     Ok(health.headline)
 }

@@ -32,7 +32,7 @@ fn a_token_admits_one_machine_once() -> Result<()> {
         let binary = find_binary()?.display().to_string();
         cluster.nodes()[0].host.run(&binary, &args)
     };
-    let listen = "192.168.1.77:7400";
+    let listen = "192.168.1.1:7477";
     let foreign = other_cluster.cli(0, &["token", "create"])?;
     let refused = join(foreign.trim(), listen).unwrap_err().to_string();
     assert!(refused.contains("does not answer as a member of the token's cluster"), "{refused}");
@@ -51,7 +51,7 @@ fn a_token_admits_one_machine_once() -> Result<()> {
     let written =
         |cluster: &Cluster| cluster.status(0).expect("status")["cluster"]["applied"].clone();
     let before = written(&cluster);
-    let refused = join(token, "192.168.1.78:7400").unwrap_err().to_string();
+    let refused = join(token, "192.168.1.1:7478").unwrap_err().to_string();
     assert!(refused.contains("the token is unknown or was already used"), "{refused}");
     assert_eq!(written(&cluster), before, "a stranger writes nothing to the log");
 

@@ -54,7 +54,7 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
     follower.wait_for_line("newly configured", SOON)?;
 
     let done = cluster.cli(first, &["move", INSTANCE, "--to", &to, "--json"])?;
-    assert_eq!(done.trim(), format!(r#"{{"message":"{INSTANCE} is on {to}"}}"#));
+    assert_eq!(done.trim(), format!(r#"{{"changed":true,"message":"{INSTANCE} is on {to}"}}"#));
     let moved = wait_for_event(&cluster, third, &["(down for", "requested by uid 0 (root)"])?;
     assert_eq!((&moved["to"], &moved["author"]), (&to.as_str().into(), &"uid 0 (root)".into()));
     follower.wait_for_line("requested by uid 0 (root)", SOON)?;

@@ -340,26 +340,26 @@ fn tokens(session: &mut Session) -> Result<()> {
     let expiring = session.cluster.cli(0, &["token", "create", "--expires", "1"])?;
     let token = session.cluster.cli(0, &["token", "create"])?;
     let (expiring, token) = (expiring.trim().to_owned(), token.trim().to_owned());
-    session.ask("(a token, used)", "j1", &join("j1", "192.168.1.91:7400", &token))?;
-    session.ask("a token that was used", "j2", &join("j2", "192.168.1.92:7400", &token))?;
+    session.ask("(a token, used)", "j1", &join("j1", "192.168.1.1:7491", &token))?;
+    session.ask("a token that was used", "j2", &join("j2", "192.168.1.1:7492", &token))?;
     session.cluster.wait_for("the token to expire", |_| {
         let output = session.output(
             &session.root.join("j3"),
-            &join("ds1", "192.168.1.93:7400", &expiring),
+            &join("ds1", "192.168.1.1:7493", &expiring),
             None,
         );
         let stderr = String::from_utf8_lossy(&output.ok()?.stderr).into_owned();
         // Until the token expires, the error is that the name is already in use.
         stderr.contains("expired").then_some(())
     })?;
-    session.ask("a token that has expired", "j3", &join("j3", "192.168.1.93:7400", &expiring))?;
+    session.ask("a token that has expired", "j3", &join("j3", "192.168.1.1:7493", &expiring))?;
     let short = ["token", "create", "--expires", "0"];
     session.ask("a token for no time", "ds1", &short)?;
     let subnet = "192.168.2.0/24";
     let other_cluster =
         Cluster::start(&Plan { directors: 1, subnet, ..Plan::new(session.binary.clone()) })?;
     let foreign = other_cluster.cli(0, &["token", "create"])?;
-    let foreign = join("j4", "192.168.1.94:7400", foreign.trim()).map(str::to_owned);
+    let foreign = join("j4", "192.168.1.1:7494", foreign.trim()).map(str::to_owned);
     let foreign: Vec<&str> = foreign.iter().map(String::as_str).collect();
     session.ask("a token of another cluster", "j4", &foreign)
 }

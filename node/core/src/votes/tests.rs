@@ -81,9 +81,12 @@ impl Site {
     }
 
     fn stop(&mut self, ids: &[u64]) {
-        for id in ids {
+        for node in ids.iter().copied().map(NodeId) {
+            if self.down.contains(&node) {
+                continue;
+            }
             self.state.applied += 1;
-            self.state.stopped.entry(NodeId(*id)).or_insert(self.state.applied);
+            self.state.stopped.entry(node).or_insert(self.state.applied);
             self.exit_early();
         }
         self.settle();

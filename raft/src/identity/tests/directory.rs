@@ -116,7 +116,8 @@ fn a_node_without_its_settings_is_damaged_not_new() {
 
 #[test]
 fn the_error_for_a_missing_node_names_init_and_join() {
-    let expected = "no node in /nonexistent; run `leasehold init` or `leasehold join` first";
+    let expected = "no node in /nonexistent; run `leasehold init` or `leasehold join` first, or \
+                    write a cluster file";
     assert_eq!(refusal(Path::new("/nonexistent")), expected);
 }
 

@@ -61,6 +61,7 @@ fn members_are_drained_lost_and_too_few() -> Result<()> {
     assert!(cluster.cli(1, &["explain"])?.contains("nobody takes over: the quorum needs ds1"));
     assert!(cluster.cli(0, &["drain", "ds2"])?.contains("the quorum needs its vote"));
 
+    cluster.fix_quorum()?;
     cluster.stop(1)?;
     assert_shown(&cluster, "down", "no_quorum")?;
     let status = cluster.cli(0, &["status"])?;

@@ -86,8 +86,10 @@ impl ControlService {
         self.wait_for_state(empty, why).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
-        let is_needed = is_needed && !state.dynamic_quorum;
         let warning = match is_needed {
+            true if state.dynamic_quorum => {
+                "; warning: the quorum needs its vote, so stop its daemon before you switch it off"
+            }
             true => "; warning: the quorum needs its vote, so stopping it takes every VIP down",
             false => "",
         };

@@ -1,0 +1,15 @@
+---
+# Required: leasehold_package, the path of the .deb on the controller, and leasehold_secret, at least
+# 32 random characters.
+
+# Set these two in the inventory, where other hosts can read them:
+#   leasehold_role     director (the default) or witness
+#   leasehold_address  HOST or HOST:PORT; the default is ansible_host
+
+# The inventory hosts that form the cluster. --limit must not shorten this list.
+leasehold_members: "{{ groups['leasehold'] }}"
+# Names the files and the unit of a witness.
+leasehold_cluster: default
+# The configuration, as TOML. If it is empty, the role leaves the configuration alone.
+leasehold_config: ""
+leasehold_wait_timeout: 2m

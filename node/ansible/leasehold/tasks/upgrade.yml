@@ -1,0 +1,21 @@
+---
+# If a host does not come back, the play ends before the next host is touched.
+- name: Upgrade {{ leasehold_turn }}
+  when: inventory_hostname == leasehold_turn
+  any_errors_fatal: true
+  block:
+    - name: Wait until the cluster can spare this host
+      ansible.builtin.command: "{{ leasehold_wait }}"
+      changed_when: false
+
+    # The package restarts a director, which hands its VIPs over first.
+    - name: Install the package
+      ansible.builtin.apt:
+        deb: "{{ leasehold_deb }}"
+      register: leasehold_upgrade
+
+    - name: Restart the witness
+      ansible.builtin.systemd:
+        name: "{{ leasehold_unit }}"
+        state: restarted
+      when: leasehold_is_witness and leasehold_upgrade is changed
