@@ -33,10 +33,11 @@ pub fn wanted_voters(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeI
         None => return kept,
     };
     // Stopping members lose their votes in the order of their announcements. The first may have
-    // exited already, and the others wait for it.
+    // exited already, and the others wait for it. No staying member loses its vote before them.
     let mut stopping: Vec<_> =
         state.stopped.iter().filter(|(node, _)| kept.contains(node)).collect();
     stopping.sort_by_key(|(_, index)| **index);
+    wanted.extend(staying.intersection(&kept).filter(|_| !stopping.is_empty()));
     wanted.extend(stopping.into_iter().skip(1).map(|(node, _)| *node));
     wanted
 }
