@@ -1,6 +1,7 @@
 //! Hosts that form their cluster from the file in docs/cluster-file.md.
 
 use std::fs;
+use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -117,7 +118,9 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         for daemon in self.daemons.iter().flatten() {
-            println!("{}", daemon.output().join("\n"));
+            if std::thread::panicking() {
+                let _ = writeln!(std::io::stderr(), "{}", daemon.output().join("\n"));
+            }
             drop(daemon.kill_tree());
         }
     }
