@@ -95,7 +95,11 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
             plain(str_or_dash(&node["name"])),
             plain(node["id"].to_string()),
             plain(str_or_dash(&node["role"])),
-            plain(if node["voter"] == true { "yes" } else { "no" }),
+            plain(match (node["voter"].as_bool(), node["has_vote"].as_bool()) {
+                (Some(true), Some(false)) => "standby",
+                (Some(true), _) => "yes",
+                (Some(false) | None, _) => "no",
+            }),
             state_cell(state),
             plain(str_or_dash(&node["address"])),
             plain(since.unwrap_or_default()),

@@ -139,10 +139,12 @@ impl Client {
         reply: &AppendEntriesResponse<TypeConfig>,
     ) {
         let previous = rpc.prev_log_id.map(|id| id.index);
+        // A heartbeat names the last entry that the peer has confirmed to the leader.
+        let was_confirmed = matches!(self.lane, Lane::Urgent) || previous <= self.stored;
         if reply.is_success() {
             self.stored = self.stored.max(rpc.entries.last().map(|last| last.log_id.index));
             self.stored = self.stored.max(previous);
-        } else if matches!(reply, AppendEntriesResponse::Conflict) && previous <= self.stored {
+        } else if matches!(reply, AppendEntriesResponse::Conflict) && was_confirmed {
             self.stored = None;
             tracing::warn!(
                 member = self.name,

@@ -22,7 +22,7 @@ fn pair() -> Result<(Cluster, IpAddr)> {
 fn wait_for_voters(cluster: &Cluster, names: &[&str]) -> Result<()> {
     cluster.wait_for(&format!("the voters {names:?}"), |this| {
         let status = this.status(this.leader()?)?;
-        let voters = status["nodes"].as_array()?.iter().filter(|node| node["voter"] == true);
+        let voters = status["nodes"].as_array()?.iter().filter(|node| node["has_vote"] == true);
         let is_right = voters.map(|node| &node["name"]).eq(names);
         (is_right && status["cluster"]["voters_settled"] == true).then_some(())
     })

@@ -7,15 +7,13 @@ use crate::{LabError, Process, Result, until};
 
 impl Cluster {
     /// Waits until the members agree on a leader, and that leader reports every member in state `up`
-    /// or `drained`, and as a voter. Of a pair with a dynamic quorum, only one member votes.
+    /// or `drained`, and as a voter.
     pub fn wait_for_voters(&self) -> Result<()> {
         self.wait_for("all members to be up and to be voters", |this| {
             let status = this.status(this.leader()?)?;
             let nodes = status["nodes"].as_array()?;
-            let is_pair = nodes.len() == 2 && status["cluster"]["quorum"] == "dynamic";
             let healthy = nodes.iter().filter(|node| {
-                (node["voter"] == true || is_pair)
-                    && (node["state"] == "up" || node["state"] == "drained")
+                node["voter"] == true && (node["state"] == "up" || node["state"] == "drained")
             });
             (healthy.count() == this.nodes.len()).then_some(())
         })

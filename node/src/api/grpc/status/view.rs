@@ -12,7 +12,7 @@ use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_core::renewals::{Liveness, PathStatus};
-use leasehold_node_core::votes::wanted_voters;
+use leasehold_node_core::votes::{FAULT_TOLERANT, wanted_voters};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -179,11 +179,16 @@ impl View {
         outlook: Option<&FailoverPreview>,
     ) -> Vec<Value> {
         let voters = self.raft.members().voters;
+        // Both members of a pair count as voters, because scripts wait for that after a join.
+        let chosen = presence.state.members.values().filter(|member| member.votes).count();
+        let take_turns = presence.state.dynamic_quorum && chosen < FAULT_TOLERANT;
         let node = |(id, member): (&NodeId, &Member)| {
+            let has_vote = voters.contains_key(id);
+            let is_voter = has_vote || (take_turns && member.votes && member.incarnation > 0);
             json!({
                 "id": id, "name": member.name, "address": member.address,
                 "spare_addresses": presence.state.spare_addresses_of(*id),
-                "role": member.role, "voter": voters.contains_key(id),
+                "role": member.role, "voter": is_voter, "has_vote": has_vote,
                 "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
                 "drained": member.drained, "holds": presence.held_by(*id),
                 "real_servers_down": down_count(witnesses, &member.name),
