@@ -11,7 +11,7 @@ use leasehold_model::{NodeId, Role};
 use leasehold_raft_core::state::State;
 
 /// The fewest voters of which one may fail.
-pub const FAULT_TOLERANT: usize = 3;
+const FAULT_TOLERANT: usize = 3;
 
 /// The members that should vote. `absent` are known to be down, or not ready to vote.
 #[must_use]
@@ -67,6 +67,13 @@ pub fn standbys(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         }
         _ => BTreeSet::new(),
     }
+}
+
+/// Whether so few members are meant to vote that they share a single vote.
+#[must_use]
+pub fn share_a_vote(state: &State) -> bool {
+    let chosen = state.members.values().filter(|member| member.votes);
+    state.dynamic_quorum && chosen.count() < FAULT_TOLERANT
 }
 
 /// Whether the members that are meant to vote are exactly two directors.

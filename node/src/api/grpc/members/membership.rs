@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use leasehold_node_core::votes::{FAULT_TOLERANT, standbys};
+use leasehold_node_core::votes::{share_a_vote, standbys};
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::state::{Command, State};
@@ -36,9 +36,7 @@ impl ControlService {
         match change {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
-                let state = self.state();
-                let chosen = state.members.values().filter(|member| member.votes).count();
-                if state.dynamic_quorum && chosen < FAULT_TOLERANT {
+                if share_a_vote(&self.state()) {
                     let message = format!("{name} may vote; of two members, one has the vote");
                     return Ok(done_if(!voted, message));
                 }

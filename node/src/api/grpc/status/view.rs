@@ -12,7 +12,7 @@ use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_core::renewals::{Liveness, PathStatus};
-use leasehold_node_core::votes::{FAULT_TOLERANT, wanted_voters};
+use leasehold_node_core::votes::{share_a_vote, wanted_voters};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -180,8 +180,7 @@ impl View {
     ) -> Vec<Value> {
         let voters = self.raft.members().voters;
         // Both members of a pair count as voters, because scripts wait for that after a join.
-        let chosen = presence.state.members.values().filter(|member| member.votes).count();
-        let take_turns = presence.state.dynamic_quorum && chosen < FAULT_TOLERANT;
+        let take_turns = share_a_vote(&presence.state);
         let node = |(id, member): (&NodeId, &Member)| {
             let has_vote = voters.contains_key(id);
             let is_voter = has_vote || (take_turns && member.votes && member.incarnation > 0);
