@@ -52,7 +52,7 @@ impl DiskReserve {
 }
 
 /// Reserves space for the log. Returns the bytes still free, or 0 if there is not enough space.
-pub(super) fn reserve(log: &File) -> io::Result<u64> {
+fn reserve(log: &File) -> io::Result<u64> {
     let file = log.metadata()?;
     let wanted = file.len() * 2 + SPARE;
     let more = wanted.saturating_sub(file.blocks() * BLOCK);
@@ -74,7 +74,27 @@ pub(super) fn reserve(log: &File) -> io::Result<u64> {
     }
 }
 
-/// Frees the reserved blocks. On a full disk, startup needs that space before writing to the log.
+/// The bytes that the log occupies, with its reserve.
+pub(super) fn allocated(log: &File) -> u64 {
+    log.metadata().map_or(0, |file| file.blocks() * BLOCK)
+}
+
+/// Reserves space again after the log was truncated or replaced, which frees its reserve. On a full
+/// disk, takes back as much as it can of what was [`allocated`] before. [`DiskReserve`] reports
+/// any lack of space.
+pub(super) fn reclaim(log: &File, allocated_before: u64) {
+    if reserve(log).is_ok_and(|free| free > 0) {
+        return;
+    }
+    let mut wanted = i64::try_from(allocated_before).unwrap_or(0);
+    while let Err(Errno::ENOSPC | Errno::EDQUOT) =
+        fallocate(log, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, wanted)
+    {
+        wanted = wanted / 8 * 7;
+    }
+}
+
+/// Frees the reserved blocks. On a full disk, a rewrite of the log needs that space.
 pub(super) fn release(log: &File) -> io::Result<()> {
     log.set_len(log.metadata()?.len())
 }

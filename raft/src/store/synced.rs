@@ -78,6 +78,7 @@ impl LockedLog {
         let from = OpenOptions::new().read(true).write(true).open(&self.path)?;
         // Lock the log too, because older versions do not lock the marker file.
         lock(&from)?;
+        let allocated = disk_reserve::allocated(&from);
         disk_reserve::release(&from)?;
         let mut to = File::create(unfinished)?;
         let owner = from.metadata()?;
@@ -86,6 +87,8 @@ impl LockedLog {
         to.write_all(bytes)?;
         to.sync_all()?;
         std::fs::rename(unfinished, &self.path)?;
+        drop(from);
+        disk_reserve::reclaim(&to, allocated);
         sync_directory(&self.path).map_err(EngineError::from)
     }
 
@@ -94,7 +97,6 @@ impl LockedLog {
         remove(&self.path.with_added_extension("new"))?;
         self.write_marker(NO)?;
         let file = OpenOptions::new().read(true).write(true).open(&self.path)?;
-        disk_reserve::release(&file)?;
         TrackedFile::new(file, self)
     }
 
@@ -186,10 +188,9 @@ impl TrackedFile {
 
 impl StorageBackend for TrackedFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
+        let allocated = disk_reserve::allocated(&self.reserved);
         self.track(self.file.set_len(len))?;
-        // Shrinking the file releases the reserved blocks, so reserve them again. `DiskReserve`
-        // reports any lack of space.
-        let _ = disk_reserve::reserve(&self.reserved);
+        disk_reserve::reclaim(&self.reserved, allocated);
         Ok(())
     }
 
