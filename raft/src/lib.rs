@@ -10,6 +10,7 @@ pub mod identity;
 pub mod latency;
 pub mod network;
 pub mod node;
+mod rollback;
 pub mod store;
 mod types;
 

@@ -4,6 +4,7 @@ mod channels;
 mod client;
 mod leader_query;
 mod server;
+mod signatures;
 mod upload;
 mod wire;
 
@@ -13,4 +14,5 @@ pub(crate) use client::Network;
 pub(crate) use leader_query::{LeaderReply, query_leader};
 pub(crate) use server::RaftHandler;
 pub use server::{CallerLookup, RaftService, server_builder};
+pub(crate) use signatures::Signatures;
 pub(crate) use upload::{ChunkedUpload, Inbox, Pace};

@@ -19,6 +19,7 @@ mod round;
 mod settings;
 mod status;
 mod via_leader;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,7 @@ use leasehold_model::NodeId;
 use leasehold_raft_core::lease::Timing;
 use leasehold_raft_core::state::State;
 use openraft::error::{InitializeError, RaftError};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
 pub use election::{ElectionError, Leadership};
@@ -47,7 +48,8 @@ pub use via_leader::acknowledged::{Acknowledged, Acknowledgement, LastAcknowledg
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
-use crate::network::{CallerLookup, Channels, Inbox, RaftHandler, RaftService};
+use crate::network::{CallerLookup, Channels, Inbox, RaftHandler, RaftService, Signatures};
+use crate::rollback::RollbackCheck;
 use crate::store::Opened;
 use crate::types::Peer;
 use engine::EngineContext;
@@ -118,8 +120,10 @@ struct Inner {
     discovery: Arc<LeaderDiscovery>,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
+    signatures: Arc<Signatures>,
+    rollbacks: Arc<RollbackCheck>,
     /// The tasks that outlive an engine.
-    tasks: OnceLock<[AbortHandle; 4]>,
+    tasks: OnceLock<[AbortHandle; 5]>,
 }
 
 impl Drop for Inner {
@@ -149,18 +153,25 @@ impl RaftNode {
 
     async fn start_on(
         settings: RaftSettings,
-        Opened { log, state_machine, state }: Opened,
+        Opened { log, mut state_machine, state }: Opened,
         channels: Arc<dyn Channels>,
     ) -> Result<Self, StartError> {
         let compact = state_machine.compactions();
         let node = settings.node;
         let settings = RaftSettings { timing: settings.timing.for_control(), ..settings };
+        let signatures = Arc::new(Signatures::new(Arc::clone(&channels), state.clone()));
+        let (copies, copy_requests) = mpsc::channel(1);
+        if signatures.is_restricted() {
+            state_machine.copy_snapshots_from(copies);
+        }
         let mut context = EngineContext {
             settings: watch::Sender::new(settings),
             last_round: heartbeat::LastRound::new(),
             log,
             compact,
             channels,
+            signatures: Arc::clone(&signatures),
+            rollbacks: Arc::default(),
             leadership: watch::Sender::default(),
             // Earlier acknowledgements are unknown, so the current time counts as one. That is
             // safe, because nothing is acknowledged until openraft runs.
@@ -181,6 +192,8 @@ impl RaftNode {
             discovery: Arc::default(),
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
+            signatures,
+            rollbacks: Arc::clone(&context.rollbacks),
             tasks: OnceLock::new(),
         });
         let tasks = [
@@ -188,6 +201,7 @@ impl RaftNode {
             tokio::spawn(campaign::run(Arc::downgrade(&inner))),
             tokio::spawn(heartbeat::run(Arc::downgrade(&inner))),
             tokio::spawn(leader_discovery::run(Arc::downgrade(&inner), removed)),
+            tokio::spawn(witness::copy_snapshots(Arc::downgrade(&inner), copy_requests)),
         ];
         inner.tasks.get_or_init(|| tasks.map(|task| task.abort_handle()));
         Ok(Self { inner })
@@ -204,6 +218,8 @@ impl RaftNode {
             acks: Arc::clone(&inner.acks),
             inbox: Arc::clone(&inner.inbox),
             discovery: Arc::clone(&inner.discovery),
+            signatures: Arc::clone(&inner.signatures),
+            rollbacks: Arc::clone(&inner.rollbacks),
             caller,
         }
         .into_service()

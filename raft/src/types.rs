@@ -60,6 +60,10 @@ impl Proposal {
         &self.0.entry
     }
 
+    pub(crate) fn json(&self) -> &str {
+        self.0.json.get()
+    }
+
     /// The entry's length as JSON.
     pub(crate) fn bytes(&self) -> usize {
         self.0.json.get().len()

@@ -12,7 +12,7 @@ use leasehold_proto::peer::{
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome};
+use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome, WITNESS_REFUSAL};
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::{VoterCalls, governor, lease_name};
@@ -62,7 +62,12 @@ impl Lease for LeaseService {
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeResponse>, Status> {
         let from = calling_node(request.extensions())?;
-        let command: Command = parse(&request.into_inner().command)?;
+        let command: Command = parse(&request.get_ref().command)?;
+        if request.extensions().get() == Some(&Caller::Witness(from))
+            && !command.may_come_from_witness(from)
+        {
+            return Err(Status::permission_denied(WITNESS_REFUSAL));
+        }
         if matches!(&command, Command::Record { news } if !news.iter().all(JournalRecord::is_presence))
             && self.governor.reports().has_full_disk()
         {
@@ -145,8 +150,8 @@ impl Lease for LeaseService {
 /// If the caller is a client instead of a member.
 pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
     match extensions.get::<Caller>() {
-        Some(Caller::Node(node)) => Ok(*node),
-        Some(Caller::Client(..) | Caller::Local) | None => {
+        Some(Caller::Node(node) | Caller::Witness(node)) => Ok(*node),
+        Some(Caller::Client { .. } | Caller::Local) | None => {
             Err(Status::permission_denied("only cluster members may call this service"))
         }
     }

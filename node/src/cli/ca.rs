@@ -15,14 +15,15 @@ pub(super) fn ca(data_dir: &Path, command: &Ca) -> anyhow::Result<()> {
             Authority::write_successor(&identity, file)?;
             let file = file.display();
             format!(
-                "wrote a new CA to {file}; copy the file to every member, then on each in turn: \
+                "wrote a new CA to {file}; copy the file to every director, and only its certificate \
+                 to witnesses; then on each in turn: \
                  stop the daemon, run `leasehold ca trust FILE`, and start the daemon"
             )
         }
         Ca::Trust { file } => {
             open()?.trust_successor(file)?;
             "this member will trust both CAs from its next start; once all members trust both, \
-             run `leasehold ca adopt FILE` on one member at a time, with its daemon stopped"
+             run `leasehold ca adopt FILE` on one director at a time, with its daemon stopped"
                 .to_owned()
         }
         Ca::Adopt { file } => {

@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Maintain", &["move", "unpin", "drain", "undrain", "silence"]),
-    ("Manage members", &["member", "quorum", "ca", "leave"]),
+    ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),
     ("Repair", &["doctor", "close", "recover"]),
     ("Other", &["demo", "completion", "manual", "help"]),
 ];
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn the_help_has_usage_groups_and_options() {
         let help = group_commands(Arguments::command()).render_help().to_string();
-        for part in ["Usage: leasehold", "\n\nSet up:\n  init        Create", "--data-dir"] {
+        for part in ["Usage: leasehold", "\n\nSet up:\n  init         Create", "--data-dir"] {
             assert!(help.contains(part), "{part:?} is missing from:\n{help}");
         }
         assert!(!help.contains("Commands:"), "{help}");

@@ -1,38 +1,19 @@
 //! Commands that change the membership or move leases.
 
-use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
-    ChangeMemberRequest, CreateTokenRequest, Done, DrainRequest, MoveRequest, SetQuorumRequest,
-    SilenceRequest,
+    ChangeMemberRequest, Done, DrainRequest, MoveRequest, SetQuorumRequest, SilenceRequest,
 };
-use leasehold_raft::identity::{Identity, Rights};
 use serde_json::json;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::args::{ClientRole, Member, Output, QuorumKind, Role, Silence, Token};
+use super::args::{Member, Output, QuorumKind, Silence};
 use super::client::Target;
 use super::progress::with_elapsed_time;
-use super::{member_address, show};
+use super::{credentials, member_address, show};
 use crate::support::out;
-
-pub(super) fn token(target: &Target, command: &Token) -> anyhow::Result<()> {
-    let Token::Create { role, expires, output } = command;
-    let role = match role {
-        Role::Director => "director",
-        Role::Witness => "witness",
-    };
-    let request = CreateTokenRequest { role: role.to_owned(), ttl_seconds: *expires };
-    let token =
-        target.call(async |mut client| client.create_token(request).await)?.into_inner().token;
-    out::data(&if output.json {
-        json!({ "token": token, "changed": true }).to_string()
-    } else {
-        token
-    })
-}
 
 pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     let (node, output, change, doing) = match command {
@@ -41,7 +22,7 @@ pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
             let done = member_address::change(target, node, address)?;
             return out::done(&done.message, !done.unchanged, output.json);
         }
-        Member::Certificate { name, role } => return certificate(target, name, *role),
+        Member::Certificate(new) => return credentials::create_certificate(target, new),
         Member::Promote { node, output } => (node, output, Change::Promote, "promoting"),
         Member::Demote { node, output } => (node, output, Change::Demote, "demoting"),
         Member::Remove { node, output } => (node, output, Change::Remove, "removing"),
@@ -51,22 +32,6 @@ pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
     request_change(target, &format!("{doing} {node}"), *output, async |mut client| {
         client.change_member(request).await
     })
-}
-
-fn certificate(target: &Target, name: &str, role: ClientRole) -> anyhow::Result<()> {
-    let rights = match role {
-        ClientRole::View => Rights::View,
-        ClientRole::Operate => Rights::Operate,
-        ClientRole::Administer => Rights::Administer,
-    };
-    let (_, identity) = Identity::read(target.data_dir())?;
-    out::data(
-        &identity
-            .authority()?
-            .issue_client(name, rights)
-            .context("issuing the certificate")?
-            .reveal(),
-    )
 }
 
 /// Pins `instance` to the director `to`. If `to` is `None`, removes the pin.

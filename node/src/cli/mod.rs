@@ -8,6 +8,7 @@ mod ca;
 mod client;
 mod close;
 mod config;
+mod credentials;
 #[cfg(feature = "demo")]
 mod demo;
 mod doctor;
@@ -63,7 +64,8 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Check { file, output } => config::check(&file, output),
         Command::Quorum { kind, output } => members::quorum(&target, kind, output),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
-        Command::Token { command } => members::token(&target, &command),
+        Command::Token { command } => credentials::token(&target, command),
+        Command::Certificate { command } => credentials::certificate(&target, command),
         Command::Member { command } => members::member(&target, &command),
         Command::Ca { command } => ca::ca(&arguments.data_dir, &command),
         Command::Apply(args) => config::apply(&target, &args),

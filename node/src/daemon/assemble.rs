@@ -424,7 +424,7 @@ impl Daemon {
             watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
             raft: raft.clone(),
             view,
-            ca: dialer.identity.ca_fingerprint(),
+            identity: dialer.identity.clone(),
             peers: Peers::new(dialer.clone(), raft.clone()),
             authors: Authors::default(),
             writers: Arc::default(),
@@ -475,7 +475,7 @@ impl Daemon {
         };
         let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
         let peers = tokio::spawn(async move {
-            serve::peers(listeners, &identity, services, health, peers_stop).await
+            serve::peers(listeners, identity, services, health, peers_stop).await
         });
         Serving { peers, local, stop, stopping: ending }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId};
@@ -72,6 +72,11 @@ impl Handle {
         with_directory(&self.directory, move |directory| directory.install_certificate(&pem)).await
     }
 
+    /// See [`Directory::renew`].
+    pub(super) async fn renew_certificate(&self) -> anyhow::Result<bool> {
+        with_directory(&self.directory, |directory| directory.renew(SystemTime::now())).await
+    }
+
     pub(super) async fn save_incarnation(&self, incarnation: u64) -> anyhow::Result<()> {
         with_directory(&self.directory, move |dir| dir.begin_incarnation(incarnation)).await
     }
@@ -132,9 +137,7 @@ pub(crate) fn spawn(
         (node, incarnation),
         handle.clone(),
     ));
-    if identity.authority().is_err() {
-        tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
-    }
+    tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
     let keeper = Reconciler {
         directory,
         dialer,

@@ -1,4 +1,4 @@
-//! Renews the certificate of a node that lacks the CA's key, by asking a director.
+//! Renews this node's certificate while the daemon runs. A node that lacks the CA's key asks a director.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,48 +11,48 @@ use leasehold_raft::state::State;
 use super::address;
 use crate::member::dial::Dialer;
 
-/// An hourly check is enough: renewal is due years before the certificate expires.
-const POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Expiry is years away, but an operator who replaces the CA waits for the renewal.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Renews the certificate when it is due, then returns. The daemon uses the new certificate after
-/// its next restart.
 pub(super) async fn renew_when_due(
     dialer: Arc<Dialer>,
     address: address::Handle,
     state: tokio::sync::watch::Receiver<Arc<State>>,
 ) {
+    let mut has_warned = false;
     loop {
         if dialer.identity.renewal_is_due(SystemTime::now()) {
             let now = state.borrow().clone();
-            match renew(&dialer, &address, &now).await {
-                Ok(()) => {
-                    tracing::info!(
-                        "this node's certificate was renewed; it takes effect at the next restart"
-                    );
-                    return;
-                }
+            let result = renew(&dialer, &address, &now).await;
+            match &result {
+                Ok(()) => tracing::info!("this node's certificate was renewed"),
+                Err(_) if has_warned => {}
                 Err(error) => tracing::warn!("cannot renew this node's certificate yet: {error:#}"),
             }
+            has_warned = result.is_err();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> anyhow::Result<()> {
+    if address.renew_certificate().await? {
+        return Ok(());
+    }
     let request = dialer.identity.renewal_request()?;
     let mut why = anyhow!("no director is known");
     for (id, director) in state.members.iter().filter(|(_, member)| member.role == Role::Director) {
         let asked = async {
             let channel = dialer.open(*id, &director.address, ANSWER_WITHIN / 2).await?;
             match AdmissionClient::new(channel).join(request.clone()).await {
-                Ok(answer) => Ok(answer.into_inner().certificate_pem),
+                Ok(answer) => address.take_certificate(answer.into_inner().certificate_pem).await,
                 Err(status) => bail!("{}", status.message()),
             }
         };
         match tokio::time::timeout(ANSWER_WITHIN, asked).await {
-            Ok(Ok(pem)) => return address.take_certificate(pem).await,
+            Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => why = error.context(director.name.clone()),
             Err(_) => why = anyhow!("{}: no answer within {ANSWER_WITHIN:?}", director.name),
         }

@@ -44,6 +44,11 @@ impl Dialer {
         open(endpoint, spares, self.routing(), limit).await
     }
 
+    /// Whether `node` runs at `address`, and proves its identity within `limit`.
+    pub(crate) async fn answers(&self, node: NodeId, address: &str, limit: Duration) -> bool {
+        matches!(tokio::time::timeout(limit, self.open(node, address, limit)).await, Ok(Ok(_)))
+    }
+
     fn routing(&self) -> Routing {
         Routing { sources: self.sources.clone(), hosts: self.identity.host_addresses().clone() }
     }
@@ -57,6 +62,10 @@ struct Routing {
 }
 
 impl Channels for Dialer {
+    fn identity(&self) -> Option<&Identity> {
+        Some(&self.identity)
+    }
+
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError> {
         Channels::endpoint(&*self.identity, node, address)
     }

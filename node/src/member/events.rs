@@ -113,6 +113,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             recorder.run(&governor),
             collect(news, reporter),
             watch_leases(raft, open, reporter),
+            watch_rollbacks(raft, reporter),
             watch_paths(raft, paths, reporter, &report),
             watch_quorum(raft, reporter, &no_quorum),
         );
@@ -138,6 +139,15 @@ async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, re
         for lapse in lapses.handle_open(epochs, raft.node(), &state, boot_now()) {
             reporter.report(|_| lapse);
         }
+    }
+}
+
+async fn watch_rollbacks(raft: &RaftNode, reporter: &Reporter) {
+    let mut found = raft.rolled_back_members();
+    while found.changed().await.is_ok() {
+        let node = found.borrow_and_update().clone();
+        let repair = "its log was rolled back, and gets the lost entries again".to_owned();
+        reporter.report(|_| EventKind::Repaired { node, repair });
     }
 }
 

@@ -41,8 +41,7 @@ pub(crate) async fn refuse_copy(settings: &Settings, dialer: &Dialer) -> anyhow:
     if known.is_some_and(|all| all.iter().all(|socket| own.contains(&socket.ip()))) {
         return Ok(());
     }
-    let dialled = dialer.open(settings.node, address, ORIGINAL_ANSWERS_WITHIN);
-    if let Ok(Ok(_)) = tokio::time::timeout(ORIGINAL_ANSWERS_WITHIN, dialled).await {
+    if dialer.answers(settings.node, address, ORIGINAL_ANSWERS_WITHIN).await {
         bail!(
             "{name} already runs at {address}, so this machine is a clone of it; to make this \
              machine a member too, empty its data directory and join under another name"

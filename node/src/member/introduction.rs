@@ -55,6 +55,12 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
     let mut state = raft.state();
     loop {
         let now = state.borrow_and_update().clone();
+        if let Some(own) = now.members.get(&settings.node).filter(|own| own.name != settings.name) {
+            thread::die(&format!(
+                "node.json calls this node {}, but it joined as {}; correct `name` there",
+                settings.name, own.name
+            ));
+        }
         let recorded = now.members.get(&settings.node).map(|member| member.incarnation);
         if recorded >= Some(incarnation) {
             return;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_raft_core::model::NodeId;
+use leasehold_raft_core::state::Client;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
@@ -12,13 +13,13 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
-use super::{Error, Fingerprint, Rights, names, pem};
+use super::names::Principal;
+use super::{Error, Fingerprint, NodeRights, Rights, names, pem, renewal};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Validity of CA and node certificates. Removal from the cluster, not expiry, ends a node's
 /// access.
 const NODE_VALIDITY: Duration = YEAR.saturating_mul(10);
-/// Validity of client certificates, which cannot be revoked and only expire.
 const CLIENT_VALIDITY: Duration = YEAR;
 /// 2026-01-01. A clock that shows an earlier date is wrong. A certificate issued by such a clock
 /// could already have expired.
@@ -29,7 +30,7 @@ pub struct Authority {
     cluster: String,
     certificate_pem: String,
     fingerprint: Fingerprint,
-    issuer: Issuer<'static, KeyPair>,
+    pub(super) issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
@@ -94,18 +95,28 @@ impl Authority {
     }
 
     /// Issues a certificate for `node`. Names in the request are ignored.
-    pub fn sign(&self, request: &SigningRequest, node: NodeId) -> Result<String, Error> {
-        self.node_certificate(&request.0, node)
+    pub fn sign(
+        &self,
+        request: &SigningRequest,
+        node: NodeId,
+        rights: NodeRights,
+    ) -> Result<String, Error> {
+        self.node_certificate(&request.0, node, rights)
     }
 
     pub(super) fn node_certificate(
         &self,
         key: &impl PublicKeyData,
         node: NodeId,
+        rights: NodeRights,
     ) -> Result<String, Error> {
         let mut params = params(&format!("Leasehold node {node}"), NODE_VALIDITY);
         let uri = Ia5String::try_from(names::node_uri(&self.cluster, node))?;
         params.subject_alt_names = vec![dns(names::node(&self.cluster, node))?, SanType::URI(uri)];
+        if rights == NodeRights::Witness {
+            let uri = Ia5String::try_from(names::witness_uri(&self.cluster))?;
+            params.subject_alt_names.push(SanType::URI(uri));
+        }
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         Ok(params.signed_by(key, &self.issuer)?.pem())
@@ -166,6 +177,12 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
+    /// The certificate alone, which is not secret.
+    #[must_use]
+    pub fn certificate_pem(&self) -> &str {
+        &self.certificate_pem
+    }
+
     /// The content of the credentials file: certificate, private key and trusted CA. It is secret.
     #[must_use]
     pub fn reveal(&self) -> String {
@@ -192,6 +209,17 @@ impl fmt::Debug for ClientCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientCertificate").finish_non_exhaustive()
     }
+}
+
+/// The id of a client certificate, and its entry in the cluster's list.
+#[must_use]
+pub fn describe_client(certificate_pem: &str) -> Option<(String, Client)> {
+    let (_, der) = pem::certificates(certificate_pem).ok()?.swap_remove(0);
+    let claims = names::of_certificate(&der)?;
+    let Principal::Client(name, rights) = claims.subject.principal else { return None };
+    let expires_unix_ms =
+        renewal::der_expiry(&der).duration_since(UNIX_EPOCH).ok()?.as_secs() * 1000;
+    Some((claims.id, Client { name, role: rights.to_string(), expires_unix_ms, revoked: false }))
 }
 
 /// Generates a P-256 key, which every version of Leasehold can sign. The curve is explicit, because

@@ -10,21 +10,27 @@ use tonic::transport::server::UdsConnectInfo;
 use tonic::{Request, Status};
 use tracing::warn;
 
-use super::names::{self, Principal};
-use super::{Identity, Rights};
+use super::names::{self, Claims, Principal};
+use super::{Identity, NodeRights, Rights};
 
 /// An authenticated caller: TLS has verified its certificate, or it came over the control socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
+    /// A member with [full rights](NodeRights::Full).
     Node(NodeId),
-    /// Holds a client certificate of this name.
-    Client(String, Rights),
+    Witness(NodeId),
+    /// Holds the client certificate with this `id`.
+    Client {
+        name: String,
+        rights: Rights,
+        id: String,
+    },
     /// Connected over the control socket, which only the daemon's own user can open.
     Local,
 }
 
 /// Identifies the sender of `request`, which must have arrived over the control socket or over TLS
-/// with [`Identity::server_config`].
+/// with [`Identity::accept_tls`].
 pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> {
     if request.extensions().get::<UdsConnectInfo>().is_some() {
         return Ok(Caller::Local);
@@ -36,10 +42,15 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
         )));
     };
     match names::of_certificate(first) {
-        Some(subject) if subject.cluster == cluster => Ok(match subject.principal {
-            Principal::Node(node) => Caller::Node(node),
-            Principal::Client(name, rights) => Caller::Client(name, rights),
-        }),
+        Some(Claims { subject, node_rights, id }) if subject.cluster == cluster => {
+            Ok(match subject.principal {
+                Principal::Node(node) if node_rights == NodeRights::Witness => {
+                    Caller::Witness(node)
+                }
+                Principal::Node(node) => Caller::Node(node),
+                Principal::Client(name, rights) => Caller::Client { name, rights, id },
+            })
+        }
         Some(_) | None => Err(Status::unauthenticated(format!(
             "the certificate is not for a node or client of cluster {cluster}"
         ))),
@@ -86,15 +97,15 @@ impl<M: Fn(NodeId) -> bool> Authenticator<M> {
     fn authenticate<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let caller = caller(request, &self.cluster)?;
         match &caller {
-            Caller::Node(node) if (self.is_member)(*node) => Ok(caller),
-            Caller::Node(node) => Err(Status::permission_denied(format!(
+            Caller::Node(node) | Caller::Witness(node) if (self.is_member)(*node) => Ok(caller),
+            Caller::Node(node) | Caller::Witness(node) => Err(Status::permission_denied(format!(
                 "node {node} is not a member of cluster {}",
                 self.cluster
             ))),
-            Caller::Client(..) | Caller::Local if self.only_nodes => {
+            Caller::Client { .. } | Caller::Local if self.only_nodes => {
                 Err(Status::permission_denied("only nodes may call this service"))
             }
-            Caller::Client(..) | Caller::Local => Ok(caller),
+            Caller::Client { .. } | Caller::Local => Ok(caller),
         }
     }
 }

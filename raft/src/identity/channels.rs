@@ -7,6 +7,10 @@ use super::Identity;
 use crate::network::{ChannelError, Channels};
 
 impl Channels for Identity {
+    fn identity(&self) -> Option<&Identity> {
+        Some(self)
+    }
+
     fn peer_address(&self, node: NodeId, address: &str) -> String {
         Self::peer_address(self, node, address)
     }

@@ -19,15 +19,16 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_raft_core::model::{NodeId, Role};
-use rustls::pki_types::CertificateDer;
 use tokio::net::UnixListener;
 
 use super::addresses::PeerAddresses;
 use super::files::Lock;
-use super::{Authority, Error, Fingerprint, HostAddresses, Settings, files, pem, tls};
+use super::tls::NodeCertificate;
+use super::{Authority, Error, Fingerprint, HostAddresses, NodeRights, Settings, files, pem, tls};
 
 pub(super) const SETTINGS: &str = "node.json";
 pub(super) const CA: &str = "ca.pem";
@@ -184,9 +185,9 @@ pub struct Identity {
     pub(super) node: NodeId,
     /// The certificates of all trusted CAs.
     pub(super) ca_pem: String,
-    /// The CA that signed this node's certificate.
-    pub(super) ca: CertificateDer<'static>,
-    pub(super) certificate_pem: String,
+    /// Replaced when the certificate is renewed.
+    pub(super) certificate: Mutex<Arc<NodeCertificate>>,
+    pub(super) renewals: AtomicU32,
     pub(super) key_pem: String,
     pub(super) authority: Option<Authority>,
     pub(super) peer_addresses: Mutex<PeerAddresses>,
@@ -218,7 +219,16 @@ impl Identity {
     /// The CA's fingerprint. Join tokens carry it, so that a joining node can verify the cluster.
     #[must_use]
     pub fn ca_fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.ca)
+        Fingerprint::of(&self.certificate().ca)
+    }
+
+    #[must_use]
+    pub fn rights(&self) -> NodeRights {
+        self.certificate().rights
+    }
+
+    pub(super) fn certificate(&self) -> Arc<NodeCertificate> {
+        self.certificate.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The CA, if this node has its key. Directors have the key; witnesses do not.
@@ -272,7 +282,7 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
     let certificate_pem = files::read(&path)?;
     let key = rcgen::KeyPair::from_pem(&key_pem)
         .map_err(|_| Error::damaged(&key_path, "it is not a PEM private key"))?;
-    let ca = tls::check_certificate(&certificate_pem, &key, &ca_pem, &cluster, node)
+    let certificate = tls::check_certificate(&certificate_pem, &key, &ca_pem, &cluster, node)
         .map_err(|why| Error::damaged(&path, why))?;
 
     let path = dir.join(CA_KEY);
@@ -289,8 +299,8 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
         cluster,
         node,
         ca_pem,
-        ca,
-        certificate_pem,
+        certificate: Mutex::new(Arc::new(certificate)),
+        renewals: AtomicU32::default(),
         key_pem,
         authority,
         peer_addresses: places,

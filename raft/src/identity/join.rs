@@ -11,8 +11,8 @@ use tonic::transport::Endpoint;
 use super::directory::{CA, CA_KEY, CERTIFICATE, Claim, KEY};
 use super::settings::{Addresses, FORMAT, check_address, check_name};
 use super::{
-    Authority, Directory, Error, Fingerprint, Identity, KnownPeer, Settings, SigningRequest, Token,
-    any_node_endpoint, authority, names, pem, tls,
+    Authority, Directory, Error, Fingerprint, Identity, KnownPeer, NodeRights, Settings,
+    SigningRequest, Token, any_node_endpoint, authority, names, pem, tls,
 };
 
 /// A new cluster, and its first node's directory.
@@ -40,7 +40,7 @@ pub fn found(
     claim.write(CA, authority.certificate_pem())?;
     claim.write(CA_KEY, &authority.key_pem())?;
     claim.write(KEY, &key.serialize_pem())?;
-    claim.write(CERTIFICATE, &authority.node_certificate(&key, node)?)?;
+    claim.write(CERTIFICATE, &authority.node_certificate(&key, node, NodeRights::Full)?)?;
     let directory = claim.finish(&Settings {
         format: FORMAT,
         cluster: cluster.clone(),
@@ -113,6 +113,7 @@ pub fn answer_join(
     request: &SigningRequest,
     node: NodeId,
     role: Role,
+    rights: NodeRights,
     members: &[KnownPeer],
     timing: &Value,
 ) -> Result<JoinResponse, Error> {
@@ -125,7 +126,7 @@ pub fn answer_join(
         node: node.0,
         cluster: identity.cluster.clone(),
         ca_pem: identity.ca_pem.clone(),
-        certificate_pem: authority.sign(request, node)?,
+        certificate_pem: authority.sign(request, node, rights)?,
         role: role.to_string(),
         members: serde_json::to_vec(members).expect("strings and numbers are JSON"),
         timing: serde_json::to_vec(timing).expect("JSON is JSON"),

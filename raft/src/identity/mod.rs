@@ -1,9 +1,10 @@
 //! A node's identity: its data directory, its certificate and its join token.
 //!
-//! Each cluster has its own certificate authority. A node's certificate states only the cluster and
-//! the node id. Roles and membership are in the replicated state, so a removed node is refused
-//! without a certificate revocation list.
+//! Each cluster has its own certificate authority. A node's certificate states the cluster, the
+//! node id, and whether the node is a witness. Membership is in the replicated state, so a removed
+//! node is refused without a certificate revocation list.
 
+mod acceptor;
 mod addresses;
 mod authority;
 mod caller;
@@ -19,6 +20,7 @@ mod renewal;
 mod rights;
 mod secret;
 mod settings;
+mod signature;
 mod succession;
 mod tls;
 mod token;
@@ -26,12 +28,13 @@ mod token;
 #[cfg(test)]
 mod tests;
 
-pub use authority::{Authority, ClientCertificate, SigningRequest};
+pub use authority::{Authority, ClientCertificate, SigningRequest, describe_client};
 pub use caller::{Authenticator, Caller, RefusalLog, caller};
 pub use directory::{Directory, Identity};
 pub use error::Error;
 pub use hosts::HostAddresses;
 pub use join::{Founded, PendingJoin, answer_join, complete_join, found, prepare_join};
+pub use names::{NodeRights, check_client};
 pub use renewal::Expiry;
 pub use rights::Rights;
 pub use secret::{Purpose, SharedSecret};

@@ -1,6 +1,6 @@
 //! The DNS names in certificates: `node-<id>.<cluster>.leasehold` and
 //! `client-<name>.<cluster>.leasehold`. A client with restricted [`Rights`] has another prefix
-//! instead of `client`.
+//! instead of `client`. A restricted witness also has the URI `leasehold://<cluster>/witness`.
 
 use std::fmt;
 
@@ -9,15 +9,34 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::token::hex;
 use super::{Error, Rights};
 
 const ZONE: &str = "leasehold";
+
+const ID_BYTES: usize = 8;
 
 /// The subject of a certificate. Trust it only after the certificate's signature is verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subject {
     pub(super) cluster: String,
     pub(super) principal: Principal,
+}
+
+/// What a node's certificate allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeRights {
+    /// A director, or a witness that an earlier version admitted.
+    Full,
+    Witness,
+}
+
+/// What a certificate states.
+pub(super) struct Claims {
+    pub(super) subject: Subject,
+    pub(super) node_rights: NodeRights,
+    /// The start of the serial number, in hex.
+    pub(super) id: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,12 +71,16 @@ pub(super) fn node_uri(cluster: &str, node: NodeId) -> String {
     format!("{ZONE}://{cluster}/node/{node}")
 }
 
+pub(super) fn witness_uri(cluster: &str) -> String {
+    format!("{ZONE}://{cluster}/witness")
+}
+
 pub(super) fn client(cluster: &str, name: &str, rights: Rights) -> String {
     format!("{}-{name}.{cluster}.{ZONE}", rights.prefix())
 }
 
 /// Validates a client's name, which becomes part of a DNS label.
-pub(super) fn check_client(name: &str) -> Result<(), Error> {
+pub fn check_client(name: &str) -> Result<(), Error> {
     let lower = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let fits = (1..=56).contains(&name.len())
         && name.starts_with(lower)
@@ -70,7 +93,7 @@ pub(super) fn check_client(name: &str) -> Result<(), Error> {
     Err(Error::Name { what: "client", name: name.to_owned(), rule })
 }
 
-pub(super) fn of_certificate(der: &CertificateDer<'_>) -> Option<Subject> {
+pub(super) fn of_certificate(der: &CertificateDer<'_>) -> Option<Claims> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let names = certificate.subject_alternative_name().ok()??;
     let mut dns =
@@ -81,7 +104,12 @@ pub(super) fn of_certificate(der: &CertificateDer<'_>) -> Option<Subject> {
     if dns.next().is_some() {
         return None;
     }
-    parse(only)
+    let subject = parse(only)?;
+    let is_witness =
+        names.value.general_names.contains(&GeneralName::URI(&witness_uri(&subject.cluster)));
+    let node_rights = if is_witness { NodeRights::Witness } else { NodeRights::Full };
+    let serial = certificate.raw_serial();
+    Some(Claims { subject, node_rights, id: hex(serial.get(..ID_BYTES).unwrap_or(serial)) })
 }
 
 fn parse(text: &str) -> Option<Subject> {

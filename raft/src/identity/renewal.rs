@@ -1,5 +1,7 @@
 //! Renews a node's certificate long before it expires.
 
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_proto::peer::JoinRequest;
@@ -9,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::directory::CERTIFICATE;
-use super::{Directory, Error, Identity, authority, tls};
+use super::{Directory, Error, Fingerprint, Identity, authority, tls};
 
 /// Half of a certificate's validity. A node can be down for a year or two and still renew in time.
 const RENEWED_BEFORE: Duration = Duration::from_secs(5 * 365 * 24 * 60 * 60);
@@ -24,13 +26,26 @@ pub struct Expiry {
 impl Identity {
     #[must_use]
     pub fn expiry(&self) -> Expiry {
-        Expiry { node: pem_expiry(&self.certificate_pem), ca: der_expiry(&self.ca) }
+        let certificate = self.certificate();
+        Expiry { node: pem_expiry(&certificate.pem), ca: der_expiry(&certificate.ca) }
+    }
+
+    /// How often this process has renewed the certificate. Endpoints from before are outdated.
+    pub(crate) fn renewals(&self) -> u32 {
+        self.renewals.load(Ordering::SeqCst)
+    }
+
+    /// The new CA, if this node trusts it and needs a director to issue a certificate with it.
+    fn awaited_ca(&self) -> Option<Fingerprint> {
+        self.trusted()
+            .pop()
+            .filter(|last| self.authority.is_none() && *last != self.ca_fingerprint())
     }
 
     /// Whether the node's certificate is due for renewal.
     #[must_use]
     pub fn renewal_is_due(&self, now: SystemTime) -> bool {
-        self.expiry().node < now + RENEWED_BEFORE
+        self.expiry().node < now + RENEWED_BEFORE || self.awaited_ca().is_some()
     }
 
     /// A request to a director for a new certificate for the same key.
@@ -41,8 +56,7 @@ impl Identity {
 }
 
 impl Directory {
-    /// Renews the certificate if renewal is due and this node has the CA's key. Call at startup,
-    /// before the identity is in use.
+    /// Renews the certificate if renewal is due and this node has the CA's key.
     pub fn renew(&mut self, now: SystemTime) -> Result<bool, Error> {
         let identity = self.identity();
         let Some(authority) = identity.authority.as_ref().filter(|_| identity.renewal_is_due(now))
@@ -50,23 +64,36 @@ impl Directory {
             return Ok(false);
         };
         let key = KeyPair::from_pem(&identity.key_pem)?;
-        self.install_certificate(&authority.node_certificate(&key, identity.node)?)?;
-        self.reload()?;
+        self.install_certificate(&authority.node_certificate(
+            &key,
+            identity.node,
+            identity.rights(),
+        )?)?;
         Ok(true)
     }
 
-    /// Stores a new certificate for the same key. Existing users of the identity keep the old
-    /// certificate until the next start.
+    /// Stores a new certificate for the same key. New connections use it at once.
     pub fn install_certificate(&mut self, pem: &str) -> Result<(), Error> {
         let identity = self.identity();
         let key = KeyPair::from_pem(&identity.key_pem)?;
-        tls::check_certificate(pem, &key, &identity.ca_pem, &identity.cluster, identity.node)
-            .map_err(Error::Renewal)?;
-        // This can happen if the signer's clock is wrong.
-        if pem_expiry(pem) <= identity.expiry().node {
-            return Err(Error::Renewal("it expires no later than the current one".to_owned()));
+        let new =
+            tls::check_certificate(pem, &key, &identity.ca_pem, &identity.cluster, identity.node)
+                .map_err(Error::Renewal)?;
+        let refuse = |why: &str| Err(Error::Renewal(why.to_owned()));
+        match identity.awaited_ca() {
+            Some(ca) if ca != Fingerprint::of(&new.ca) => {
+                return refuse("it is not from the new CA; run `leasehold ca adopt` on a director");
+            }
+            // This can happen if the signer's clock is wrong.
+            None if pem_expiry(pem) <= identity.expiry().node => {
+                return refuse("it expires no later than the current one");
+            }
+            Some(_) | None => {}
         }
-        self.write(CERTIFICATE, pem)
+        self.write(CERTIFICATE, pem)?;
+        *identity.certificate.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        identity.renewals.fetch_add(1, Ordering::SeqCst);
+        Ok(())
     }
 }
 
@@ -75,7 +102,7 @@ fn pem_expiry(pem: &str) -> SystemTime {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_or(UNIX_EPOCH, |der| der_expiry(&der))
 }
 
-fn der_expiry(certificate: &CertificateDer<'_>) -> SystemTime {
+pub(super) fn der_expiry(certificate: &CertificateDer<'_>) -> SystemTime {
     let read = X509Certificate::from_der(certificate).ok();
     let end =
         read.and_then(|(_, parsed)| u64::try_from(parsed.validity().not_after.timestamp()).ok());
@@ -100,11 +127,14 @@ mod tests {
         assert!(identity.renewal_is_due(now + 6 * YEAR));
 
         let mut refused = |pem: &str| directory.install_certificate(pem).unwrap_err().to_string();
-        let same = refused(&identity.certificate_pem);
+        let same = refused(&identity.certificate().pem);
         assert!(same.contains("it expires no later"), "{same}");
         let key = KeyPair::from_pem(&identity.key_pem).unwrap();
-        let other_node_pem =
-            identity.authority().unwrap().node_certificate(&key, NodeId(7)).unwrap();
+        let other_node_pem = identity
+            .authority()
+            .unwrap()
+            .node_certificate(&key, NodeId(7), identity.rights())
+            .unwrap();
         assert!(
             refused(&other_node_pem).contains("not for node 1"),
             "{}",

@@ -7,7 +7,8 @@
 //! 3. It stops trusting the old CA.
 //!
 //! Members one step apart accept each other, so every member must finish a step before any member
-//! begins the next.
+//! begins the next. A witness must not see the successor's key. It gets the certificate alone, and
+//! takes step 2 by itself, as a renewal with a director that has taken that step.
 
 use std::path::Path;
 
@@ -35,16 +36,19 @@ impl Authority {
             }
             _ => Err("it must contain exactly one CA certificate and its key".to_owned()),
         };
-        let new = new.and_then(|new| match pem::certificates(new.certificate_pem())?.first() {
-            Some((_, der)) if is_ca(der) => Ok(new),
-            _ => Err("its certificate is not a CA certificate".to_owned()),
-        });
+        let new = new.and_then(|new| only_ca(&text).map(|_| new));
         new.map_err(|why| Error::Successor { path: file.to_owned(), why })
     }
 }
 
-fn is_ca(certificate: &CertificateDer<'_>) -> bool {
-    X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| parsed.is_ca())
+/// The only certificate in `text`, which must be a CA's.
+fn only_ca(text: &str) -> Result<(String, CertificateDer<'static>), String> {
+    let [(section, der)] = <[_; 1]>::try_from(pem::certificates(text)?)
+        .map_err(|_| "it must contain exactly one CA certificate")?;
+    if !X509Certificate::from_der(&der).is_ok_and(|(_, parsed)| parsed.is_ca()) {
+        return Err("its certificate is not a CA certificate".to_owned());
+    }
+    Ok((section, der))
 }
 
 impl Identity {
@@ -57,14 +61,20 @@ impl Identity {
 }
 
 impl Directory {
-    /// Step 1: trusts the CA in `file`, which [`Authority::write_successor`] created.
+    /// Step 1: trusts the CA in `file`, which [`Authority::write_successor`] created. The file need
+    /// not have the key.
     pub fn trust_successor(&mut self, file: &Path) -> Result<(), Error> {
         let identity = self.identity();
-        let new = Authority::read_successor(&identity, file)?;
-        if identity.trusted().contains(&new.fingerprint()) {
+        let text = files::read(file)?;
+        if !pem::certificates_and_keys(&text).1.is_empty() {
+            Authority::read_successor(&identity, file)?;
+        }
+        let (new_pem, new) =
+            only_ca(&text).map_err(|why| Error::Successor { path: file.to_owned(), why })?;
+        if identity.trusted().contains(&Fingerprint::of(&new)) {
             return Ok(());
         }
-        self.write(CA, &format!("{}{}", identity.ca_pem, new.certificate_pem()))?;
+        self.write(CA, &format!("{}{new_pem}", identity.ca_pem))?;
         self.reload()
     }
 
@@ -82,7 +92,7 @@ impl Directory {
             self.write(CA_KEY, &new.key_pem())?;
         }
         let key = KeyPair::from_pem(&identity.key_pem)?;
-        self.write(CERTIFICATE, &new.node_certificate(&key, identity.node)?)?;
+        self.write(CERTIFICATE, &new.node_certificate(&key, identity.node, identity.rights())?)?;
         self.reload()
     }
 

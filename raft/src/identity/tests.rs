@@ -3,6 +3,7 @@
 mod directory;
 mod handshake;
 mod joining;
+mod signatures;
 mod succession;
 
 use std::path::Path;
@@ -21,7 +22,8 @@ pub(super) fn found_in(dir: &Path) -> Founded {
 fn admit(by: &Identity, pending: &PendingJoin, node: NodeId, role: Role) -> JoinResponse {
     let request = SigningRequest::parse(&pending.request().csr).unwrap();
     let first = KnownPeer { id: NodeId(1), name: "ds1".into(), address: "192.0.2.1:7400".into() };
-    answer_join(by, &request, node, role, &[first], &json!({"profile": "default"})).unwrap()
+    let rights = if role == Role::Witness { NodeRights::Witness } else { NodeRights::Full };
+    answer_join(by, &request, node, role, rights, &[first], &json!({"profile": "default"})).unwrap()
 }
 
 fn join_in(dir: &Path, by: &Identity, node: NodeId, role: Role) -> Directory {

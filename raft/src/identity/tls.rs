@@ -7,41 +7,32 @@ use leasehold_raft_core::model::NodeId;
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio_rustls::TlsAcceptor;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, ServerTlsConfig};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::names::Principal;
-use super::{ClientCertificate, Error, Fingerprint, Identity, authority, names, pem};
+use super::names::{Claims, Principal};
+use super::{
+    ClientCertificate, Error, Fingerprint, Identity, NodeRights, acceptor, authority, names, pem,
+};
 
 /// Bounds the wait for a peer that stalls in the middle of a handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Identity {
-    /// The server's TLS configuration. A client certificate is optional. If a caller presents one,
-    /// this cluster's CA must have signed it. [`super::Authenticator`] decides whether the caller
-    /// is admitted.
-    #[must_use]
-    pub fn server_config(&self) -> ServerTlsConfig {
-        // Send the CA's certificate too, because a joining node knows only that certificate's hash.
-        let chain = format!("{}{}", self.certificate_pem, self.ca_pem);
-        ServerTlsConfig::new()
-            .identity(tonic::transport::Identity::from_pem(chain, &self.key_pem))
-            .client_ca_root(Certificate::from_pem(&self.ca_pem))
-            .client_auth_optional(true)
-            .timeout(HANDSHAKE_TIMEOUT)
-    }
-
     /// An endpoint that accepts only node `expected` of this cluster. It dials `address`, or the
     /// node's new address if it has moved.
     ///
     /// The server's certificate is checked against the node id, not against the address.
     pub fn endpoint(&self, expected: NodeId, address: &str) -> Result<Endpoint, Error> {
-        let own = tonic::transport::Identity::from_pem(&self.certificate_pem, &self.key_pem);
+        let own = tonic::transport::Identity::from_pem(&self.certificate().pem, &self.key_pem);
         let tls = ClientTlsConfig::new()
             .domain_name(names::node(&self.cluster, expected))
             .ca_certificate(Certificate::from_pem(&self.ca_pem))
@@ -55,7 +46,7 @@ impl Identity {
     pub fn any_endpoint(&self, address: &str) -> Result<Endpoint, Error> {
         let own = ClientCertificate {
             ca_pem: self.ca_pem.clone(),
-            certificate_pem: self.certificate_pem.clone(),
+            certificate_pem: self.certificate().pem.clone(),
             key_pem: self.key_pem.clone(),
         };
         own.endpoint(address)
@@ -113,12 +104,15 @@ fn endpoint(
         let own = tonic::transport::Identity::from_pem(&client.certificate_pem, &client.key_pem);
         tls = tls.identity(own);
     }
-    #[expect(deprecated, reason = "it lacks post-quantum algorithms only; the others build C")]
-    let provider = rustls::crypto::ring::default_provider();
-    let algorithms = provider.signature_verification_algorithms;
-    let verifier = Arc::new(Verifier { trust, algorithms });
+    let algorithms = provider().signature_verification_algorithms;
+    let verifier = Arc::new(Verifier { trust, algorithms, refuses_witness: client.is_none() });
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?;
     Ok(endpoint.tls_config_with_verifier(tls, verifier)?)
+}
+
+#[expect(deprecated, reason = "it lacks post-quantum algorithms only; the others build C")]
+pub(super) fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 /// Which servers a client accepts.
@@ -134,6 +128,8 @@ enum Trust {
 
 #[derive(Debug)]
 struct Verifier {
+    /// Set for a joining machine. With a director's token, a witness could obtain the CA's key.
+    refuses_witness: bool,
     trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -162,7 +158,13 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;
-        match names::of_certificate(end_entity).map(|subject| subject.principal) {
+        let claims = names::of_certificate(end_entity);
+        if self.refuses_witness
+            && claims.as_ref().is_some_and(|claims| claims.node_rights == NodeRights::Witness)
+        {
+            return Err(refuse("the server is a witness, which admits nobody; use a director"));
+        }
+        match claims.map(|claims| claims.subject.principal) {
             Some(Principal::Node(node)) if only.is_some_and(|only| only != node) => {
                 Err(refuse("the server is another node of the cluster"))
             }
@@ -194,43 +196,51 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Checks that the certificate is for this key and node. Returns the CA in `trusted` that signed
-/// the certificate, or the reason why the certificate cannot be used.
+/// A node's own certificate, checked and ready for use.
+pub(super) struct NodeCertificate {
+    pub(super) pem: String,
+    /// The CA that signed it.
+    pub(super) ca: CertificateDer<'static>,
+    pub(super) rights: NodeRights,
+    pub(super) acceptor: TlsAcceptor,
+}
+
+/// Checks that the certificate is for this key and node, and that a CA in `trusted` signed it. The
+/// error is the reason why the certificate cannot be used.
 pub(super) fn check_certificate(
     text: &str,
     key: &KeyPair,
     trusted: &str,
     cluster: &str,
     node: NodeId,
-) -> Result<CertificateDer<'static>, String> {
+) -> Result<NodeCertificate, String> {
     let der = CertificateDer::from_pem_slice(text.as_bytes())
         .map_err(|error| format!("it is not a PEM certificate: {error}"))?;
     let unreadable = |_| "it cannot be parsed as a certificate".to_owned();
     let (_, certificate) = X509Certificate::from_der(&der).map_err(unreadable)?;
-    let trusted = pem::certificates(trusted)
+    let cas = pem::certificates(trusted)
         .map_err(|why| format!("the CA certificate in ca.pem cannot be parsed: {why}"))?;
     let signed_it = |ca: &CertificateDer<'_>| {
         X509Certificate::from_der(ca)
             .is_ok_and(|(_, ca)| certificate.verify_signature(Some(ca.public_key())).is_ok())
     };
-    let Some((_, ca)) = trusted.into_iter().find(|(_, ca)| signed_it(ca)) else {
+    let Some((_, ca)) = cas.into_iter().find(|(_, ca)| signed_it(ca)) else {
         return Err("it was not signed by the CA in ca.pem".to_owned());
     };
-    match names::of_certificate(&der) {
-        Some(subject)
-            if subject.cluster == cluster && subject.principal == Principal::Node(node) => {}
-        Some(subject) => {
-            let (theirs, who) = (subject.cluster, subject.principal);
-            return Err(format!(
-                "it is for {who} of cluster {theirs}, not for node {node} of cluster {cluster}"
-            ));
-        }
-        None => return Err("it is not a node certificate".to_owned()),
+    let Claims { subject, node_rights: rights, .. } =
+        names::of_certificate(&der).ok_or("it is not a node certificate")?;
+    if subject.cluster != cluster || subject.principal != Principal::Node(node) {
+        let (theirs, who) = (subject.cluster, subject.principal);
+        return Err(format!(
+            "it is for {who} of cluster {theirs}, not for node {node} of cluster {cluster}"
+        ));
     }
     if certificate.public_key().subject_public_key.data != key.der_bytes() {
         return Err("it does not match the key in node-key.pem".to_owned());
     }
-    Ok(ca)
+    let acceptor = acceptor::new(text, &key.serialize_pem(), trusted)
+        .map_err(|error| format!("TLS cannot use it: {error}"))?;
+    Ok(NodeCertificate { pem: text.to_owned(), ca, rights, acceptor })
 }
 
 /// The raw public key in a certificate.

@@ -16,7 +16,8 @@ use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
-use super::Pace;
+use super::{ChunkedUpload, Pace};
+use crate::identity::Identity;
 use crate::node::RaftSettings;
 
 /// A transport for requests to one peer. It is boxed, so that a whole cluster can run in one
@@ -27,6 +28,11 @@ pub type Transport = BoxCloneSyncService<http::Request<Body>, http::Response<Bod
 pub trait Channels: Send + Sync + 'static {
     /// The endpoint for `node` at `address` (host:port). It must verify that the peer is `node`.
     fn endpoint(&self, node: NodeId, address: &str) -> Result<Endpoint, ChannelError>;
+
+    /// This node's credentials. A simulated network has none.
+    fn identity(&self) -> Option<&Identity> {
+        None
+    }
 
     /// The current address of `node`. `address` is the address in Raft's membership.
     fn peer_address(&self, node: NodeId, address: &str) -> String {
@@ -57,11 +63,18 @@ pub struct ChannelError {
 }
 
 /// One connection to each peer. A connection is made on first use, and replaced when the peer's
-/// address or the timing changes.
+/// address, the timing or this node's certificate changes.
 pub struct Connections {
     channels: Arc<dyn Channels>,
     tune: fn(Endpoint, Duration) -> Endpoint,
-    open: Mutex<BTreeMap<NodeId, (String, Duration, Transport)>>,
+    open: Mutex<BTreeMap<NodeId, (ConnectionSettings, Transport)>>,
+}
+
+#[derive(PartialEq)]
+struct ConnectionSettings {
+    address: String,
+    timeout: Duration,
+    certificate_renewals: Option<u32>,
 }
 
 impl Connections {
@@ -80,14 +93,16 @@ impl Connections {
     ) -> Result<Transport, ChannelError> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.channels.peer_address(node, address);
-        if let Some((at, tuned_with, transport)) = open.get(&node)
-            && (at, *tuned_with) == (&address, timeout)
+        let certificate_renewals = self.channels.identity().map(Identity::renewals);
+        let wanted = ConnectionSettings { address, timeout, certificate_renewals };
+        if let Some((settings, transport)) = open.get(&node)
+            && *settings == wanted
         {
             return Ok(transport.clone());
         }
-        let endpoint = (self.tune)(self.channels.endpoint(node, &address)?, timeout);
+        let endpoint = (self.tune)(self.channels.endpoint(node, &wanted.address)?, timeout);
         let transport = self.channels.connect(node, endpoint);
-        open.insert(node, (address, timeout, transport.clone()));
+        open.insert(node, (wanted, transport.clone()));
         Ok(transport)
     }
 
@@ -129,6 +144,20 @@ impl Peers {
 
     pub(crate) fn pace(&self) -> Pace {
         Pace::new(self.settings.borrow().timing.heartbeat)
+    }
+
+    /// See [`RaftNode::upload`](crate::node::RaftNode::upload).
+    pub(crate) async fn upload(
+        &self,
+        to: NodeId,
+        address: &str,
+        message: Vec<u8>,
+    ) -> Result<Option<u64>, Status> {
+        let limit = self.settings.borrow().propose_limit();
+        let transport = self.channel(to, address, Lane::Snapshot);
+        let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (chunked, _) = ChunkedUpload::of(message, rand::random()).await?;
+        chunked.upload(transport, self.pace(), limit).await
     }
 
     pub(crate) fn channel(

@@ -21,7 +21,9 @@ use serde::de::DeserializeOwned;
 use tonic::{Code, Request, Response, Status};
 
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
-use super::{ChunkedUpload, Lane, Peers, Transport};
+use super::{ChunkedUpload, Lane, Peers, Signatures, Transport};
+use crate::blocking::blocking;
+use crate::rollback::RollbackCheck;
 use crate::types::Peer;
 use crate::{Entry, TypeConfig};
 
@@ -35,6 +37,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) signatures: Arc<Signatures>,
+    pub(crate) rollbacks: Arc<RollbackCheck>,
     /// The minimum timeout of an append. openraft's own timeout is one heartbeat, too short for a
     /// peer with a slow disk. A retry would resend the entries while the peer is still writing
     /// them.
@@ -51,6 +55,8 @@ impl Network {
             address: node.address.clone(),
             lane,
             peers: Arc::clone(&self.peers),
+            signatures: Arc::clone(&self.signatures),
+            rollbacks: Arc::clone(&self.rollbacks),
             append_limit: self.append_limit,
         }
     }
@@ -83,6 +89,8 @@ pub(crate) struct Client {
     address: String,
     lane: Lane,
     peers: Arc<Peers>,
+    signatures: Arc<Signatures>,
+    rollbacks: Arc<RollbackCheck>,
     append_limit: Duration,
 }
 
@@ -146,6 +154,7 @@ impl Client {
             self.stored = self.stored.max(previous);
         } else if matches!(reply, AppendEntriesResponse::Conflict) && was_confirmed {
             self.stored = None;
+            self.rollbacks.last_found.send_replace(self.name.clone());
             tracing::warn!(
                 member = self.name,
                 "the member has lost log entries: it was rolled back to a snapshot, or its disk \
@@ -241,6 +250,17 @@ impl Client {
         }
     }
 
+    async fn vote_request(
+        &self,
+        rpc: &VoteRequest<TypeConfig>,
+    ) -> Result<Request<RaftMessage>, RpcError> {
+        if self.rollbacks.is_incomplete(rpc.last_log_id).await {
+            let why = Status::unavailable("this node lacks committed entries");
+            return Err(RPCError::Network(NetworkError::new(&why)));
+        }
+        Ok(self.request(rpc))
+    }
+
     fn request<T: Serialize>(&self, message: &T) -> Request<RaftMessage> {
         Request::new(self.message(wire::encode(message)))
     }
@@ -263,6 +283,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if asked > 0 && rpc.entries.is_empty() {
             return Ok(AppendEntriesResponse::Success);
         }
+        for entry in rpc.entries.iter_mut().filter(|_| self.signatures.are_needed_by(self.target)) {
+            if let Some(signed) = self.signatures.sign_entry(entry) {
+                entry.payload = EntryPayload::Normal(signed);
+            }
+        }
         let reply = self.append(&rpc, limit).await?;
         self.check_for_rollback(&rpc, &reply);
         Ok(reply)
@@ -274,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut service = self.service(Lane::Urgent)?;
-        let call = service.vote(self.request(&rpc));
+        let call = service.vote(self.vote_request(&rpc).await?);
         self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
     }
 
@@ -284,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut service = self.service(Lane::Urgent)?;
-        let call = service.pre_vote(self.request(&rpc));
+        let call = service.pre_vote(self.vote_request(&rpc).await?);
         self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
     }
 
@@ -305,7 +330,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let bytes = snapshot.snapshot;
+        let mut bytes = snapshot.snapshot;
+        if self.signatures.are_needed_by(self.target) {
+            let signatures = Arc::clone(&self.signatures);
+            let signed = blocking(move || Ok(signatures.sign_snapshot(&bytes).unwrap_or(bytes)));
+            bytes = signed.await.map_err(|error| NetworkError::new(&error))?;
+        }
         let length = u64::try_from(bytes.len()).expect("usize fits in u64");
         let head = wire::encode(&SnapshotHead { vote, meta: snapshot.meta, length });
         let send = async {

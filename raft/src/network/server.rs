@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_proto::peer::raft_server::{Raft as RaftRpc, RaftServer};
-use leasehold_proto::peer::{Piece, RaftMessage, Received};
+use leasehold_proto::peer::{
+    CopySnapshotRequest, CopySnapshotResponse, Piece, RaftMessage, Received,
+};
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
@@ -19,12 +21,15 @@ use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::Inbox;
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
+use super::{Inbox, Signatures};
 use crate::TypeConfig;
 use crate::ack::Acks;
+use crate::blocking::blocking;
 use crate::clock::boot_now;
+use crate::identity::Caller;
 use crate::node::{Engine, LeaderDiscovery};
+use crate::rollback::RollbackCheck;
 
 /// Returns the member that a connection belongs to, or the reason to refuse it.
 pub type CallerLookup = Arc<dyn Fn(&Extensions) -> Result<NodeId, Status> + Send + Sync>;
@@ -56,6 +61,8 @@ pub struct RaftHandler {
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) discovery: Arc<LeaderDiscovery>,
+    pub(crate) signatures: Arc<Signatures>,
+    pub(crate) rollbacks: Arc<RollbackCheck>,
     pub(crate) caller: Option<CallerLookup>,
 }
 
@@ -110,17 +117,24 @@ impl RaftHandler {
         }
     }
 
-    fn may_vote(&self) -> Result<(), Status> {
-        if Instant::now() >= self.engine().votes_from {
-            Ok(())
-        } else {
-            Err(Status::unavailable("this node has just started and does not vote yet"))
+    async fn may_vote(&self, rpc: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+        if !rpc.leadership_transfer && Instant::now() < self.engine().votes_from {
+            return Err(Status::unavailable("this node has just started and does not vote yet"));
         }
+        let own = self.engine().raft.data_metrics().borrow_watched().last_log;
+        if self.rollbacks.is_incomplete(own.max(rpc.last_log_id)).await {
+            return Err(Status::unavailable("the candidate lacks committed entries"));
+        }
+        Ok(())
     }
 
     fn reply<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
         Response::new(RaftMessage { payload: wire::encode(message), ..RaftMessage::default() })
     }
+}
+
+fn is_witness(extensions: &Extensions) -> bool {
+    matches!(extensions.get(), Some(Caller::Witness(_)))
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
@@ -137,13 +151,40 @@ impl RaftRpc for RaftHandler {
         Ok(Response::new(Received { bytes }))
     }
 
+    async fn copy_snapshot(
+        &self,
+        request: Request<CopySnapshotRequest>,
+    ) -> Result<Response<CopySnapshotResponse>, Status> {
+        let Some(&Caller::Witness(witness)) = request.extensions().get() else {
+            return Err(Status::permission_denied("only a witness copies snapshots"));
+        };
+        let CopySnapshotRequest { min_index, max_index } = request.into_inner();
+        let (engine, signatures) = (self.engine(), Arc::clone(&self.signatures));
+        let members = engine.raft.server_metrics().borrow_watched().membership_config.clone();
+        let mut parcel = None;
+        if let Some(peer) = members.get_node(&witness.0)
+            && let Some(Snapshot { meta, snapshot }) =
+                engine.raft.get_snapshot().await.map_err(stopped)?
+            && meta.last_log_id.is_some_and(|last| (min_index..=max_index).contains(&last.index))
+            && let Some(signed) = blocking(move || Ok(signatures.sign_snapshot(&snapshot))).await?
+        {
+            parcel = engine.peers.upload(witness, &peer.address, signed).await?;
+        }
+        Ok(Response::new(CopySnapshotResponse { parcel }))
+    }
+
     async fn append_entries(
         &self,
         mut request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
         self.resolve_upload(request.get_mut()).await?;
-        let rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
+        let mut rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
+        if is_witness(request.extensions()) {
+            let committed = self.engine().raft.data_metrics().borrow_watched().local_committed;
+            self.signatures.check_append(&mut rpc, committed)?;
+        }
+        self.rollbacks.record_committed(rpc.leader_commit.map_or(0, |id| id.index));
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
         let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
         match &answer {
@@ -160,9 +201,7 @@ impl RaftRpc for RaftHandler {
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
-        if !rpc.leadership_transfer {
-            self.may_vote()?;
-        }
+        self.may_vote(&rpc).await?;
         Ok(self.reply(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
     }
 
@@ -175,8 +214,9 @@ impl RaftRpc for RaftHandler {
         // No candidate uses term 0, so this request comes from `query_leader`.
         if rpc.vote.leader_id.term == 0 {
             self.discovery.record_query(NodeId(rpc.vote.leader_id.voted_for), boot_now());
+        } else {
+            self.may_vote(&rpc).await?;
         }
-        self.may_vote()?;
         let raft = &self.engine().raft;
         let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
         reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
@@ -216,6 +256,11 @@ impl RaftRpc for RaftHandler {
         }
         if bytes.len() as u64 != head.length {
             return Err(Status::data_loss("the snapshot is shorter than announced"));
+        }
+        if is_witness(&extensions) {
+            let signatures = Arc::clone(&self.signatures);
+            bytes =
+                blocking(move || Ok(signatures.check_snapshot(&bytes).map(|()| bytes))).await??;
         }
         let snapshot = Snapshot { meta: head.meta, snapshot: bytes };
         let term = head.vote.leader_id.term;

@@ -37,6 +37,7 @@ pub(super) async fn run(
             tokio::time::sleep(PAUSE).await;
         }
         raft.trigger().purge_log(index).await?;
+        tracing::info!(index, "a snapshot has replaced the Raft log up to this index");
     }
     Ok(())
 }

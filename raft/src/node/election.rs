@@ -156,7 +156,8 @@ impl RaftNode {
         let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
         let others = self.members().voters.into_keys().filter(|id| *id != me && stays(id));
         others.max_by_key(|id| {
-            (!self.is_silent(*id), !state.stopped.contains_key(id), last_reply(id))
+            let is_preferred = !state.leads_as_last_resort(*id);
+            (!self.is_silent(*id), !state.stopped.contains_key(id), is_preferred, last_reply(id))
         })
     }
 

@@ -16,7 +16,8 @@ use super::{Inner, Leadership, Raft, RaftSettings, StartError, compact, election
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::confirm::Confirmer;
-use crate::network::{Channels, Network, Peers};
+use crate::network::{Channels, Network, Peers, Signatures};
+use crate::rollback::RollbackCheck;
 use crate::store::{LogStore, StateMachine};
 
 pub(crate) struct Engine {
@@ -24,7 +25,7 @@ pub(crate) struct Engine {
     /// Until this time, this node votes only in a leadership transfer. After a restart, openraft
     /// has forgotten which leader it just acknowledged. A vote could help to depose that leader.
     pub(crate) votes_from: Instant,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     pub(super) confirmer: Confirmer,
     /// The vote that was on disk when this engine started.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
@@ -41,6 +42,8 @@ pub(super) struct EngineContext {
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) settings: watch::Sender<RaftSettings>,
     pub(super) acks: Arc<Acks>,
+    pub(super) signatures: Arc<Signatures>,
+    pub(super) rollbacks: Arc<RollbackCheck>,
     pub(super) last_round: LastRound,
 }
 
@@ -74,6 +77,8 @@ impl EngineContext {
         let network = Network {
             me: settings.node,
             peers: Arc::clone(&peers),
+            signatures: Arc::clone(&self.signatures),
+            rollbacks: Arc::clone(&self.rollbacks),
             append_limit: settings.store_limit(),
         };
         let (machine, returned) = LentStateMachine::new(machine);

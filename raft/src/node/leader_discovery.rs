@@ -24,7 +24,7 @@ use openraft::type_config::alias::VoteOf;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use super::{Inner, RaftNode};
+use super::{Inner, RaftNode, status};
 use crate::TypeConfig;
 use crate::clock::boot_now;
 use crate::network::{LeaderReply, query_leader};
@@ -40,8 +40,6 @@ pub(crate) struct LeaderDiscovery {
     renewals: Mutex<BTreeMap<NodeId, LastRenewal>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
     leader_replied_at: AtomicU64,
-    /// The highest applied index that a peer has reported to this node as the only voter.
-    applied_elsewhere: AtomicU64,
     /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
     pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not reply to the last query. Queries repeat until these peers reply.
@@ -76,6 +74,7 @@ impl LeaderDiscovery {
 /// Queries the peers until Raft stops. Sets `removed` if a peer reports that this node was removed.
 pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Option<()> {
     let discovery = Arc::clone(&inner.upgrade()?.discovery);
+    RaftNode { inner: inner.upgrade()? }.ask_for_applied().await;
     loop {
         let pause = {
             let node = RaftNode { inner: inner.upgrade()? };
@@ -102,7 +101,8 @@ pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Opt
                     removed.send_replace(true);
                     return None;
                 }
-                Ok((peer, Some(LeaderReply::Follows { vote, .. }))) => {
+                Ok((peer, Some(LeaderReply::Follows { vote, applied }))) => {
+                    node.inner.rollbacks.record_committed(applied.unwrap_or_default());
                     node.follow(peer, vote).await
                 }
                 Ok((peer, None)) => drop(unresponsive.insert(peer)),
@@ -143,13 +143,30 @@ impl RaftNode {
     /// committed entry is in the only voter's log, so that log was rolled back. Then this node must not
     /// elect itself. If the vote has moved since, the new leader repairs the log.
     pub(super) async fn is_rolled_back(&self) -> bool {
-        let known = &self.inner.discovery.applied_elsewhere;
+        self.ask_for_applied().await;
+        let last = self.engine().raft.data_metrics().borrow_watched().last_log;
+        self.inner.rollbacks.is_incomplete(last).await
+    }
+
+    /// On the leader: receives the name of each member that is found to have lost entries.
+    #[must_use]
+    pub fn rolled_back_members(&self) -> watch::Receiver<String> {
+        self.inner.rollbacks.last_found.subscribe()
+    }
+
+    /// Learns from the peers how far the log is committed.
+    async fn ask_for_applied(&self) {
+        let (raft, rollbacks) = (&self.engine().raft, &self.inner.rollbacks);
+        // openraft has published its membership by the time that it answers this.
+        _ = raft.with_raft_state(|_| ()).await;
         for (peer, reply) in self.ask_all().join_all().await {
             let Some(LeaderReply::Follows { vote, applied }) = reply else { continue };
+            let is_news = rollbacks.record_committed(applied.unwrap_or_default());
+            if !status::votes_alone(raft) {
+                continue;
+            }
             self.follow(peer, vote).await;
-            let index = applied.unwrap_or_default();
-            if known.fetch_max(index, Ordering::Relaxed) < index && applied > self.status().last_log
-            {
+            if is_news && applied > self.status().last_log {
                 tracing::error!(
                     "this node was rolled back to a snapshot, and {} has entries that it lacks; if \
                      this node does not catch up, wipe it and run `leasehold recover` there",
@@ -157,7 +174,7 @@ impl RaftNode {
                 );
             }
         }
-        known.load(Ordering::Relaxed) > self.status().last_log.unwrap_or_default()
+        rollbacks.has_asked.send_replace(true);
     }
 
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {

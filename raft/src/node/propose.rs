@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::ProposeRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use leasehold_raft_core::state::{Command, Entry, Outcome};
+use leasehold_raft_core::state::{Command, Entry, Outcome, WITNESS_REFUSAL};
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResponse;
@@ -82,11 +82,17 @@ impl RaftNode {
     /// Commits `command` through the current leader, and returns the outcome of applying it there.
     /// Attempts that certainly had no effect are retried until the timeout.
     pub async fn propose(&self, command: Command) -> Result<Proposed, ProposeError> {
+        if self.lacks_rights_for(&command) {
+            return Err(ProposeError::Rejected(WITNESS_REFUSAL.to_owned()));
+        }
         let waited = self.settings().propose_limit();
         let until = Instant::now() + waited;
         let mut leadership = self.leadership();
         let mut last = "no leader is known".to_owned();
         loop {
+            if command.needs_director() {
+                self.take_leadership_from_witness().await;
+            }
             let known = leadership.wait_for(|current| current.leader.is_some());
             let known =
                 timeout_at(until, known).await.map(|known| known.map(|current| current.clone()));
@@ -136,6 +142,10 @@ impl RaftNode {
         self.propose_as(Some(term), command, until).await
     }
 
+    fn lacks_rights_for(&self, command: &Command) -> bool {
+        command.needs_director() && self.inner.signatures.is_restricted()
+    }
+
     async fn propose_until(
         &self,
         command: Command,
@@ -166,6 +176,10 @@ impl RaftNode {
         command: Command,
         until: Instant,
     ) -> Result<Proposed, ProposeError> {
+        if self.lacks_rights_for(&command) {
+            // The director that asked takes the leadership, and tries again.
+            return Err(ProposeError::NotLeader { leader: None });
+        }
         if let Some(why) = self.inner.state.borrow().unsupported_reason(&command) {
             return Err(ProposeError::Rejected(why));
         }

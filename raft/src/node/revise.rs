@@ -8,7 +8,6 @@ use tonic::Status;
 
 use super::{ProposeError, Proposed, RaftNode};
 use crate::blocking::blocking;
-use crate::network::{ChunkedUpload, Lane, Pace};
 
 impl RaftNode {
     /// Makes `next` the current configuration, if this node leads and the revision of `base` is
@@ -66,13 +65,7 @@ impl RaftNode {
         address: &str,
         message: Vec<u8>,
     ) -> Result<Option<u64>, Status> {
-        let settings = self.settings();
-        let transport = self.engine().peers.channel(to, address, Lane::Snapshot);
-        let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (chunked, _) = ChunkedUpload::of(message, rand::random()).await?;
-        chunked
-            .upload(transport, Pace::new(settings.timing.heartbeat), settings.propose_limit())
-            .await
+        self.engine().peers.upload(to, address, message).await
     }
 
     /// Takes a message that a member has [uploaded](Self::upload).

@@ -125,7 +125,7 @@ impl RaftSettings {
     }
 
     /// The timeout of a proposal, which allows for an election in between.
-    pub(super) fn propose_limit(&self) -> Duration {
+    pub(crate) fn propose_limit(&self) -> Duration {
         self.timing.election_max * 4
             + Duration::from_secs(1)
             + self.time_for_syncs(5).min(self.store_limit() * 2)

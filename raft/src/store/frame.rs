@@ -27,6 +27,21 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
 pub(super) fn encode_as<T: Serialize>(format: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut frame = vec![0; HEADER];
     serde_json::to_writer(&mut frame, value)?;
+    finish(format, frame)
+}
+
+/// The JSON in `frame`, unchecked.
+pub(crate) fn json_of(frame: &[u8]) -> Option<&str> {
+    str::from_utf8(frame.get(HEADER..)?).ok()
+}
+
+/// A frame of the same format as `frame`, with other JSON.
+pub(crate) fn with_json(frame: &[u8], json: &str) -> Option<Vec<u8>> {
+    finish(*frame.first()?, [&[0; HEADER], json.as_bytes()].concat()).ok()
+}
+
+/// Fills in the header.
+fn finish(format: u8, mut frame: Vec<u8>) -> Result<Vec<u8>, serde_json::Error> {
     let length = u32::try_from(frame.len() - HEADER)
         .map_err(|_| serde::ser::Error::custom("a record is larger than 4 GiB"))?;
     frame[0] = format;

@@ -4,13 +4,14 @@
 //! state after each batch, before the proposers of its entries get their outcomes.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::{Stream, StreamExt};
 use leasehold_raft_core::state::State;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::snapshot::{Content, SnapshotFile};
 use crate::blocking::blocking;
@@ -29,6 +30,9 @@ const GRANTS: &str = "leasehold::grants";
 /// A snapshot is requested after this many bytes of entries, which bounds the replay at startup.
 const LOG_BYTES: usize = 4 << 20;
 
+/// Asks for another member's snapshot whose last index is in the range.
+pub(crate) type CopyRequest = (RangeInclusive<u64>, oneshot::Sender<Vec<u8>>);
+
 /// Applies the committed log.
 pub struct StateMachine {
     last_applied: Option<LogId>,
@@ -39,6 +43,7 @@ pub struct StateMachine {
     grown: usize,
     compact: watch::Sender<u64>,
     file: Arc<Mutex<SnapshotFile>>,
+    copies: Option<mpsc::Sender<CopyRequest>>,
 }
 
 /// A copy of the state from which a snapshot is built.
@@ -46,6 +51,7 @@ pub struct SnapshotBuilder {
     meta: SnapshotMeta,
     state: Arc<State>,
     file: Arc<Mutex<SnapshotFile>>,
+    copies: Option<mpsc::Sender<CopyRequest>>,
 }
 
 impl StateMachine {
@@ -65,6 +71,7 @@ impl StateMachine {
             grown: 0,
             compact: watch::Sender::default(),
             file: Arc::new(Mutex::new(file)),
+            copies: None,
         };
         (machine, watcher)
     }
@@ -72,6 +79,11 @@ impl StateMachine {
     /// Receives the index up to which the log should be replaced by a snapshot.
     pub(crate) fn compactions(&self) -> watch::Receiver<u64> {
         self.compact.subscribe()
+    }
+
+    /// From now on, builds no snapshots, and asks `source` for a copy of another member's instead.
+    pub(crate) fn copy_snapshots_from(&mut self, source: mpsc::Sender<CopyRequest>) {
+        self.copies = Some(source);
     }
 
     fn apply_one(&mut self, entry: &Entry) -> Answer {
@@ -139,6 +151,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             },
             state: Arc::clone(&self.state),
             file: Arc::clone(&self.file),
+            copies: self.copies.clone(),
         }
     }
 
@@ -156,8 +169,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     ),
                 ));
             }
-            content.meta = meta;
-            let frame = content.encode()?;
+            // Keep the bytes if possible, since they may have a signature.
+            let is_same = std::mem::replace(&mut content.meta, meta) == content.meta;
+            let frame = if is_same { snapshot } else { content.encode()? };
             lock(&file).replace(&content.meta, &frame)?;
             Ok(content)
         })
@@ -180,23 +194,45 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot> {
-        let (meta, file) = (self.meta.clone(), Arc::clone(&self.file));
-        let content = Content { meta: meta.clone(), state: State::clone(&self.state) };
-        blocking(move || {
-            let snapshot = content.encode()?;
-            let mut file = lock(&file);
-            match file.replace(&meta, &snapshot) {
-                Ok(()) => Ok(StoredSnapshot { meta, snapshot }),
-                // Keep the old snapshot and the whole log until the disk has space again.
-                Err(error) if is_full(&error) => {
-                    tracing::warn!("{error}; the Raft log is not compacted until there is space");
-                    let (meta, snapshot) = file.read()?.unwrap_or_default();
-                    Ok(StoredSnapshot { meta, snapshot })
-                }
-                Err(error) => Err(error),
+        let new = match &self.copies {
+            Some(source) => self.copy(source).await,
+            None => {
+                let content = Content { meta: self.meta.clone(), state: State::clone(&self.state) };
+                Some((self.meta.clone(), blocking(move || content.encode()).await?))
             }
+        };
+        let file = Arc::clone(&self.file);
+        blocking(move || {
+            let mut file = lock(&file);
+            if let Some((meta, snapshot)) = new {
+                match file.replace(&meta, &snapshot) {
+                    Ok(()) => return Ok(StoredSnapshot { meta, snapshot }),
+                    Err(error) if is_full(&error) => {
+                        tracing::warn!(
+                            "{error}; the Raft log is not compacted until there is space"
+                        );
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            // Keep the old snapshot and the whole log until the next attempt.
+            let (meta, snapshot) = file.read()?.unwrap_or_default();
+            Ok(StoredSnapshot { meta, snapshot })
         })
         .await
+    }
+}
+
+impl SnapshotBuilder {
+    /// Another member's snapshot that is newer than the file, and not ahead of the applied state.
+    async fn copy(&self, source: &mpsc::Sender<CopyRequest>) -> Option<(SnapshotMeta, Vec<u8>)> {
+        let file = Arc::clone(&self.file);
+        let stored = blocking(move || Ok(lock(&file).meta.clone())).await.ok()?;
+        let first = stored.and_then(|meta| meta.last_log_id).map_or(0, |last| last.index + 1);
+        let (reply, copy) = oneshot::channel();
+        source.send((first..=self.state.applied, reply)).await.ok()?;
+        let frame = copy.await.ok()?;
+        blocking(move || Ok((Content::decode(&frame)?.meta, frame))).await.ok()
     }
 }
 

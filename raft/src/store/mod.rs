@@ -14,7 +14,7 @@
 mod disk_reserve;
 mod engine;
 mod error;
-mod frame;
+pub(crate) mod frame;
 mod log;
 mod machine;
 mod mark;
@@ -34,6 +34,7 @@ pub use self::disk_reserve::DiskReserve;
 pub use self::engine::{Engine, Meta, Op};
 pub use self::error::{EngineError, StoreError};
 pub use self::log::{LogReader, LogStore};
+pub(crate) use self::machine::CopyRequest;
 pub use self::machine::{SnapshotBuilder, StateMachine, StoredSnapshot};
 pub use self::open::{Opened, exists, open, open_existing, open_on};
 pub use self::panics::take_damage_behind_panic;

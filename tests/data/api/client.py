@@ -8,6 +8,8 @@ client.py WORK stranger HOST:PORT     without a certificate: each call is refuse
 client.py WORK health PATH STATUS     waits until health says STATUS
 client.py WORK member HOST:PORT NAME PEM COMMAND
                                       proposes a command of the log, as a member does
+client.py WORK witness HOST:PORT NAME PEM OWN_ID SERVER_ID
+                                      makes the members' calls, and says which are refused
 """
 
 import json
@@ -179,9 +181,56 @@ def conversation(channel):
     print("revision", after.revision)
 
 
+def as_witness(channel, own, server):
+    raft, lease = peer_pb2_grpc.RaftStub(channel), peer_pb2_grpc.LeaseStub(channel)
+    control = control_pb2_grpc.ControlStub(channel)
+    vote = {"leader_id": {"term": 1000, "voted_for": own}, "committed": True}
+    config = {"apply": {"config": {"global": {}, "instance": {}}}}
+    token = {"add_token": {"hash": "0", "role": "director", "expires_unix_ms": 2**60}}
+
+    def message(payload):
+        return peer_pb2.RaftMessage(to=server, payload=json.dumps(payload).encode())
+
+    def proposal(command):
+        return lease.Propose, peer_pb2.ProposeRequest(command=json.dumps(command).encode())
+
+    def append(command):
+        before, log_id = ({"leader_id": 1000, "index": index} for index in (999, 1000))
+        entry = {"log_id": log_id, "payload": {"Normal": {"at_unix_ms": 0, "command": command}}}
+        return raft.AppendEntries, message({"vote": vote, "prev_log_id": before, "entries": [entry]})
+
+    members = {"log_id": None, "membership": {"configs": [], "nodes": {}}}
+    head = {"vote": vote, "meta": {"last_log_id": None, "last_membership": members}, "length": 2}
+    removal = control_pb2.ChangeMemberRequest(node="ds2", change="REMOVE")
+    for what, (call, request) in {
+        "read the status": (control.Status, control_pb2.StatusRequest()),
+        "read the configuration": (control.Export, control_pb2.ExportRequest()),
+        "record an event": proposal({"record": {"news": []}}),
+        "call `Apply`": (control.Apply, control_pb2.ApplyRequest()),
+        "call `CreateToken`": (control.CreateToken, control_pb2.CreateTokenRequest()),
+        "call `Drain`": (control.Drain, control_pb2.DrainRequest()),
+        "remove another member": (control.ChangeMember, removal),
+        "propose a configuration to the leader": proposal(config),
+        "propose a token to the leader": proposal(token),
+        "announce another member's start": proposal({"started": {"node": 1, "incarnation": 1}}),
+        "as leader, append a configuration": append(config),
+        "as leader, append a token among lease changes": append({"leases": {"changes": [token]}}),
+        "as leader, send its own snapshot": (raft.Snapshot, iter([message(head), message({})])),
+        "as leader, grant a lease": append(
+            {"grant": {"group": 1, "holder": 1, "replaces": 0, "cause": "expired"}}
+        ),
+    }.items():
+        try:
+            call(request, timeout=WITHIN)
+            print(f"| {what} | allowed |")
+        except grpc.RpcError as error:
+            assert error.code() == grpc.StatusCode.PERMISSION_DENIED, (what, error)
+            print(f"| {what} | refused |")
+
+
 def main():
     way, where = sys.argv[2], sys.argv[3]
-    if way in ("tls", "calls", "member"):
+    if way in ("tls", "calls", "member", "witness"):
         name, bundle = sys.argv[4], open(sys.argv[5], "rb").read()
         parts = split(bundle)
         credentials = grpc.ssl_channel_credentials(parts["ca"], parts["key"], parts["own"])
@@ -191,6 +240,8 @@ def main():
             standard(channel)
         elif way == "calls":
             every_call(channel)
+        elif way == "witness":
+            as_witness(channel, int(sys.argv[6]), int(sys.argv[7]))
         else:
             propose(channel, sys.argv[6].encode())
     elif way == "stranger":

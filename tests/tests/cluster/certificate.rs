@@ -48,17 +48,21 @@ fn a_certificate_is_renewed_long_before_it_expires() -> Result<()> {
             examine(this, index).filter(|(verdict, _)| verdict == "ok")
         })?;
     }
-    // A director renews its own certificate at startup. The witness needs another restart to load
-    // its new certificate.
-    cluster.daemon(witness)?.kill_tree()?;
-    cluster.mark_down(witness);
-    cluster.run(witness)?;
+    // The witness presents its new certificate without a restart, and has gained no rights.
+    let line = format!(
+        "openssl s_client -connect {} </dev/null | openssl x509 -text -checkend 99999999",
+        cluster.peer_address(witness)?
+    );
+    cluster.wait_for("the new certificate in a handshake", |this| {
+        this.client.run("sh", &["-c", &line]).ok()
+    })?;
+    assert!(cluster.cli(witness, &["token", "create"]).is_err());
     cluster.wait_for_voters()
 }
 
 /// Runs the command on each member in turn, with its daemon stopped, as the manual describes.
-fn on_all(cluster: &mut Cluster, args: &[&str]) -> Result<()> {
-    for index in 0..cluster.nodes().len() {
+fn on_each(cluster: &mut Cluster, members: &[usize], args: &[&str]) -> Result<()> {
+    for &index in members {
         cluster.stop(index)?;
         cluster.cli(index, args)?;
         cluster.run(index)?;
@@ -83,9 +87,13 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     cluster.cli(0, &["ca", "new", &file])?;
     let busy = cluster.cli(0, &["ca", "trust", &file]).unwrap_err().to_string();
     assert!(busy.contains("in use by pid"), "{busy}");
-    on_all(&mut cluster, &["ca", "trust", &file])?;
-    on_all(&mut cluster, &["ca", "adopt", &file])?;
-    on_all(&mut cluster, &["ca", "forget"])?;
+    let public = format!("{file}.crt");
+    cluster.client.run("openssl", &["x509", "-in", &file, "-out", &public])?;
+    on_each(&mut cluster, &[2], &["ca", "trust", &public])?;
+    on_each(&mut cluster, &[0, 1], &["ca", "trust", &file])?;
+    on_each(&mut cluster, &[0, 1], &["ca", "adopt", &file])?;
+    cluster.daemon(2)?.wait_for_line("certificate was renewed", SOON)?;
+    on_each(&mut cluster, &[0, 1, 2], &["ca", "forget"])?;
 
     let seen = observer.stop()?;
     let outage = seen.outage(vip, begun);

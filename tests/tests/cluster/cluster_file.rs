@@ -12,6 +12,13 @@ use leasehold_tests::{Folder, root, settings};
 const NAMES: [&str; 4] = ["ds1", "ds2", "web1", "ds3"];
 const WITNESS: usize = 2;
 
+/// The first TOML block on a page of the manual.
+fn example(page: &str) -> String {
+    let page = fs::read_to_string(root().join("docs").join(page)).expect("the page");
+    let text = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
+    text.expect("an example").to_owned()
+}
+
 struct Site {
     daemons: [Option<Process>; 4],
     pins: Vec<PinDir>,
@@ -56,10 +63,8 @@ impl Site {
 
     /// Writes the manual's file, with `more` directors.
     fn write_file(&self, hosts: std::ops::Range<usize>, more: &str) {
-        let page = fs::read_to_string(root().join("docs/cluster-file.md")).expect("the page");
-        let text = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
         let header = "[cluster.directors]\n";
-        let text = text.expect("an example").replace(header, &format!("{header}{more}"));
+        let text = example("cluster-file.md").replace(header, &format!("{header}{more}"));
         for host in hosts {
             fs::write(self.path(host, "cluster.toml"), &text).expect("a file");
         }
@@ -154,6 +159,19 @@ fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> R
     observer.wait_for(vip, None, SOON)?;
     assert_eq!(observer.stop()?.duplicates(vip, leasehold_lab::Returns::AtMost(1)), []);
     Ok(())
+}
+
+#[test]
+fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
+    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let text = example("getting-started.md").replace(".183", ".184");
+    for host in [3, 1, 0] {
+        fs::write(site.path(host, "cluster.toml"), &text).expect("a file");
+        site.start(host)?;
+    }
+    site.wait_until_ready(0)?;
+    let first = site.lan.port(&site.hosts[0])?.mac;
+    site.lan.observe(&site.client, &[vip])?.wait_for(vip, Some(first), SOON).map(drop)
 }
 
 #[test]

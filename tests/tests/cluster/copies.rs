@@ -1,7 +1,9 @@
 //! Members that were rolled back to a copy of their data directory, or cloned with it.
 
+use std::time::Duration;
+
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Host, Program, Result, Returns, Scratch, find_binary};
+use leasehold_lab::{Host, Program, Result, Returns, Scratch, find_binary, until};
 use leasehold_tests::{INSTANCE, serving};
 
 fn copy(cluster: &Cluster, from: &std::path::Path, to: &std::path::Path) -> Result<()> {
@@ -28,8 +30,58 @@ fn a_member_that_was_rolled_back_is_named_and_catches_up() -> Result<()> {
     copy(&cluster, &scratch.join("snapshot"), &dir)?;
     cluster.run(member)?;
     assert!(cluster.daemon(leader)?.wait_for_line("was rolled back", SOON)?.contains(&name));
+    cluster.wait_for("an event", |this| {
+        this.cli(0, &["events"]).ok().filter(|all| all.contains("its log was rolled back"))
+    })?;
     cluster.cli(member, &["wait"])?;
     cluster.cli(0, &["move", INSTANCE, "--to", &name]).map(drop)
+}
+
+#[test]
+fn a_rolled_back_member_elects_no_leader_that_lacks_an_acknowledged_change() -> Result<()> {
+    let ((mut cluster, vip), scratch) = (serving()?, Scratch::new()?);
+    cluster.fix_quorum()?;
+    let dir = cluster.nodes()[2].data_dir.clone();
+    cluster.stop(2)?;
+    copy(&cluster, &dir, &scratch.join("snapshot"))?;
+    cluster.run(2)?;
+    cluster.stop(1)?;
+    cluster.apply("toml", &instance("acknowledged", 89, &[vip]))?;
+    cluster.stop(2)?;
+    copy(&cluster, &scratch.join("snapshot"), &dir)?;
+    // Now only ds1 has the change. It answers ds3's questions, but can't send it the log.
+    let first = cluster.nodes()[0].host.clone();
+    first.feed(
+        "nft",
+        &["-f", "-"],
+        "table ip out { chain c { type filter hook output priority 0; tcp dport 7400 drop; }; }",
+    )?;
+    cluster.lan.partition(&[&first], &[&cluster.nodes()[1].host])?;
+    cluster.run(2)?;
+    cluster.run(1)?;
+    let leads = |member: &usize| {
+        cluster
+            .daemon(*member)
+            .is_ok_and(|daemon| daemon.output().concat().contains("this node is the leader"))
+    };
+    assert_eq!(until("an election", Duration::from_secs(8), || (1..3).find(leads)).ok(), None);
+    first.run("nft", &["delete table ip out"])?;
+    cluster.lan.heal_all()?;
+    cluster
+        .wait_for("the change on ds2", |this| {
+            this.cli(1, &["export", "--local"]).ok().filter(|text| text.contains("acknowledged"))
+        })
+        .map(drop)
+}
+
+#[test]
+fn a_member_with_a_damaged_name_does_not_run() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    cluster.stop(0)?;
+    let file = cluster.nodes()[0].data_dir.join("node.json").display().to_string();
+    cluster.client.run("sed", &["-i", "s/ds1/ds3/", &file])?;
+    cluster.launch(0, &[])?;
+    cluster.daemon(0)?.wait_for_line("but it joined as ds1", SOON).map(drop)
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// A document with 4000 virtual servers. Their instance uses an interface that no director has, so
 /// no director programs them into its kernel.
-fn document(vip: IpAddr, host: &str) -> String {
+pub(super) fn document(vip: IpAddr, host: &str) -> String {
     let idle = instance("idle", 9, &[[192, 0, 2, 1].into()]).replace("eth0", "none");
     let server = |port| {
         format!(

@@ -45,6 +45,16 @@ impl Client {
         Client { work }
     }
 
+    /// Writes a member's keys to a file for the client, and returns its path.
+    fn keys_of(&self, cluster: &Cluster, member: usize) -> String {
+        let dir = &cluster.nodes()[member].data_dir;
+        let part = |name: &str| fs::read_to_string(dir.join(name)).expect("a file of the node");
+        let file = self.work.join("member.pem");
+        fs::write(&file, ["node.pem", "node-key.pem", "ca.pem"].map(part).concat())
+            .expect("a file");
+        file.display().to_string()
+    }
+
     /// Runs the client on a director's machine.
     fn run(&self, cluster: &Cluster, director: usize, args: &[&str]) -> Result<String> {
         let program = root().join("tests/data/api/client.py").display().to_string();
@@ -150,6 +160,23 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_keys_of_a_witness_allow_exactly_what_the_documentation_says() -> Result<()> {
+    let cluster =
+        Cluster::start(&Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) })?;
+    let (client, leader) = (Client::new(&cluster), cluster.wait_for("a leader", Cluster::leader)?);
+    let status = cluster.status(0).expect("a status");
+    let [own, server] = [2, leader].map(|member| status["nodes"][member]["id"].to_string());
+    let name =
+        format!("node-{server}.{}.leasehold", status["cluster"]["id"].as_str().expect("an id"));
+    let (address, keys) = (cluster.peer_address(leader)?, client.keys_of(&cluster, 2));
+    let output = client.run(&cluster, 2, &["witness", &address, &name, &keys, &own, &server])?;
+    let page = fs::read_to_string(root().join("docs/witness.md")).expect("the page");
+    let table = format!("| --- | --- |\n{}\n", output.trim_end().trim_end_matches("done"));
+    assert!(page.contains(&table), "{table}");
+    Ok(())
+}
+
 /// Simulates an upgrade to stricter validation: a member proposes a document that this version
 /// would refuse.
 #[test]
@@ -157,7 +184,6 @@ fn rollback_to_a_document_that_became_invalid_is_refused() -> Result<()> {
     let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.wait_for("a leader", Cluster::leader)?;
     let client = Client::new(&cluster);
-    let data_dir = &cluster.nodes()[0].data_dir;
     let vip = "192.168.1.100".parse().expect("an address");
     let document = instance("VI_1", 51, &[vip]);
     cluster.apply("toml", &document)?;
@@ -165,10 +191,7 @@ fn rollback_to_a_document_that_became_invalid_is_refused() -> Result<()> {
         .expect("the instances as JSON");
     lax["VI_1"]["preempt_delay_ms"] = json!(2_000_000);
     let command = json!({"apply": {"config": {"global": {}, "instance": lax}}}).to_string();
-    let part = |name: &str| fs::read_to_string(data_dir.join(name)).expect("a file of the node");
-    let bundle: String = ["node.pem", "node-key.pem", "ca.pem"].map(part).concat();
-    let file = client.work.join("member.pem").display().to_string();
-    fs::write(&file, bundle).expect("a file");
+    let file = client.keys_of(&cluster, 0);
     let status = cluster.status(0).expect("a status");
     let (id, node) = (status["cluster"]["id"].as_str().expect("an id"), &status["nodes"][0]);
     let name = format!("node-{}.{id}.leasehold", node["id"]);

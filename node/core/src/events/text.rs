@@ -177,6 +177,8 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         }
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
         OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),
+        OperatorAction::Issue { credential } => format!("{author} issued {credential}"),
+        OperatorAction::Revoke { credential } => format!("{author} revoked {credential}"),
         OperatorAction::EndSilence => format!("{author} turned alerts back on"),
         OperatorAction::Timing { timing, auto: false } => {
             format!("{author} set the timing to {timing}")

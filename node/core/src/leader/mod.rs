@@ -383,8 +383,8 @@ impl Leader {
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
     }
 
-    /// Moves the leadership to the voter with the fewest leases. A single crash is then unlikely to
-    /// take down both a holder and the leader. Returns when to try again, if it is too early.
+    /// Moves the leadership to the director with the fewest leases. A single crash is then unlikely
+    /// to take down both a holder and the leader. Returns when to try again, if it is too early.
     fn balance_leadership(&mut self, now: BootNanos) -> Option<BootNanos> {
         let earliest = self.last_transfer.after(self.timing.election_max * 8);
         if now < earliest || self.in_flight.any() {
@@ -402,7 +402,8 @@ impl Leader {
         if revoked > self.failures.liveness.cleared {
             return None;
         }
-        let load = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
+        let held = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
+        let load = |node| (state.leads_as_last_resort(node), held(node));
         // While votes move, a member that loses its vote or has not got it yet must not lead.
         let wanted = wanted_voters(state, &self.failures.liveness.failed_members());
         let votes = |node: &NodeId| state.voters.iter().all(|voters| voters.contains(node));

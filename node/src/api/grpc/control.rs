@@ -11,11 +11,12 @@ use leasehold_proto::control::{
     ApplyRequest, ApplyResponse, ChangeMemberRequest, CreateTokenRequest, CreateTokenResponse,
     Done, DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
-    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, RollbackRequest,
-    SetQuorumRequest, SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse,
-    SurveyRequest, SurveyResponse, WatchRequest,
+    ListCredentialsRequest, ListCredentialsResponse, MoveRequest, OutlookRequest, OutlookResponse,
+    OverrideRealServerRequest, RegisterCertificateRequest, RevokeCertificateRequest,
+    RevokeTokenRequest, RollbackRequest, SetQuorumRequest, SetTimingRequest, SilenceRequest,
+    StatusRequest, StatusResponse, SurveyRequest, SurveyResponse, WatchRequest,
 };
-use leasehold_raft::identity::Fingerprint;
+use leasehold_raft::identity::{Caller, Identity};
 use leasehold_raft::lease::Profile;
 use leasehold_raft::node::{Proposed, RaftNode};
 use leasehold_raft::state::{Command, State};
@@ -35,7 +36,7 @@ use super::transport::author::Authors;
 pub(crate) struct ControlService {
     pub(crate) raft: RaftNode,
     pub(crate) view: View,
-    pub(crate) ca: Fingerprint,
+    pub(crate) identity: Arc<Identity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
     pub(crate) disk: Probe,
@@ -195,13 +196,46 @@ impl Control for ControlService {
         &self,
         request: Request<CreateTokenRequest>,
     ) -> Result<Response<CreateTokenResponse>, Status> {
-        self.issue_token(request.into_inner()).await
+        let author = self.authors.of(&request, "").await?;
+        self.issue_token(request.into_inner(), &author).await
+    }
+
+    async fn list_credentials(
+        &self,
+        _: Request<ListCredentialsRequest>,
+    ) -> Result<Response<ListCredentialsResponse>, Status> {
+        Ok(Response::new(self.credentials()))
+    }
+
+    async fn register_certificate(
+        &self,
+        request: Request<RegisterCertificateRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.add_client(request.into_inner(), &author).await
+    }
+
+    async fn revoke_token(
+        &self,
+        request: Request<RevokeTokenRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.remove_token(request.into_inner(), &author).await
+    }
+
+    async fn revoke_certificate(
+        &self,
+        request: Request<RevokeCertificateRequest>,
+    ) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.revoke_client(request.into_inner(), &author).await
     }
 
     async fn change_member(
         &self,
         request: Request<ChangeMemberRequest>,
     ) -> Result<Response<Done>, Status> {
+        self.limit_witness(request.extensions().get::<Caller>(), request.get_ref())?;
         // Do not forward an address change: a member with a new address may not know the leader.
         if request.get_ref().change() == Change::Address {
             return self.change_address(request.into_inner()).await;

@@ -17,6 +17,44 @@ pub(crate) enum Token {
         #[command(flatten)]
         output: Output,
     },
+    /// List the tokens that can still be used.
+    List(Output),
+    /// Revoke an unused token.
+    Revoke {
+        /// The token, or its id in `token list`.
+        token: String,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Certificate {
+    /// Print a client certificate, for `--connect` from another machine.
+    ///
+    /// Run this on a director. The output contains a private key, so keep it secret.
+    Create(NewCertificate),
+    /// List the client certificates that have not expired.
+    List(Output),
+    /// Revoke a client certificate, and close its connections.
+    Revoke {
+        /// An id from `certificate list`, or a name to revoke all certificates of that name.
+        certificate: String,
+        /// Accept a name that is not listed, as for a certificate from an earlier version.
+        #[arg(long)]
+        unlisted: bool,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewCertificate {
+    /// The name of the certificate's user, shown by `history`.
+    pub(crate) name: String,
+    /// Which commands the certificate allows.
+    #[arg(long, default_value = "administer")]
+    pub(crate) role: ClientRole,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -78,16 +116,8 @@ pub(crate) enum Member {
         #[command(flatten)]
         output: Output,
     },
-    /// Print a client certificate, for `--connect` from another machine.
-    ///
-    /// Run this on a director. The output contains a private key, so keep it secret.
-    Certificate {
-        /// The name of the certificate's user, shown by `history`.
-        name: String,
-        /// Which commands the certificate allows.
-        #[arg(long, default_value = "administer")]
-        role: ClientRole,
-    },
+    /// The same as `certificate create`; undo it with `certificate revoke`.
+    Certificate(NewCertificate),
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

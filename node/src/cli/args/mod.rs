@@ -100,10 +100,15 @@ pub(super) enum Command {
     /// Supervise a daemon. `run` starts this command.
     #[command(hide = true)]
     Guard(Guard),
-    /// Create a join token.
+    /// Create, list and revoke join tokens.
     Token {
         #[command(subcommand)]
         command: Token,
+    },
+    /// Create, list and revoke client certificates.
+    Certificate {
+        #[command(subcommand)]
+        command: Certificate,
     },
     /// List, promote, demote and remove members.
     Member {

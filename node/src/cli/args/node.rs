@@ -243,7 +243,7 @@ pub(crate) enum Ca {
     },
     /// Trust the new CA as well as the current one.
     Trust {
-        /// The file that `ca new` wrote.
+        /// The file that `ca new` wrote. On a witness: only the certificate in that file.
         file: PathBuf,
     },
     /// Replace this node's certificate with one from the new CA, and sign with the new CA.

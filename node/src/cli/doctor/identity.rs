@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold_raft::identity::{Expiry, Identity, Settings};
+use leasehold_raft::identity::{Expiry, Identity, NodeRights, Settings};
 use serde_json::Value;
 
 use super::{Finding, Verdict};
@@ -46,14 +46,21 @@ pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     if node > now + RENEWAL_OVERDUE {
         return Finding::ok("certificate", dates);
     }
-    let what = if identity.authority().is_ok() {
-        "restart the daemon to renew the certificate"
-    } else {
-        "the certificate will be renewed when this node connects to a director; restart the \
-         daemon after that"
-    };
+    let what = "check this machine's clock; a running daemon renews the certificate by itself";
     let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };
     Finding::new(verdict, "certificate", format!("{dates}; {what}"))
+}
+
+/// Warns of a witness that an earlier version admitted.
+pub(super) fn witness_rights(identity: &Identity) -> Finding {
+    match identity.rights() {
+        NodeRights::Witness => Finding::ok("rights", "this witness can't change the cluster"),
+        NodeRights::Full => Finding::warning(
+            "rights",
+            "this witness has a director's rights; to take them away, upgrade all members, run \
+             `leasehold leave` here, and join again",
+        ),
+    }
 }
 
 fn day(time: SystemTime) -> String {

@@ -119,6 +119,7 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     found.extend(paths::examine(&report.status));
     found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
     if settings.role == Role::Witness {
+        found.push(identity::witness_rights(identity));
         return found;
     }
     found.extend(

@@ -56,11 +56,10 @@ impl State {
             Command::Drain { node, drained } => self.drain(*node, *drained),
             Command::Vote { node, votes } => self.vote(*node, *votes),
             Command::AddToken { hash, role, expires_unix_ms } => {
-                self.tokens.retain(|_, token| token.expires_unix_ms > at);
-                let token = Token { role: *role, expires_unix_ms: *expires_unix_ms };
-                self.tokens.insert(hash.clone(), token);
-                Outcome::Done
+                let token = Token { role: *role, expires_unix_ms: *expires_unix_ms, issuer: None };
+                self.add_token(at, hash, &token)
             }
+            Command::Credentials(change) => self.change_credentials(at, change),
             Command::Admit { token_hash, name, address } => {
                 self.admit(index, at, token_hash, name, address)
             }

@@ -6,7 +6,9 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
-use super::{Cause, JournalRecord, Note, Origin, Part, Retiring, Silence, TimingSource};
+use super::{
+    Cause, CredentialChange, JournalRecord, Note, Origin, Part, Retiring, Silence, TimingSource,
+};
 use crate::lease::Timing;
 
 /// A [`Command`] with the proposer's wall-clock time. The time is used for display and for token
@@ -103,6 +105,7 @@ pub enum Command {
         node: NodeId,
         votes: bool,
     },
+    /// The form of [`CredentialChange::AddToken`] before format 8.
     AddToken {
         hash: String,
         role: Role,
@@ -177,6 +180,8 @@ pub enum Command {
         role: Role,
         replaces: Option<NodeId>,
     },
+    /// Issue or revoke a token or a client certificate. Since format 8.
+    Credentials(CredentialChange),
 }
 
 /// The result of applying an entry.

@@ -65,7 +65,7 @@ pub enum EventKind {
         path: String,
         up: bool,
     },
-    /// Another program changed the kernel's state, and the director restored it.
+    /// Something else changed the member's kernel state or its log, and Leasehold restored it.
     Repaired {
         node: String,
         repair: String,
@@ -171,6 +171,13 @@ pub enum OperatorAction {
     },
     Quorum {
         dynamic: bool,
+    },
+    /// `credential` describes a join token or a client certificate.
+    Issue {
+        credential: String,
+    },
+    Revoke {
+        credential: String,
     },
 }
 

@@ -23,8 +23,12 @@ use crate::lease::Timing;
 /// 5. [`Command::Retime`] and [`Command::Shortened`];
 /// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
 ///    election;
-/// 7. [`Command::DynamicQuorum`], [`Command::Stopping`] and [`Command::Enrol`].
-pub const FORMAT: u8 = 7;
+/// 7. [`Command::DynamicQuorum`], [`Command::Stopping`] and [`Command::Enrol`];
+/// 8. [`Command::Credentials`], and signed entries for witnesses.
+pub const FORMAT: u8 = 8;
+
+/// The first format with revocable credentials and restricted witnesses.
+pub const CREDENTIALS: u8 = 8;
 
 /// The first format with a dynamic quorum and a cluster file.
 const DYNAMIC_QUORUM: u8 = 7;
@@ -62,6 +66,8 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Credentials(_) => CREDENTIALS,
+            Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } | Self::Enrol { .. } => DYNAMIC_QUORUM,
             Self::Asked { command, .. } if let Self::DynamicQuorum(_) = &**command => {
                 DYNAMIC_QUORUM
@@ -196,13 +202,16 @@ impl State {
         Command::Asked { author: author.to_owned(), command: Box::new(command) }
     }
 
-    fn started_members(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn started_members(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.incarnation > 0)
     }
 
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.clients.is_some() {
+            return CREDENTIALS;
+        }
         if self.dynamic_quorum || !self.stopped.is_empty() {
             return DYNAMIC_QUORUM;
         }

@@ -263,6 +263,7 @@ impl State {
                 return None;
             }
             Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
+            Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
             Command::Override { real_server, word } => OperatorAction::RealServer {
                 virtual_server: real_server.virtual_server(),

@@ -116,6 +116,7 @@ impl State {
         if self.members.remove(&node).is_none() {
             return Outcome::Refused(format!("node {node} is not a member"));
         }
+        self.drop_tokens_of(node);
         self.spare_addresses.remove(&node);
         self.stopped.remove(&node);
         self.pins.retain(|_, pinned| *pinned != node);

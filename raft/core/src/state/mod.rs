@@ -6,6 +6,7 @@
 mod address;
 mod apply;
 mod command;
+mod credentials;
 mod draft;
 mod event;
 mod format;
@@ -19,6 +20,7 @@ mod revocations;
 mod shares;
 mod timing;
 mod view;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -30,9 +32,10 @@ use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs}
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
+pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
-pub use format::{CHANGES, EVENTS, FIRST, FORMAT, VOTER_RENEWALS};
+pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, VOTER_RENEWALS};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
@@ -44,6 +47,7 @@ pub use revocations::Revocations;
 pub use shares::Shares;
 pub use timing::{TimingChange, TimingSource};
 pub use view::{HeldInstance, RetiringVips};
+pub use witness::WITNESS_REFUSAL;
 
 /// Everything that the members agree on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +90,9 @@ pub struct State {
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
+    /// `None` until the first [`Command::Credentials`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<Arc<Clients>>,
     /// Earlier versions ignore `journal` and `silence` when they read a snapshot.
     #[serde(default)]
     pub journal: Arc<Journal>,
@@ -142,6 +149,9 @@ pub struct Token {
     /// In milliseconds since the Unix epoch. It is compared with the clock of the node that
     /// proposes the admission.
     pub expires_unix_ms: u64,
+    /// The member that made the token, and so knows its secret. Its removal revokes the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<NodeId>,
 }
 
 fn has_no_overrides(overrides: &Arc<Overrides>) -> bool {

@@ -19,8 +19,8 @@ impl State {
     /// The initial state of the new cluster `cluster`. `survivor` becomes node 1, the only member.
     /// Returns `None` if `survivor` is not a member.
     ///
-    /// The configuration and its revision are kept. Join tokens are dropped, because they name the
-    /// lost cluster's CA.
+    /// The configuration and its revision are kept. Tokens and client certificates are dropped, because
+    /// they name the lost cluster's CA.
     ///
     /// Every lease gets the placeholder holder `LOST`, so the first leader waits for each lease to
     /// expire. The old holder's kernel may answer until then.
@@ -59,6 +59,7 @@ impl State {
         self.draft = None;
         self.pins.clear();
         self.tokens.clear();
+        self.clients = self.clients.map(|_| Arc::default());
         Arc::make_mut(&mut self.journal).absent.clear();
         Some(self)
     }

@@ -81,7 +81,15 @@ impl Admission for JoinService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let csr = SigningRequest::parse(&request.get_ref().csr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let answer = answer_join(&self.0, &csr, NodeId(7), Role::Director, &[], &json!(null));
+        let answer = answer_join(
+            &self.0,
+            &csr,
+            NodeId(7),
+            Role::Director,
+            NodeRights::Full,
+            &[],
+            &json!(null),
+        );
         answer.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -109,11 +117,11 @@ async fn serve(only_nodes: bool) -> Node {
     let gate =
         if only_nodes { identity.require_node(is_member) } else { identity.require_any(is_member) };
     let server = Server::builder()
-        .tls_config(identity.server_config())
-        .unwrap()
         .add_service(LeaseServer::with_interceptor(service, gate))
         .add_service(AdmissionServer::new(JoinService(Arc::clone(&identity))));
-    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    tokio::spawn(
+        server.serve_with_incoming(identity.clone().accept_tls(TcpListenerStream::new(listener))),
+    );
     Node { _temp: temp, identity, address, callers, removed }
 }
 
@@ -182,7 +190,7 @@ async fn nodes_of_different_clusters_refuse_each_other() {
     // A client from another cluster is refused even if it trusts the server's CA.
     let forged = ClientCertificate {
         ca_pem: node.identity.ca_pem.clone(),
-        certificate_pem: foreign.identity.certificate_pem.clone(),
+        certificate_pem: foreign.identity.certificate().pem.clone(),
         key_pem: foreign.identity.key_pem.clone(),
     };
     let endpoint = forged.endpoint(&node.address()).unwrap();
@@ -241,7 +249,7 @@ async fn presenting_the_right_ca_certificate_is_not_enough() {
     let wrong = found_in(temp.path()).directory.identity();
     let client = right.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let pairs = [
-        (wrong.certificate_pem.clone(), wrong.key_pem.clone()),
+        (wrong.certificate().pem.clone(), wrong.key_pem.clone()),
         (client.certificate_pem, client.key_pem),
     ];
     for (certificate, key) in pairs {
@@ -265,7 +273,11 @@ async fn a_client_may_command_but_not_pose_as_a_node() {
         open.identity.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let channel = client.endpoint(&open.address()).unwrap().connect().await.unwrap();
     renew(channel).await.unwrap();
-    assert_eq!(*open.callers.lock().unwrap(), [Caller::Client("ops".into(), Rights::Administer)]);
+    let (id, _) = describe_client(client.certificate_pem()).unwrap();
+    assert_eq!(
+        *open.callers.lock().unwrap(),
+        [Caller::Client { name: "ops".into(), rights: Rights::Administer, id }]
+    );
 
     let client =
         closed.identity.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
@@ -300,4 +312,17 @@ async fn a_connection_without_tls_is_refused() {
         assert!(renew(channel).await.is_err());
     }
     assert!(node.callers.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_joining_machine_gives_no_token_to_a_witness() {
+    let node = serve(true).await;
+    let witness =
+        join_in(&node._temp.path().join("7"), &node.identity, NodeId(7), Role::Witness).identity();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = Server::builder().add_service(AdmissionServer::new(JoinService(witness.clone())));
+    tokio::spawn(server.serve_with_incoming(witness.accept_tls(TcpListenerStream::new(listener))));
+    let why = refused(any_node_endpoint(&address, node.identity.trusted(), None).unwrap()).await;
+    assert!(why.contains("is a witness"), "{why}");
 }

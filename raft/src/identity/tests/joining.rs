@@ -42,8 +42,8 @@ fn an_invalid_join_response_creates_no_node() {
     };
     let cases: [(Spoil<'_>, &str); 8] = [
         (&|answer| answer.ca_pem.clone_from(&wrong.ca_pem), "its CA does not match the token"),
-        (&|answer| answer.certificate_pem.clone_from(&right.certificate_pem), "it is for node 1"),
-        (&|answer| answer.certificate_pem.clone_from(&wrong.certificate_pem), "not signed by"),
+        (&|answer| answer.certificate_pem.clone_from(&right.certificate().pem), "it is for node 1"),
+        (&|answer| answer.certificate_pem.clone_from(&wrong.certificate().pem), "not signed by"),
         (&|answer| answer.node = 8, "it is for node 7"),
         (&|answer| answer.cluster = "../../etc".into(), "cluster id or node id is malformed"),
         (&|answer| answer.role = "king".into(), "unknown role `king`"),
@@ -68,9 +68,9 @@ fn names_in_a_signing_request_are_ignored() {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let mut der = params.serialize_request(&key).unwrap().der().to_vec();
     let request = SigningRequest::parse(&der).unwrap();
-    let pem = first.authority().unwrap().sign(&request, NodeId(7)).unwrap();
+    let pem = first.authority().unwrap().sign(&request, NodeId(7), NodeRights::Full).unwrap();
     let check = |node| tls::check_certificate(&pem, &key, &first.ca_pem, first.cluster(), node);
-    assert_eq!(check(NodeId(7)), Ok(first.ca.clone()));
+    assert_eq!(check(NodeId(7)), Ok(first.certificate().ca.clone()));
     assert!(check(NodeId(1)).is_err());
     let signed = rustls::pki_types::pem::PemObject::from_pem_slice(pem.as_bytes());
     let signed: rustls::pki_types::CertificateDer<'_> = signed.unwrap();
@@ -96,7 +96,7 @@ fn p384_keys_are_accepted() {
     for key in [p384(), authority::new_key().unwrap()] {
         let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
         let request = SigningRequest::parse(request.der()).unwrap();
-        let pem = authority.sign(&request, NodeId(7)).unwrap();
+        let pem = authority.sign(&request, NodeId(7), NodeRights::Full).unwrap();
         tls::check_certificate(&pem, &key, ca_pem, cluster, NodeId(7)).unwrap();
     }
 }
@@ -126,7 +126,7 @@ fn nothing_secret_is_shown_by_debug() {
         "{founded:?} {first:?} {:?} {pending:?} {:?} {answer:?} {client:?} {:?}",
         first.authority(),
         pending.request(),
-        first.server_config(),
+        first.expiry(),
     );
     let mut hidden = secrets(&first);
     hidden.push(client.key_pem.lines().nth(1).unwrap().to_owned());

@@ -8,7 +8,7 @@ use super::*;
 fn trust_each_other(left: &Directory, right: &Directory) -> bool {
     let trusts = |this: &Identity, that: &Identity| {
         let key = rcgen::KeyPair::from_pem(&that.key_pem).unwrap();
-        let shown = &that.certificate_pem;
+        let shown = &that.certificate().pem;
         tls::check_certificate(shown, &key, &this.ca_pem, this.cluster(), that.node()).is_ok()
     };
     let (left, right) = (left.identity(), right.identity());
@@ -52,7 +52,7 @@ fn members_trust_each_other_during_every_step() {
     let trusted = &founder.identity().ca_pem;
     let why =
         tls::check_certificate(&old.certificate_pem, &key, trusted, first.cluster(), NodeId(1));
-    assert!(why.unwrap_err().contains("not signed"), "the old CA counts no more");
+    assert!(why.err().unwrap().contains("not signed"), "the old CA counts no more");
 }
 
 /// The file has CRLF line endings and no final newline, as after a Windows editor or a web form.

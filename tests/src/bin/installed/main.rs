@@ -40,6 +40,7 @@ fn main() -> Result<()> {
     let steps = [
         install,
         operate,
+        cluster_file,
         upgrade,
         journal,
         faults,
@@ -100,6 +101,44 @@ fn operate(site: &mut Site) -> Result<()> {
     site.expect("systemctl is-failed leasehold || true", "inactive")?;
     site.expect("systemctl stop keepalived; dpkg --purge leasehold", "keys of a former cluster")?;
     site.show("systemctl mask keepalived").map(drop)
+}
+
+/// Follows docs/cluster-file.md and docs/witness.md. The witness has its own network namespace,
+/// because a host recognises itself in the file by its address.
+fn cluster_file(site: &mut Site) -> Result<()> {
+    let file = format!(
+        "cluster.profile = \"wan\"\\ncluster.directors.ds3 = \"10.9.0.1\"\\n\
+         cluster.witnesses.web1 = \"10.9.0.2\"\\n[instance.VI_1]\\nvirtual_router_id = 88\\n\
+         interface = \"eth0\"\\nvirtual_ipaddress = [\"{VIP}/24\"]"
+    );
+    site.guest.run(
+        "ip netns add web1; ip link add to-web1 up type veth peer name lan netns web1; \
+         ip address add 10.9.0.1/24 dev to-web1; ip -n web1 address add 10.9.0.2/24 dev lan; \
+         ip -n web1 link set lan up; \
+         printf '[Service]\\nNetworkNamespacePath=/run/netns/web1' | \
+         install -D -m 644 /dev/stdin /run/systemd/system/leasehold-witness@.service.d/net.conf",
+    )?;
+    for line in [
+        "dpkg -i new.deb",
+        &format!("mkdir -p /etc/leasehold; printf '{file}' > /etc/leasehold/cluster.toml"),
+        "leasehold secret create; systemctl enable --now leasehold",
+        "leasehold secret witness > witness-secret",
+        "install -D -m 600 /etc/leasehold/cluster.toml /etc/leasehold/shop/cluster.toml",
+        "install -m 600 witness-secret /etc/leasehold/shop/secret",
+        "systemctl enable --now leasehold-witness@shop",
+        "leasehold wait; leasehold status",
+    ] {
+        site.show(line)?;
+    }
+    site.wait_until_guest_answers()?;
+    let pid = "$(systemctl show -p MainPID --value leasehold-witness@shop)";
+    site.expect(&format!("grep -e Uid -e CapEff /proc/{pid}/status"), "0000000000000000")?;
+    site.expect(
+        "! leasehold --data-dir /var/lib/leasehold-witness/shop token create",
+        "a witness may not",
+    )?;
+    site.show("systemctl disable --now leasehold-witness@shop; ip netns del web1")?;
+    site.show("dpkg --purge leasehold; rm -rf /etc/leasehold").map(drop)
 }
 
 fn join(site: &mut Site) -> Result<()> {

@@ -16,8 +16,18 @@ const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
 impl ControlService {
     /// Returns a client for the leader, or `None` if this node is the leader. Waits for an election
-    /// in progress.
+    /// in progress, and replaces a witness that leads.
     pub(crate) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
+        let leader = self.any_leader().await?;
+        if self.raft.take_leadership_from_witness().await {
+            self.any_leader().await
+        } else {
+            Ok(leader)
+        }
+    }
+
+    /// Like [`leader`](Self::leader), for a call that a witness can answer too.
+    pub(crate) async fn any_leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_model::NodeId;
+use leasehold_model::{NodeId, Role};
 use leasehold_proto::peer::admission_server::Admission;
 use leasehold_proto::peer::{JoinRequest, JoinResponse, Signed};
 use leasehold_raft::identity::{
-    Caller, KnownPeer, RefusalLog, Settings, SigningRequest, Token, answer_join, caller,
-    check_address, check_name,
+    Caller, KnownPeer, NodeRights, RefusalLog, Settings, SigningRequest, Token, answer_join,
+    caller, check_address, check_name,
 };
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, Outcome};
@@ -41,9 +41,12 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 impl Admission for AdmissionService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         if request.get_ref().token.is_empty()
-            && let Ok(Caller::Node(member)) = caller(&request, self.dialer.identity.cluster())
+            && let Ok(caller @ (Caller::Node(member) | Caller::Witness(member))) =
+                caller(&request, self.dialer.identity.cluster())
         {
-            return self.renew(member, &request.into_inner()).map(Response::new);
+            let rights =
+                if caller == Caller::Node(member) { NodeRights::Full } else { NodeRights::Witness };
+            return self.renew(member, rights, &request.into_inner()).map(Response::new);
         }
         let stranger = request.remote_addr();
         self.log_outcome(stranger, self.admit(request.into_inner()).await)
@@ -117,6 +120,8 @@ impl AdmissionService {
         command: Command,
         signing: &SigningRequest,
     ) -> Result<JoinResponse, Status> {
+        // A witness can enrol itself again, so that must never depend on what it could put in the log.
+        let is_enrolment = matches!(command, Command::Enrol { .. });
         let proposed = check_proposal(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, role } = proposed.outcome else {
             return Err(Status::internal("internal error: unexpected result of a join"));
@@ -134,19 +139,26 @@ impl AdmissionService {
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
         let timing = crate::member::timing::stored(&state, self.raft.timing());
-        answer_join(&self.dialer.identity, signing, node, role, &members, &timing)
+        let is_restricted = role == Role::Witness && (is_enrolment || state.restricts_witnesses());
+        let rights = if is_restricted { NodeRights::Witness } else { NodeRights::Full };
+        answer_join(&self.dialer.identity, signing, node, role, rights, &members, &timing)
             .map_err(|error| Status::internal(error.to_string()))
     }
 }
 
 impl AdmissionService {
     /// Issues a new certificate to a member that authenticated with its current certificate.
-    fn renew(&self, member: NodeId, request: &JoinRequest) -> Result<JoinResponse, Status> {
+    fn renew(
+        &self,
+        member: NodeId,
+        rights: NodeRights,
+        request: &JoinRequest,
+    ) -> Result<JoinResponse, Status> {
         if !self.raft.state().borrow().members.contains_key(&member) {
             return Err(Status::permission_denied(format!("node {member} is not a member")));
         }
         let signed = SigningRequest::parse(&request.csr)
-            .and_then(|signing| self.dialer.identity.authority()?.sign(&signing, member));
+            .and_then(|signing| self.dialer.identity.authority()?.sign(&signing, member, rights));
         let certificate_pem =
             signed.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })

@@ -67,8 +67,7 @@ impl AdmissionService {
             let why = format!("{name} is a {role}; run `leasehold member remove {name}` first");
             return Err(refused(why));
         }
-        let dialled = self.dialer.open(node, &old.address, ANSWERS_WITHIN);
-        if let Ok(Ok(_)) = tokio::time::timeout(ANSWERS_WITHIN, dialled).await {
+        if self.dialer.answers(node, &old.address, ANSWERS_WITHIN).await {
             return Err(refused(format!("{name} still runs at {}; stop it first", old.address)));
         }
         Ok(Some(node))

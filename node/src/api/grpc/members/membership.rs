@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{NodeId, Role};
 use leasehold_node_core::votes::{share_a_vote, standbys};
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
-use leasehold_raft::state::{Command, State};
+use leasehold_raft::identity::{Caller, NodeRights};
+use leasehold_raft::state::{Command, State, WITNESS_REFUSAL};
 use tonic::{Response, Status};
 
 use super::address;
@@ -21,6 +22,25 @@ use crate::member::membership;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ControlService {
+    /// A witness may leave, and change its own address. It may not change other members.
+    pub(crate) fn limit_witness(
+        &self,
+        caller: Option<&Caller>,
+        request: &ChangeMemberRequest,
+    ) -> Result<(), Status> {
+        let witness = match caller {
+            Some(Caller::Witness(node)) => *node,
+            _ if self.identity.rights() == NodeRights::Witness => self.raft.node(),
+            _ => return Ok(()),
+        };
+        let is_own = find_node(&self.state(), &request.node)? == witness;
+        if is_own && request.change() != Change::Promote {
+            Ok(())
+        } else {
+            Err(Status::permission_denied(WITNESS_REFUSAL))
+        }
+    }
+
     pub(crate) async fn change_membership(
         &self,
         request: ChangeMemberRequest,
@@ -33,6 +53,12 @@ impl ControlService {
         let state = self.state();
         let node = find_node(&state, &name)?;
         let voted = state.members[&node].votes;
+        if change != Change::Promote && leaves_only_witnesses(&state, node) {
+            return Err(Status::failed_precondition(format!(
+                "{name} is the last director that votes, and a witness can't change the cluster; \
+                 promote another director, or remove the witness first"
+            )));
+        }
         match change {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
@@ -160,4 +186,12 @@ impl ControlService {
             )
         })
     }
+}
+
+/// Whether the voters without `node` would all be witnesses.
+fn leaves_only_witnesses(state: &State, node: NodeId) -> bool {
+    let others = || state.members.iter().filter(|(id, member)| **id != node && member.votes);
+    state.role_of(node) == Some(Role::Director)
+        && others().count() > 0
+        && others().all(|(id, _)| state.leads_as_last_resort(*id))
 }

@@ -2,7 +2,7 @@
 
 mod address;
 pub(crate) mod admission;
+mod credentials;
 mod enrolment;
 mod membership;
 mod quorum;
-mod token;

@@ -34,7 +34,7 @@ impl ControlService {
         &self,
         request: ExplainRequest,
     ) -> Result<Response<ExplainResponse>, Status> {
-        let leader = self.leader().await;
+        let leader = self.any_leader().await;
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(

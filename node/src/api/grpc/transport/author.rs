@@ -35,7 +35,8 @@ impl Authors {
             return Ok(self.user(peer.uid()).await);
         }
         match request.extensions().get::<Caller>() {
-            Some(Caller::Client(name, _)) => Ok(format!("client {name}")),
+            Some(Caller::Client { name, .. }) => Ok(format!("client {name}")),
+            Some(Caller::Witness(node)) => Ok(format!("node {node}")),
             Some(Caller::Node(node)) if forwarded_author.is_empty() => Ok(format!("node {node}")),
             Some(Caller::Node(_)) => Ok(forwarded_author.to_owned()),
             Some(Caller::Local) | None => {
@@ -85,7 +86,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_member_may_name_another_author() {
-        let ops = || Some(Caller::Client("ops".to_owned(), Rights::View));
+        let ops = || {
+            Some(Caller::Client { name: "ops".to_owned(), rights: Rights::View, id: String::new() })
+        };
         assert_eq!(author_of(ops(), "").await.unwrap(), "client ops");
         assert_eq!(author_of(ops(), "uid 0 (root)").await.unwrap(), "client ops");
         let node = || Some(Caller::Node(NodeId(3)));

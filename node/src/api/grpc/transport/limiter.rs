@@ -183,6 +183,13 @@ impl ConnectionLimiter {
         }
     }
 
+    /// Closes the connections of the callers that `which` selects.
+    pub(super) fn disconnect(&self, which: impl Fn(&Caller) -> bool) {
+        self.table()
+            .entries
+            .retain(|_, entry| !matches!(&entry.owner, Owner::Known(caller) if which(caller)));
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }

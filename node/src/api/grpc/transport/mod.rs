@@ -4,6 +4,7 @@ pub(crate) mod author;
 mod handshakes;
 mod limiter;
 mod on_runtime;
+mod revoked;
 mod rights;
 pub(crate) mod serve;
 pub(crate) mod standard_services;

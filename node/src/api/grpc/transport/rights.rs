@@ -1,10 +1,11 @@
-//! Checks the role in a client's certificate, before the request is decoded.
+//! Checks what the caller's certificate allows, before the request is decoded.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
-use leasehold_raft::identity::{Caller, Rights};
+use leasehold_raft::identity::{Caller, NodeRights, Rights};
+use leasehold_raft::state::WITNESS_REFUSAL;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -13,7 +14,11 @@ use tower::Service;
 
 /// Wraps the control service with the role check. An outer interceptor must set the [`Caller`].
 #[derive(Clone)]
-pub(super) struct RoleCheck<S>(pub(super) S);
+pub(super) struct RoleCheck<S> {
+    pub(super) service: S,
+    /// This node's rights. No caller gets more from it.
+    pub(super) own: NodeRights,
+}
 
 /// The role that `call` needs. Calls that are not listed need `administer`, the safe default.
 fn needed(call: &str) -> Rights {
@@ -29,10 +34,21 @@ fn needed(call: &str) -> Rights {
     }
 }
 
-fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
+/// A witness stores the configuration anyway. The handler of `ChangeMember` lets it change only itself.
+fn is_open_to_witness(call: &str) -> bool {
+    needed(call) == Rights::View
+        || matches!(call, "Export" | "MeasureTiming" | "Survey" | "ChangeMember")
+}
+
+fn check(own: NodeRights, caller: Option<&Caller>, path: &str) -> Result<(), Status> {
     let call = path.rsplit('/').next().unwrap_or(path);
+    if (own == NodeRights::Witness || matches!(caller, Some(Caller::Witness(_))))
+        && !is_open_to_witness(call)
+    {
+        return Err(Status::permission_denied(WITNESS_REFUSAL));
+    }
     match (caller, needed(call)) {
-        (Some(Caller::Client(name, rights)), needed) if *rights < needed => {
+        (Some(Caller::Client { name, rights, .. }), needed) if *rights < needed => {
             Err(Status::permission_denied(format!(
                 "the certificate of client {name} has the role {rights}, and {call} needs \
                  {needed}; issue a certificate with `leasehold member certificate --role \
@@ -40,7 +56,7 @@ fn check(caller: Option<&Caller>, path: &str) -> Result<(), Status> {
             )))
         }
         // A node that forwards a call has already checked its client's rights.
-        (Some(Caller::Client(..) | Caller::Node(_) | Caller::Local), _) => Ok(()),
+        (Some(_), _) => Ok(()),
         (None, _) => Err(Status::unauthenticated("the caller is not authenticated")),
     }
 }
@@ -58,12 +74,12 @@ where
     type Future = Either<S::Future, Ready<Result<Response<Body>, Infallible>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.0.poll_ready(context)
+        self.service.poll_ready(context)
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        match check(request.extensions().get(), request.uri().path()) {
-            Ok(()) => Either::Left(self.0.call(request)),
+        match check(self.own, request.extensions().get(), request.uri().path()) {
+            Ok(()) => Either::Left(self.service.call(request)),
             Err(refusal) => Either::Right(ready(Ok(refusal.into_http()))),
         }
     }

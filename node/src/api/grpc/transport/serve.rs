@@ -25,7 +25,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use super::limiter::{self, ConnectionLimiter};
 use super::on_runtime::OnRuntime;
 use super::rights::RoleCheck;
-use super::standard_services;
+use super::{revoked, standard_services};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
 
@@ -51,10 +51,11 @@ pub(crate) struct Services {
     pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
-/// Wraps the authenticator `gate`. When `gate` accepts a call, the wrapper marks the call's
-/// connection as authenticated in `limiter`.
+/// Wraps the authenticator `gate`. The wrapper also refuses revoked certificates, and marks an accepted
+/// call's connection as authenticated in `limiter`.
 fn marking_authenticated<M>(
     limiter: &ConnectionLimiter,
+    state: watch::Receiver<Arc<State>>,
     mut gate: Authenticator<M>,
 ) -> impl Interceptor + Clone + use<M>
 where
@@ -65,6 +66,7 @@ where
         let request = gate.call(request)?;
         let ends = request.local_addr().zip(request.remote_addr());
         if let (Some(ends), Some(caller)) = (ends, request.extensions().get::<Caller>()) {
+            revoked::refuse(&state.borrow(), caller)?;
             limiter.mark_authenticated(ends, caller);
         }
         Ok(request)
@@ -75,32 +77,37 @@ where
 /// fails the daemon's start.
 pub(crate) async fn peers(
     listeners: mpsc::Receiver<TcpListener>,
-    identity: &Identity,
+    identity: Arc<Identity>,
     services: Services,
     health: HealthServer<impl Health>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    let state = services.state;
+    let state = services.state.clone();
     let limiter = ConnectionLimiter::default();
+    tokio::spawn(revoked::disconnect(state.clone(), limiter.clone()));
     let is_member = move |node| state.borrow().accepts(node);
-    let nodes = marking_authenticated(&limiter, identity.require_node(is_member.clone()));
-    let anyone = marking_authenticated(&limiter, identity.require_any(is_member));
+    let nodes = marking_authenticated(
+        &limiter,
+        services.state.clone(),
+        identity.require_node(is_member.clone()),
+    );
+    let anyone =
+        marking_authenticated(&limiter, services.state.clone(), identity.require_any(is_member));
     let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
-    let control = RoleCheck(OnRuntime { service: control, runtime: services.operators });
+    let control = OnRuntime { service: control, runtime: services.operators };
+    let control = RoleCheck { service: control, own: identity.rights() };
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
     server_builder()
         .max_concurrent_streams(Some(STREAMS))
-        .tls_config(identity.server_config())
-        .context("setting up TLS")?
         .add_service(InterceptedService::new(raft, nodes.clone()))
         .add_service(InterceptedService::new(lease, nodes))
         .add_service(admission)
         .add_service(InterceptedService::new(control, anyone.clone()))
         .add_service(InterceptedService::new(health, anyone.clone()))
         .add_service(InterceptedService::new(standard_services::reflection()?, anyone))
-        .serve_with_incoming_shutdown(limiter::open(listeners, limiter), stop)
+        .serve_with_incoming_shutdown(identity.accept_tls(limiter::open(listeners, limiter)), stop)
         .await
         .context("serving peers")
 }
@@ -116,9 +123,11 @@ pub(crate) async fn local(
         .into_std()
         .and_then(UnixListener::from_std)
         .context("registering the control socket")?;
-    let control = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
+    let identity = control.identity.clone();
+    let service = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
+    let control = RoleCheck { service, own: identity.rights() };
     Server::builder()
-        .add_service(control)
+        .add_service(InterceptedService::new(control, identity.require_any(|_| false)))
         .add_service(health)
         .add_service(standard_services::reflection()?)
         .serve_with_incoming_shutdown(UnixListenerStream::new(listener), stop)

@@ -1,0 +1,82 @@
+//! Which log entries may come from a witness.
+
+use leasehold_model::{NodeId, Role};
+
+use super::{CREDENTIALS, Command, State};
+
+/// The reason given for anything that a witness may not do.
+pub const WITNESS_REFUSAL: &str = "a witness may not change the cluster; run this on a director";
+
+impl Command {
+    /// Whether only a director may add this command to the log. A witness that leads may add the
+    /// others, which keep the VIPs served.
+    #[must_use]
+    pub fn needs_director(&self) -> bool {
+        match self {
+            Self::Leases { changes } => changes.iter().any(Self::needs_director),
+            Self::Grant { .. }
+            | Self::Release { .. }
+            | Self::Handover { .. }
+            | Self::Retired { .. }
+            | Self::Started { .. }
+            | Self::Stopping { .. }
+            | Self::Address { .. }
+            | Self::SpareAddresses { .. }
+            | Self::Record { .. }
+            | Self::Shortened { .. }
+            | Self::RenewWithVoters => false,
+            Self::Found { .. }
+            | Self::Apply { .. }
+            | Self::Revise(_)
+            | Self::Discard
+            | Self::Pin { .. }
+            | Self::Unpin { .. }
+            | Self::Drain { .. }
+            | Self::Vote { .. }
+            | Self::AddToken { .. }
+            | Self::Admit { .. }
+            | Self::Enrol { .. }
+            | Self::Remove { .. }
+            | Self::Override { .. }
+            | Self::Asked { .. }
+            | Self::Silence(_)
+            | Self::Retime { .. }
+            | Self::DynamicQuorum(_)
+            | Self::Credentials(_) => true,
+        }
+    }
+
+    /// Whether `witness` may ask the leader for this command: an event, or a fact about itself.
+    #[must_use]
+    pub fn may_come_from_witness(&self, witness: NodeId) -> bool {
+        if let Self::Started { node, .. }
+        | Self::Stopping { node, .. }
+        | Self::Address { node, .. }
+        | Self::SpareAddresses { node, .. } = self
+        {
+            return *node == witness;
+        }
+        matches!(self, Self::Record { .. })
+    }
+}
+
+impl State {
+    /// Whether every director signs the entries that it sends to a witness. Only then can a new
+    /// witness be restricted.
+    #[must_use]
+    pub fn restricts_witnesses(&self) -> bool {
+        self.started_members()
+            .all(|member| member.role == Role::Witness || member.format >= CREDENTIALS)
+    }
+
+    /// Whether `node` is a witness that should lead only while no director can.
+    #[must_use]
+    pub fn leads_as_last_resort(&self, node: NodeId) -> bool {
+        self.role_of(node) == Some(Role::Witness) && self.restricts_witnesses()
+    }
+
+    #[must_use]
+    pub fn role_of(&self, node: NodeId) -> Option<Role> {
+        self.members.get(&node).map(|member| member.role)
+    }
+}

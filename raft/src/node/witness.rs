@@ -1,0 +1,64 @@
+//! What Raft does differently because a witness can't sign entries or snapshots.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use leasehold_model::{NodeId, Role};
+use leasehold_proto::peer::CopySnapshotRequest;
+use leasehold_proto::peer::raft_client::RaftClient;
+use tokio::sync::mpsc;
+
+use super::{Inner, RaftNode};
+use crate::network::Lane;
+use crate::store::CopyRequest;
+
+/// Enough for the largest snapshot on a slow link.
+const COPY_LIMIT: Duration = Duration::from_secs(600);
+
+/// Fetches a witness's snapshots from the directors, which would refuse any that it built itself.
+pub(super) async fn copy_snapshots(
+    inner: Weak<Inner>,
+    mut requests: mpsc::Receiver<CopyRequest>,
+) -> Option<()> {
+    loop {
+        let (range, reply) = requests.recv().await?;
+        let request = CopySnapshotRequest { min_index: *range.start(), max_index: *range.end() };
+        let node = RaftNode { inner: inner.upgrade()? };
+        let state = node.inner.state.borrow().clone();
+        for (id, member) in state.members.iter().filter(|(_, member)| member.role == Role::Director)
+        {
+            if let Some(snapshot) = node.copy_snapshot(*id, &member.address, request).await {
+                drop(reply.send(snapshot));
+                break;
+            }
+        }
+    }
+}
+
+impl RaftNode {
+    /// On a director: tries to take the leadership if a witness has it, because a witness commits no
+    /// operator's change. Returns whether it tried.
+    pub async fn take_leadership_from_witness(&self) -> bool {
+        let state = self.inner.state.borrow().clone();
+        let leader = self.inner.leadership.borrow().leader;
+        let tries = state.role_of(self.node()) == Some(Role::Director)
+            && leader.is_some_and(|leader| state.leads_as_last_resort(leader))
+            && self.has_leader();
+        if tries && let Err(error) = self.stand_for_election().await {
+            tracing::debug!(%error, "could not take the leadership from the witness");
+        }
+        tries
+    }
+
+    async fn copy_snapshot(
+        &self,
+        director: NodeId,
+        address: &str,
+        request: CopySnapshotRequest,
+    ) -> Option<Vec<u8>> {
+        let mut client =
+            RaftClient::new(self.engine().peers.channel(director, address, Lane::Snapshot).ok()?);
+        let reply = tokio::time::timeout(COPY_LIMIT, client.copy_snapshot(request)).await.ok()?;
+        self.collect(reply.ok()?.into_inner().parcel?).await.ok()
+    }
+}
