@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use leasehold_model::Role;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, DrainRequest, StatusRequest};
 use leasehold_raft::identity::{Directory, Error, Identity, Settings};
@@ -40,7 +41,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
         bail!("leave needs root: it stops the daemon and unbinds the VIPs");
     }
     let data_dir = target.data_dir();
-    let (Settings { name, cluster, .. }, _) = Identity::read(data_dir)?;
+    let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let is_listed = |file: ClusterFile| file.members.iter().any(|member| member.name == name);
     if data_dir == Path::new(DATA_DIR)
         && ClusterFile::read(DEFAULT_PATH.as_ref()).is_ok_and(is_listed)
@@ -49,7 +50,8 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     }
     let standing = fetch_membership(target, &name)?;
     match standing {
-        Membership::OneOfMany => remove(target, &name)?,
+        Membership::OneOfMany if role == Role::Witness => remove(target, &name)?,
+        Membership::OneOfMany => drain_and_remove(target, &name)?,
         Membership::Last if is_mount_point(data_dir)? => bail!(
             "{name} is the last member, and its data directory {} is a mount point, which can't \
              be renamed; stop the daemon, back up the directory, and run `leasehold close --all`",
@@ -112,21 +114,24 @@ fn fetch_membership(target: &Target, name: &str) -> anyhow::Result<Membership> {
 }
 
 /// Drains and removes this node. VIPs that no other director can hold go out of service.
-fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
+fn drain_and_remove(target: &Target, name: &str) -> anyhow::Result<()> {
     let target = target.changing("status");
     let request = DrainRequest { node: name.to_owned(), drain: true };
     if let Err(error) = target.call(async |mut client| client.drain(request).await) {
         out::note(&format!("{error:#}"));
     }
+    remove(&target, name).with_context(|| {
+        format!("{name} was drained but not removed (to keep it, run `leasehold undrain {name}`)")
+    })
+}
+
+fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
     let request = ChangeMemberRequest {
         node: name.to_owned(),
         change: Change::Remove.into(),
         ..Default::default()
     };
-    let removed = target.call(async |mut client| client.change_member(request).await);
-    removed.map(drop).with_context(|| {
-        format!("{name} was drained but not removed (to keep it, run `leasehold undrain {name}`)")
-    })
+    target.changing("status").call(async |mut client| client.change_member(request).await).map(drop)
 }
 
 /// Stops the daemon, and locks the data directory before a service manager can restart the daemon.

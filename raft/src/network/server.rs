@@ -184,7 +184,10 @@ impl RaftRpc for RaftHandler {
             let committed = self.engine().raft.data_metrics().borrow_watched().local_committed;
             self.signatures.check_append(&mut rpc, committed)?;
         }
-        self.rollbacks.record_committed(rpc.leader_commit.map_or(0, |id| id.index));
+        if let Some(committed) = rpc.leader_commit {
+            self.rollbacks.record_committed(committed.index);
+            self.rollbacks.end_wait();
+        }
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
         let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
         match &answer {

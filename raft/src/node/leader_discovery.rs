@@ -144,6 +144,10 @@ impl RaftNode {
     /// elect itself. If the vote has moved since, the new leader repairs the log.
     pub(super) async fn is_rolled_back(&self) -> bool {
         self.ask_for_applied().await;
+        self.lacks_committed_entries().await
+    }
+
+    pub(super) async fn lacks_committed_entries(&self) -> bool {
         let last = self.engine().raft.data_metrics().borrow_watched().last_log;
         self.inner.rollbacks.is_incomplete(last).await
     }
@@ -174,7 +178,7 @@ impl RaftNode {
                 );
             }
         }
-        rollbacks.has_asked.send_replace(true);
+        rollbacks.end_wait();
     }
 
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {

@@ -90,9 +90,6 @@ impl RaftNode {
         let mut leadership = self.leadership();
         let mut last = "no leader is known".to_owned();
         loop {
-            if command.needs_director() {
-                self.take_leadership_from_witness().await;
-            }
             let known = leadership.wait_for(|current| current.leader.is_some());
             let known =
                 timeout_at(until, known).await.map(|known| known.map(|current| current.clone()));
@@ -109,6 +106,12 @@ impl RaftNode {
                         }
                         done => Attempt::Done(done),
                     }
+                }
+                (Some(leader), _)
+                    if command.needs_director()
+                        && let Some(why) = self.replace_witness(leader).await =>
+                {
+                    Attempt::Again(why)
                 }
                 (Some(leader), Some(address)) => {
                     self.forward(leader, &address, &command, until).await

@@ -36,18 +36,26 @@ pub(super) async fn copy_snapshots(
 }
 
 impl RaftNode {
-    /// On a director: tries to take the leadership if a witness has it, because a witness commits no
-    /// operator's change. Returns whether it tried.
-    pub async fn take_leadership_from_witness(&self) -> bool {
+    /// Call this before an operator's change is sent to `leader`. A witness can't commit the change,
+    /// and could lie about it. So if this node is a director and `leader` a witness, this tries to take
+    /// the leadership, and returns the reason to look for the leader again.
+    pub async fn replace_witness(&self, leader: NodeId) -> Option<String> {
         let state = self.inner.state.borrow().clone();
-        let leader = self.inner.leadership.borrow().leader;
-        let tries = state.role_of(self.node()) == Some(Role::Director)
-            && leader.is_some_and(|leader| state.leads_as_last_resort(leader))
-            && self.has_leader();
-        if tries && let Err(error) = self.stand_for_election().await {
+        if state.role_of(self.node()) != Some(Role::Director) || !state.leads_as_last_resort(leader)
+        {
+            return None;
+        }
+        // An election that this node would lose only interrupts the witness's replication.
+        if self.has_leader()
+            && !self.lacks_committed_entries().await
+            && let Err(error) = self.stand_for_election().await
+        {
             tracing::debug!(%error, "could not take the leadership from the witness");
         }
-        tries
+        Some(format!(
+            "the witness {} leads, and no director has taken over yet",
+            state.name_of(leader)
+        ))
     }
 
     async fn copy_snapshot(

@@ -7,7 +7,8 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 
 use super::shares::{self, Shares};
 use super::{
-    Cause, Command, Entry, Lease, Member, Note, Outcome, Retiring, RevisionView, State, Token,
+    CREDENTIALS, Cause, Command, Entry, Lease, Member, Note, Outcome, Retiring, RevisionView,
+    State, Token,
 };
 
 impl State {
@@ -64,6 +65,7 @@ impl State {
                 self.admit(index, at, token_hash, name, address)
             }
             Command::Enrol { name, address, role, replaces } => {
+                self.clients.get_or_insert_default();
                 self.enrol(index, at, Member::new(name, address, *role), *replaces)
             }
             Command::Stopping { node, incarnation } => self.stopping(*node, *incarnation),
@@ -326,6 +328,8 @@ impl State {
         incarnation: u64,
         format: u8,
     ) -> Outcome {
+        // A witness must not block revocations by announcing a format that could not read the log.
+        let format = if self.restricts_witnesses() { format.max(CREDENTIALS) } else { format };
         let Some(member) = self.members.get_mut(&node) else {
             return Outcome::Refused(format!("node {node} is not a member"));
         };

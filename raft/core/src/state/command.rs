@@ -173,7 +173,7 @@ pub enum Command {
         incarnation: u64,
     },
     /// Add a member that has proved the shared secret. It `replaces` the member of the same name,
-    /// whose data is gone. Since format 7.
+    /// whose data is gone. Since format 8.
     Enrol {
         name: String,
         address: String,

@@ -61,7 +61,8 @@ pub fn token_id(hash: &str) -> &str {
 impl Clients {
     #[must_use]
     pub fn is_revoked(&self, id: &str, name: &str) -> bool {
-        self.listed.get(id).map_or(self.revoked_names.contains(name), |client| client.revoked)
+        let listed = self.listed.get(id).filter(|client| client.name == name);
+        listed.map_or(self.revoked_names.contains(name), |client| client.revoked)
     }
 }
 
@@ -121,6 +122,9 @@ impl State {
     }
 
     pub(super) fn drop_tokens_of(&mut self, issuer: NodeId) {
-        self.tokens.retain(|_, token| token.issuer != Some(issuer));
+        // An earlier version did not record the issuer, and keeps all tokens.
+        if self.clients.is_some() {
+            self.tokens.retain(|_, token| token.issuer.is_some_and(|node| node != issuer));
+        }
     }
 }

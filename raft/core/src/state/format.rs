@@ -23,14 +23,14 @@ use crate::lease::Timing;
 /// 5. [`Command::Retime`] and [`Command::Shortened`];
 /// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
 ///    election;
-/// 7. [`Command::DynamicQuorum`], [`Command::Stopping`] and [`Command::Enrol`];
-/// 8. [`Command::Credentials`], and signed entries for witnesses.
+/// 7. [`Command::DynamicQuorum`] and [`Command::Stopping`];
+/// 8. [`Command::Credentials`], [`Command::Enrol`], and signed entries for witnesses.
 pub const FORMAT: u8 = 8;
 
 /// The first format with revocable credentials and restricted witnesses.
 pub const CREDENTIALS: u8 = 8;
 
-/// The first format with a dynamic quorum and a cluster file.
+/// The first format with a dynamic quorum.
 const DYNAMIC_QUORUM: u8 = 7;
 
 /// The first format in which the voters confirm renewals.
@@ -66,9 +66,9 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
-            Self::Credentials(_) => CREDENTIALS,
+            Self::Credentials(_) | Self::Enrol { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
-            Self::DynamicQuorum(_) | Self::Stopping { .. } | Self::Enrol { .. } => DYNAMIC_QUORUM,
+            Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,
             Self::Asked { command, .. } if let Self::DynamicQuorum(_) = &**command => {
                 DYNAMIC_QUORUM
             }
@@ -202,7 +202,7 @@ impl State {
         Command::Asked { author: author.to_owned(), command: Box::new(command) }
     }
 
-    pub(super) fn started_members(&self) -> impl Iterator<Item = &Member> {
+    fn started_members(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.incarnation > 0)
     }
 

@@ -90,7 +90,7 @@ pub struct State {
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
-    /// `None` until the first [`Command::Credentials`].
+    /// `None` until the first [`Command::Credentials`] or [`Command::Enrol`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clients: Option<Arc<Clients>>,
     /// Earlier versions ignore `journal` and `silence` when they read a snapshot.

@@ -2,7 +2,7 @@
 
 use leasehold_model::{NodeId, Role};
 
-use super::{CREDENTIALS, Command, State};
+use super::{Command, State};
 
 /// The reason given for anything that a witness may not do.
 pub const WITNESS_REFUSAL: &str = "a witness may not change the cluster; run this on a director";
@@ -61,18 +61,19 @@ impl Command {
 }
 
 impl State {
-    /// Whether every director signs the entries that it sends to a witness. Only then can a new
-    /// witness be restricted.
+    /// Whether new witnesses are restricted. That begins with the first entry of format 8, when every
+    /// director signs, and no entry can end it.
     #[must_use]
     pub fn restricts_witnesses(&self) -> bool {
-        self.started_members()
-            .all(|member| member.role == Role::Witness || member.format >= CREDENTIALS)
+        self.clients.is_some()
     }
 
     /// Whether `node` is a witness that should lead only while no director can.
     #[must_use]
     pub fn leads_as_last_resort(&self, node: NodeId) -> bool {
-        self.role_of(node) == Some(Role::Witness) && self.restricts_witnesses()
+        self.restricts_witnesses()
+            && self.role_of(node) == Some(Role::Witness)
+            && self.members.values().any(|member| member.role == Role::Director && member.votes)
     }
 
     #[must_use]

@@ -70,7 +70,7 @@ fn names_in_a_signing_request_are_ignored() {
     let request = SigningRequest::parse(&der).unwrap();
     let pem = first.authority().unwrap().sign(&request, NodeId(7), NodeRights::Full).unwrap();
     let check = |node| tls::check_certificate(&pem, &key, &first.ca_pem, first.cluster(), node);
-    assert_eq!(check(NodeId(7)), Ok(first.certificate().ca.clone()));
+    assert_eq!(check(NodeId(7)).map(|checked| checked.ca), Ok(first.certificate().ca.clone()));
     assert!(check(NodeId(1)).is_err());
     let signed = rustls::pki_types::pem::PemObject::from_pem_slice(pem.as_bytes());
     let signed: rustls::pki_types::CertificateDer<'_> = signed.unwrap();
@@ -123,10 +123,9 @@ fn nothing_secret_is_shown_by_debug() {
     let answer = admit(&first, &pending, NodeId(7), Role::Director);
     let client = first.authority().unwrap().issue_client("ops", Rights::Administer).unwrap();
     let shown = format!(
-        "{founded:?} {first:?} {:?} {pending:?} {:?} {answer:?} {client:?} {:?}",
+        "{founded:?} {first:?} {:?} {pending:?} {:?} {answer:?} {client:?}",
         first.authority(),
         pending.request(),
-        first.expiry(),
     );
     let mut hidden = secrets(&first);
     hidden.push(client.key_pem.lines().nth(1).unwrap().to_owned());

@@ -20,6 +20,7 @@ use super::history::LOCAL_HISTORY_HINT;
 use super::{parse, validate};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::not_made;
+use crate::api::grpc::forwarding::leader::Leaders;
 
 /// The pauses between attempts. Their sum must outlast an election on a LAN, because a leader that
 /// is stepping down fails each attempt at once.
@@ -45,7 +46,7 @@ impl ControlService {
         // nothing, so a quorum must confirm the leader instead. A leader that is cut off has stale
         // state.
         let leader = if request.dry_run {
-            self.confirmed_leader(LOCAL_HISTORY_HINT).await?
+            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         } else {
             self.leader().await?
         };

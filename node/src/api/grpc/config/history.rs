@@ -11,6 +11,7 @@ use leasehold_raft::state::RevisionView;
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 
 /// The advice in the error message if no leader can be confirmed.
@@ -24,8 +25,10 @@ impl ControlService {
     ) -> Result<Response<ExportResponse>, Status> {
         if !request.local {
             let otherwise = "read this node's copy with `leasehold export --local`";
-            if let Some(mut leader) = self.confirmed_leader(otherwise).await?
+            if let Some(mut leader) = self.confirmed_leader(Leaders::Any, otherwise).await?
                 && !self.has_document(&mut leader, request.revision).await?
+// An export may be applied again, so it must not come from a witness.
+&& let Some(mut leader) = self.confirmed_leader(Leaders::OnlyDirectors, otherwise).await?
             {
                 return reply::read_only(leader.export(request).await);
             }
@@ -68,7 +71,8 @@ impl ControlService {
         request: HistoryRequest,
     ) -> Result<Response<HistoryResponse>, Status> {
         if !request.local
-            && let Some(mut leader) = self.confirmed_leader(LOCAL_HISTORY_HINT).await?
+            && let Some(mut leader) =
+                self.confirmed_leader(Leaders::Any, LOCAL_HISTORY_HINT).await?
         {
             return reply::read_only(leader.history(request).await);
         }

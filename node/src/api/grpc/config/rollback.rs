@@ -9,13 +9,16 @@ use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
 use super::validate;
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
     pub(crate) async fn try_rollback(&self, request: RollbackRequest) -> Attempt {
         validate::message(&request.message)?;
         // Forward to the leader: this node may not have received the revision yet.
-        if let Some(mut leader) = self.confirmed_leader(LOCAL_HISTORY_HINT).await? {
+        if let Some(mut leader) =
+            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
+        {
             let dry_run = request.dry_run;
             return reply::change_or_dry_run(dry_run, leader.rollback(request).await, "history")
                 .map(Some);

@@ -14,20 +14,25 @@ use crate::api::grpc::wait::POLL_INTERVAL;
 /// How long a call waits for a leader: enough for an election, if there is a quorum.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
+/// The leaders that may answer a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Leaders {
+    Any,
+    OnlyDirectors,
+}
+
 impl ControlService {
-    /// Returns a client for the leader, or `None` if this node is the leader. Waits for an election
-    /// in progress, and replaces a witness that leads.
+    /// [Finds](Self::find_leader) the leader for a change.
     pub(crate) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
-        let leader = self.any_leader().await?;
-        if self.raft.take_leadership_from_witness().await {
-            self.any_leader().await
-        } else {
-            Ok(leader)
-        }
+        self.find_leader(Leaders::OnlyDirectors).await
     }
 
-    /// Like [`leader`](Self::leader), for a call that a witness can answer too.
-    pub(crate) async fn any_leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
+    /// Returns a client for the leader, or `None` if this node is the leader. Waits for an election
+    /// in progress.
+    pub(crate) async fn find_leader(
+        &self,
+        among: Leaders,
+    ) -> Result<Option<ControlClient<Transport>>, Status> {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
@@ -36,6 +41,12 @@ impl ControlService {
                 return Ok(None);
             }
             let why = match (now.leader, now.leader_address) {
+                (Some(node), _)
+                    if among == Leaders::OnlyDirectors
+                        && let Some(why) = self.raft.replace_witness(node).await =>
+                {
+                    why
+                }
                 (Some(node), Some(address)) => match self.peers.connect(node, &address).await {
                     Ok(client) => return Ok(Some(client)),
                     Err(error) => format!("the leader, node {node}, does not answer: {error}"),
@@ -56,13 +67,14 @@ impl ControlService {
     /// node lacks.
     pub(crate) async fn confirmed_leader(
         &self,
+        among: Leaders,
         otherwise: &str,
     ) -> Result<Option<ControlClient<Transport>>, Status> {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
             leadership.mark_unchanged();
-            if let Some(leader) = self.leader().await? {
+            if let Some(leader) = self.find_leader(among).await? {
                 return Ok(Some(leader));
             }
             let Err(error) = self.raft.confirm().await else { return Ok(None) };

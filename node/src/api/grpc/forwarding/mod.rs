@@ -1,6 +1,6 @@
 //! Forwards calls to the leader, or to another member.
 
-mod leader;
+pub(super) mod leader;
 pub(crate) mod peers;
 pub(super) mod reply;
 pub(super) mod upload;

@@ -104,26 +104,26 @@ impl AdmissionService {
             return Err(Status::failed_precondition(why));
         }
         let signing = SigningRequest::parse(&request.csr).map_err(refused)?;
-        self.wait_for_token(&token.secret_hash()).await?;
+        let role = self.wait_for_token(&token.secret_hash()).await?;
         let JoinRequest { name, address, .. } = request;
         let command = Command::Admit {
             token_hash: token.secret_hash(),
             name: name.clone(),
             address: address.clone(),
         };
-        self.commit(command, &signing).await
+        self.commit(command, role, &signing).await
     }
 
-    /// Commits the entry that adds a member, and builds the reply to that member.
+    /// Commits the entry that adds a member, and builds the reply to that member. `role` decides which keys
+    /// it gets, and so is never taken from the reply of a leader, which might be a witness.
     pub(super) async fn commit(
         &self,
         command: Command,
+        role: Role,
         signing: &SigningRequest,
     ) -> Result<JoinResponse, Status> {
-        // A witness can enrol itself again, so that must never depend on what it could put in the log.
-        let is_enrolment = matches!(command, Command::Enrol { .. });
         let proposed = check_proposal(self.raft.propose(command).await)?;
-        let Outcome::Admitted { node, role } = proposed.outcome else {
+        let Outcome::Admitted { node, .. } = proposed.outcome else {
             return Err(Status::internal("internal error: unexpected result of a join"));
         };
         let mut state = self.raft.state();
@@ -132,6 +132,9 @@ impl AdmissionService {
             .await
             .map_err(|_| Status::unavailable("this node is stopping"))?
             .clone();
+        if state.role_of(node) != Some(role) {
+            return Err(Status::aborted("the new member is not in the log; try again"));
+        }
         let known = |(id, member): (&_, &leasehold_raft::state::Member)| KnownPeer {
             id: *id,
             name: member.name.clone(),
@@ -139,7 +142,7 @@ impl AdmissionService {
         };
         let members: Vec<_> = state.members.iter().map(known).collect();
         let timing = crate::member::timing::stored(&state, self.raft.timing());
-        let is_restricted = role == Role::Witness && (is_enrolment || state.restricts_witnesses());
+        let is_restricted = role == Role::Witness && state.restricts_witnesses();
         let rights = if is_restricted { NodeRights::Witness } else { NodeRights::Full };
         answer_join(&self.dialer.identity, signing, node, role, rights, &members, &timing)
             .map_err(|error| Status::internal(error.to_string()))
@@ -165,11 +168,11 @@ impl AdmissionService {
     }
 
     /// Waits for the token to appear in the state, so that an unknown token causes no log write.
-    async fn wait_for_token(&self, hash: &str) -> Result<(), Status> {
+    async fn wait_for_token(&self, hash: &str) -> Result<Role, Status> {
         let mut state = self.raft.state();
         let known = state.wait_for(|state| state.tokens.contains_key(hash));
         match tokio::time::timeout(TOKEN_TIMEOUT, known).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(state)) => Ok(state.tokens[hash].role),
             Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::failed_precondition("the token is unknown or was already used")),
         }

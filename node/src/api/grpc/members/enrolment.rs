@@ -55,7 +55,7 @@ impl AdmissionService {
         let signing = SigningRequest::parse(&csr).map_err(refused)?;
         let replaces = self.predecessor(&member).await?;
         let ListedMember { name, address, role } = member;
-        self.commit(Command::Enrol { name, address, role, replaces }, &signing).await
+        self.commit(Command::Enrol { name, address, role, replaces }, role, &signing).await
     }
 
     /// The member that has the name of `new`. Fails if it must not be replaced.

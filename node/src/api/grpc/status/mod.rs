@@ -15,6 +15,7 @@ use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::forwarding::reply;
+use crate::api::grpc::forwarding::leader::Leaders;
 
 impl ControlService {
     pub(super) async fn read_status(
@@ -34,7 +35,7 @@ impl ControlService {
         &self,
         request: ExplainRequest,
     ) -> Result<Response<ExplainResponse>, Status> {
-        let leader = self.any_leader().await;
+        let leader = self.find_leader(Leaders::Any).await;
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(
