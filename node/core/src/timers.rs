@@ -1,4 +1,4 @@
-//! Every fixed time that affects who holds a VIP. docs/placement.md shows the same values.
+//! Every fixed time that affects who holds a VIP. docs/placement.md and docs/quorum.md show the values.
 
 use std::time::Duration;
 
@@ -55,6 +55,12 @@ pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// last displacement.
 pub const DISPLACEMENT_LASTS: Duration = Duration::from_secs(60);
 
+/// How long a stop waits for the votes to move. The unit allows 30 s for the whole stop.
+pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
+
+/// How often a stopping member checks whether the quorum still needs it.
+pub const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A holder that fails to act on a log entry keeps its lease for this many ttls.
 pub const GRACE_TTLS: u32 = 4;
 
@@ -99,5 +105,7 @@ mod tests {
         ] {
             assert!(page.contains(&text), "docs/placement.md lacks {text:?}");
         }
+        let text = format!("given up after {} s", s(GIVE_UP_VOTE_WITHIN));
+        assert!(include_str!("../../../docs/quorum.md").contains(&text), "{text}");
     }
 }

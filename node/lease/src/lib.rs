@@ -1,5 +1,5 @@
 //! The event loops for the `Leader` and `Member` state machines of `node/core`, and the RPCs
-//! between them.
+//! between them. [`membership`] has the loop that changes the voters.
 //!
 //! A renewal goes from [`holding`] through [`ToVoters`] to the same loop on each voter. Reports and
 //! releases go through [`ToLeader`] and the leader's [`LeaseService`] to its [`governor`]. The
@@ -10,6 +10,7 @@ mod commit;
 mod datagram;
 pub mod governor;
 pub mod holding;
+pub mod membership;
 mod report;
 mod service;
 mod to_leader;

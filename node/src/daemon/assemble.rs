@@ -9,7 +9,9 @@ use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
-use leasehold_node_lease::{LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, governor};
+use leasehold_node_lease::{
+    LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, governor, membership,
+};
 use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::RaftNode;
@@ -41,7 +43,7 @@ use crate::director::{
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
-use crate::member::{address, disk_space, introduction, membership, timing};
+use crate::member::{address, disk_space, introduction, timing};
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};

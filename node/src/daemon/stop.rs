@@ -9,8 +9,8 @@ use anyhow::{Context, anyhow};
 use leasehold_model::NodeId;
 use leasehold_node_core::member::ANNOUNCED_WITHIN;
 use leasehold_node_core::report::Fact;
-use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
+use leasehold_node_lease::{ReportSender, membership};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, State};
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,8 +18,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::director::leftovers;
+use crate::member::address;
 use crate::member::events::Recorder;
-use crate::member::{address, membership};
 use crate::support::paths::pin_dir;
 use crate::support::thread::{Thread, die};
 

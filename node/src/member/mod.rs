@@ -1,4 +1,4 @@
-//! The tasks of every member, director or witness: they maintain its membership, address,
+//! The tasks of every member, director or witness: they maintain its address,
 //! certificate and disk reserve, and record its events.
 
 pub(crate) mod address;
@@ -12,6 +12,5 @@ pub(crate) mod events;
 pub(crate) mod incarnation;
 pub(crate) mod introduction;
 pub(crate) mod listen;
-pub(crate) mod membership;
 pub(crate) mod own_address;
 pub(crate) mod timing;

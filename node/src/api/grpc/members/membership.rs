@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
 use leasehold_node_core::votes::{share_a_vote, standbys};
+use leasehold_node_lease::membership;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::{Caller, NodeRights};
@@ -16,7 +17,6 @@ use crate::api::grpc::control::{ControlService, done, done_if};
 use crate::api::grpc::errors::find_node;
 use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
-use crate::member::membership;
 
 /// How long a member that is being removed may take to hand over its leases.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,20 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
+use leasehold_node_core::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
 use leasehold_node_core::votes::{may_exit, wanted_voters};
 use leasehold_raft::Peer;
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::{Command, State};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long a stop waits for the votes to move. The unit allows 30 s for the whole stop.
-const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A blocked step is logged only after this long, because the member may be about to start.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -28,11 +25,13 @@ const LOG_AFTER: Duration = Duration::from_secs(10);
 /// How long a change of the voters may have to wait: for the leases from before the last change, or,
 /// in a cluster that renews with the leader, for a new leader to ask each voter when that voter last
 /// acknowledged an earlier leader. A removed voter could not be asked.
-pub(crate) fn settle_time(timing: &Timing) -> Duration {
+#[must_use]
+pub fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
 }
 
-pub(crate) async fn reconcile(raft: RaftNode) {
+/// Changes the membership whenever this node leads. Runs until Raft stops.
+pub async fn reconcile(raft: RaftNode) {
     let mut state = raft.state();
     let (mut leadership, mut liveness) = (raft.leadership(), raft.liveness());
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
@@ -44,7 +43,8 @@ pub(crate) async fn reconcile(raft: RaftNode) {
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
             if now.is_leader && is_settled {
-                current_view(&raft, timing.ttl).steps(&wanted(&raft, &state))
+                let view = current_view(&raft, timing.ttl);
+                view.steps(&wanted(&raft, &state, &view))
             } else {
                 Steps::default()
             }
@@ -83,18 +83,19 @@ pub(crate) async fn reconcile(raft: RaftNode) {
 }
 
 /// The desired membership: each member, and whether it should vote.
-fn wanted(raft: &RaftNode, state: &State) -> BTreeMap<NodeId, bool> {
+fn wanted(raft: &RaftNode, state: &State, view: &MembershipView) -> BTreeMap<NodeId, bool> {
     let mut absent = raft.liveness().borrow().failed_members();
     // Renewals show a failure late, and a failed member must not count towards a new vote.
-    let view = current_view(raft, raft.timing().ttl + state.idle_interval());
-    absent.extend(&view.learners - &(&view.answering & &view.caught_up));
+    let within = raft.timing().ttl + state.idle_interval();
+    let is_ready = |node: NodeId| view.caught_up.contains(&node) && raft.reaches(node, within);
+    absent.extend(view.learners.iter().filter(|node| !is_ready(**node)));
     let voters = wanted_voters(state, &absent);
     state.members.keys().map(|node| (*node, voters.contains(node))).collect()
 }
 
 /// With a dynamic quorum, announces that this daemon stops, and waits until the quorum does not need
 /// its vote.
-pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
+pub async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
     let (node, mut states) = (raft.node(), raft.state());
     let is_shared = {
         let state = states.borrow();
@@ -143,7 +144,7 @@ async fn quorum_is_lost(raft: &RaftNode) {
 }
 
 /// The membership as this leader sees it. A member counts as up if it replied within `timeout`.
-pub(crate) fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView {
+fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView {
     let Members { voters, learners, voter_sets } = raft.members();
     let all = voters.keys().chain(learners.keys()).copied();
     MembershipView {
@@ -188,7 +189,8 @@ fn remedy(missing: &BTreeSet<NodeId>, name: impl Fn(&NodeId) -> String) -> Strin
 
 /// Returns an error message if the remaining voters would have no majority without `node`. A voter
 /// counts only if its last reply is more recent than the duration `within`.
-pub(crate) fn quorum_error(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
+#[must_use]
+pub fn quorum_error(raft: &RaftNode, within: Duration, node: NodeId) -> Option<String> {
     let missing = current_view(raft, within).missing_for_removal(node)?;
     let state = raft.state().borrow().clone();
     let name = |node: &NodeId| state.name_of(*node);
