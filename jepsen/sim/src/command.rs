@@ -27,15 +27,18 @@ pub struct Args {
     /// Simulated hours to run each seed for.
     #[arg(long, default_value_t = 0.1)]
     hours: f64,
-    /// Number of directors, from 3 to 5.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
-    directors: u8,
+    /// Number of directors, from 3 to 5 [default: 3]; with --members from 2, by default by the seed.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(2..=5))]
+    directors: Option<u8>,
     /// Timing profile of the cluster.
     #[arg(long, default_value = "default")]
     profile: Profile,
     /// Test placement: inject failing links, binds, scripts and services instead of the usual faults.
     #[arg(long)]
     placement: bool,
+    /// Test membership: start with empty hosts, and add clean stops, wipes and rollbacks to the faults.
+    #[arg(long, conflicts_with = "placement", required_if_eq("directors", "2"))]
+    members: bool,
     /// Bug to plant on purpose, to test that the simulation detects it.
     #[arg(long)]
     plant: Option<Plant>,
@@ -58,14 +61,16 @@ pub fn main(args: &Args) -> ExitCode {
     if args.seeds != 1 {
         return many(args);
     }
+    let usual = if args.members { 2 + args.seed.to_le_bytes()[0] % 4 } else { 3 };
     let settings = Settings {
         seed: args.seed,
-        directors: args.directors.into(),
+        directors: args.directors.unwrap_or(usual).into(),
         profile: args.profile,
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "hours")]
         span: (args.hours * HOUR) as u64,
         plant: args.plant,
         tests_placement: args.placement,
+        tests_members: args.members,
     };
     let begun = Instant::now();
     panics::watch();
@@ -104,6 +109,12 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.longest_heal as f64 / 1e9,
         outcome.hash,
     ));
+    if args.members {
+        let shown = ["joined", "rolled_back", "stopped", "wiped"];
+        let tally = outcome.tally().into_iter().filter(|(what, _)| shown.contains(what));
+        let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
+        print_line(&format!("  {}", counts.join(", ")));
+    }
     if args.trace {
         print_line(&format!("{:?}", outcome.tally()));
     }
@@ -123,7 +134,8 @@ fn many(args: &Args) -> ExitCode {
         let mut command = Command::new(&program);
         command.arg("--seed").arg(seed.to_string());
         command.arg("--hours").arg(args.hours.to_string());
-        command.arg("--directors").arg(args.directors.to_string());
+        command.args(args.directors.map(|count| format!("--directors={count}")));
+        command.args(args.members.then_some("--members"));
         command.arg("--profile").arg(args.profile.to_string());
         command.arg("--keep").arg(&args.keep);
         command.args(args.placement.then_some("--placement"));

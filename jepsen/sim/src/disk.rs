@@ -12,7 +12,7 @@ use leasehold_random::Random;
 use tokio::time::Sleep;
 
 #[derive(Clone, Debug, Default)]
-struct Content {
+pub(crate) struct Content {
     log: BTreeMap<u64, Vec<u8>>,
     meta: BTreeMap<Meta, Vec<u8>>,
 }
@@ -63,6 +63,15 @@ impl Disk {
         let mut inner = self.lock();
         inner.written = inner.durable.clone();
         inner.unsynced = 0;
+    }
+
+    pub(crate) fn durable(&self) -> Content {
+        self.lock().durable.clone()
+    }
+
+    pub(crate) fn replace(&self, content: Content) {
+        self.lock().durable = content;
+        self.cut_power();
     }
 
     /// Sets the minimum and maximum time to write one batch, in milliseconds.

@@ -1,22 +1,27 @@
 //! One host: a clock, a disk, a kernel, and a daemon that may be running, stopped or dead.
 
+use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http_body_util::{BodyExt, Full};
 use leasehold_model::NodeId;
+use leasehold_node_core::bootstrap::HostState;
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{FORMAT, VOTER_RENEWALS};
 use prost::bytes::Bytes;
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+use crate::daemon::joining::{self, EmptyHost, json_answer};
 use crate::daemon::{self, Ledger, OperatorRequest, Parts, Services};
-use crate::disk::Disk;
+use crate::disk::{Content, Disk};
 use crate::network::{Answer, Call, DaemonRun, Network};
 use crate::plant::Plant;
 use crate::sys::set_now;
@@ -24,6 +29,8 @@ use crate::world::Shared;
 
 /// How many times a daemon's tasks are scheduled per tick. Remaining work runs in the next tick.
 const TURNS: usize = 6;
+/// The store's folder in a data directory.
+const STORE: &str = "raft";
 const REQUESTS_MAX: usize = 64;
 const DATAGRAMS_MAX: usize = 256;
 
@@ -34,13 +41,32 @@ pub(crate) struct Site {
     pub(crate) timing: Timing,
     /// In this many runs, each daemon claims a version that renews only with the leader.
     pub(crate) old_runs: u64,
+    pub(crate) tests_members: bool,
     pub(crate) plant: Option<Plant>,
     pub(crate) world: Shared,
     pub(crate) network: Network,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
 }
 
+impl Site {
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A copy of a running member's disk, without its memory.
+pub(crate) struct VmSnapshot {
+    log: Content,
+    files: Vec<(PathBuf, Vec<u8>)>,
+    pub(crate) applied: u64,
+    /// Whether the member may be the only voter in this copy.
+    pub(crate) votes_alone: bool,
+}
+
 struct Daemon {
+    /// The reply to inquiries.
+    state: watch::Sender<HostState>,
+    is_stopping: watch::Sender<bool>,
     runtime: Runtime,
     requests: mpsc::Sender<OperatorRequest>,
     datagrams: mpsc::Sender<(usize, Bytes)>,
@@ -100,9 +126,38 @@ impl Host {
         set_now(world.kernels[self.index].clock.at(world.now));
     }
 
+    /// Starts a daemon that only founds or joins. The daemon proper replaces it afterwards.
+    pub(crate) fn start_empty(&mut self) {
+        self.activate_clock();
+        self.incarnation += 1;
+        (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
+        let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
+        self.site.world.lock().note(self.index, "starts_empty", &json!(null));
+        let state = watch::Sender::new(HostState::Joining);
+        let empty = EmptyHost { life: self.life(), site: self.site.clone(), state: state.clone() };
+        runtime.spawn(empty.run());
+        self.daemon = Some(Daemon {
+            state,
+            is_stopping: watch::Sender::default(),
+            runtime,
+            requests: mpsc::channel(1).0,
+            datagrams: mpsc::channel(1).0,
+            services: Arc::default(),
+            ended: Arc::default(),
+        });
+    }
+
+    /// Whether the daemon started empty, and has now founded or joined.
+    pub(crate) fn has_just_joined(&self) -> bool {
+        let is_joining = |daemon: &Daemon| *daemon.state.borrow() == HostState::Joining;
+        self.daemon.as_ref().is_some_and(is_joining) && self.node().is_some()
+    }
+
     pub(crate) fn start(&mut self, node: NodeId) {
         self.activate_clock();
         self.incarnation += 1;
+        self.site.ledger().runs.insert(self.life(), node);
+        let is_stopping = watch::Sender::default();
         let again = self.incarnation > 1;
         (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
@@ -112,6 +167,8 @@ impl Host {
             node,
             hosts: self.site.hosts,
             founds: self.index == 0 && !again,
+            tests_members: self.site.tests_members,
+            is_stopping: is_stopping.clone(),
             timing: self.site.timing,
             is_patient: self.site.old_runs == 0,
             format: if self.incarnation > self.site.old_runs { FORMAT } else { VOTER_RENEWALS - 1 },
@@ -133,7 +190,57 @@ impl Host {
         let (services, ended) = (Arc::clone(&parts.services), Arc::clone(&parts.ended));
         let (datagrams, socket) = mpsc::channel(DATAGRAMS_MAX);
         runtime.spawn(daemon::run(parts, queue, socket));
-        self.daemon = Some(Daemon { runtime, requests: errands, datagrams, services, ended });
+        let state = watch::Sender::new(joining::member_state(node));
+        self.daemon = Some(Daemon {
+            state,
+            is_stopping,
+            runtime,
+            requests: errands,
+            datagrams,
+            services,
+            ended,
+        });
+    }
+
+    pub(crate) fn raft(&self) -> Option<RaftNode> {
+        Some(self.daemon.as_ref()?.services.lock().ok()?.as_ref()?.node.clone())
+    }
+
+    pub(crate) fn signal_stop(&self) {
+        if let Some(daemon) = &self.daemon {
+            daemon.is_stopping.send_replace(true);
+        }
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.daemon.as_ref().is_some_and(|daemon| *daemon.is_stopping.borrow())
+    }
+
+    /// `None` unless the host is a running member that has applied something.
+    pub(crate) fn snapshot(&self) -> Option<VmSnapshot> {
+        let raft = self.raft()?;
+        let (state, logged) = (raft.state().borrow().clone(), raft.members().voter_sets);
+        let votes_alone =
+            logged.iter().chain(&state.voters).any(|voters| voters.iter().eq([&raft.node()]));
+        let paths = fs::read_dir(self.dir.join(STORE)).ok()?.flatten().map(|entry| entry.path());
+        let files = paths.map(|path| fs::read(&path).ok().map(|bytes| (path, bytes)));
+        let (files, applied) = (files.collect::<Option<_>>()?, state.applied);
+        (applied > 0).then(|| VmSnapshot { log: self.disk.durable(), files, applied, votes_alone })
+    }
+
+    /// Rolls the disk of a host that is off back to `snapshot`, or wipes it if there is none.
+    pub(crate) fn restore(&self, snapshot: Option<&VmSnapshot>) {
+        // The directory is missing if the daemon never opened its store.
+        drop(fs::remove_dir_all(&self.dir));
+        let Some(snapshot) = snapshot else {
+            self.site.ledger().nodes.remove(&self.index);
+            return self.disk.replace(Content::default());
+        };
+        self.disk.replace(snapshot.log.clone());
+        fs::create_dir_all(self.dir.join(STORE)).expect("the temporary directory is writable");
+        for (path, bytes) in &snapshot.files {
+            fs::write(path, bytes).expect("the temporary directory is writable");
+        }
     }
 
     /// Kills the daemon immediately, without letting its tasks finish.
@@ -187,9 +294,7 @@ impl Host {
             return;
         }
         if self.daemon.is_none() {
-            let refused = tonic::Status::unavailable("connection refused").into_http::<()>();
-            let answer = (refused.headers().clone(), Bytes::new(), None);
-            return self.site.network.answer(self.index, call.from, call.id, answer);
+            return self.refuse(&call, Status::unavailable("connection refused"));
         }
         self.queued_calls.push(call);
     }
@@ -203,21 +308,37 @@ impl Host {
     }
 
     fn serve(&self, daemon: &Daemon, call: Call) {
+        let (network, here, from, id) = (self.site.network.clone(), self.index, call.from, call.id);
+        if call.callee.is_some() && call.callee != self.node() {
+            return self.refuse(&call, Status::unavailable("the certificate is another node's"));
+        }
+        if call.path == joining::INQUIRE {
+            return network.answer(here, from, id, json_answer(&json!(*daemon.state.borrow())));
+        }
         let services = daemon.services.lock().ok().and_then(|services| services.clone());
-        let caller = self
-            .site
-            .ledger
-            .lock()
-            .ok()
-            .and_then(|ledger| ledger.nodes.get(&call.from.0).copied().map(Caller::Node));
-        let (Some(services), Some(caller)) = (services, caller) else { return };
-        let (network, here) = (self.site.network.clone(), self.index);
+        let Some(services) = services else { return };
+        if call.path == joining::ENROL {
+            tokio::spawn(async move {
+                let node = joining::admit(&services.node, &call).await;
+                network.answer(here, from, id, json_answer(&json!(node)));
+            });
+            return;
+        }
+        let caller = self.site.ledger().runs.get(&from).copied();
+        let Some(caller) = caller.filter(|node| services.node.state().borrow().accepts(*node))
+        else {
+            return self.refuse(&call, Status::permission_denied("the caller is not a member"));
+        };
         tokio::spawn(async move {
-            let (from, id) = (call.from, call.id);
-            if let Some(answer) = answer(services, caller, call).await {
+            if let Some(answer) = answer(services, Caller::Node(caller), call).await {
                 network.answer(here, from, id, answer);
             }
         });
+    }
+
+    fn refuse(&self, call: &Call, why: Status) {
+        let answer = (why.into_http::<()>().headers().clone(), Bytes::new(), None);
+        self.site.network.answer(self.index, call.from, call.id, answer);
     }
 }
 

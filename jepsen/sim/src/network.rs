@@ -22,6 +22,7 @@ use tonic::body::Body;
 use tonic::transport::Endpoint;
 use tower::Service;
 
+use crate::daemon::joining::ENROL;
 use crate::world::Shared;
 
 /// A message size in bytes that fits heartbeats, votes and renewals, but not a configuration.
@@ -62,6 +63,8 @@ pub(crate) type DaemonRun = (usize, u64);
 pub(crate) struct Call {
     pub(crate) from: DaemonRun,
     pub(crate) to: usize,
+    /// The node that the caller expects there, as TLS would verify it.
+    pub(crate) callee: Option<NodeId>,
     pub(crate) id: u64,
     pub(crate) path: String,
     pub(crate) body: Bytes,
@@ -116,13 +119,13 @@ impl Network {
 
     /// Sends a call and ignores its reply.
     pub(crate) fn notify(&self, from: DaemonRun, to: usize, path: &str, body: Bytes) {
-        drop(self.call(from, to, path.to_owned(), body));
+        drop(self.call(from, (to, None), path.to_owned(), body));
     }
 
-    fn call(
+    pub(crate) fn call(
         &self,
         from: DaemonRun,
-        to: usize,
+        (to, callee): (usize, Option<NodeId>),
         path: String,
         body: Bytes,
     ) -> oneshot::Receiver<Answer> {
@@ -130,7 +133,7 @@ impl Network {
         let mut inner = self.lock();
         let id = inner.next;
         inner.waiting.insert(id, (from, answer));
-        inner.send(Packet::Call(Call { from, to, id, path, body }));
+        inner.send(Packet::Call(Call { from, to, callee, id, path, body }));
         answered
     }
 
@@ -190,7 +193,10 @@ impl Inner {
             self.next += 1;
             return;
         }
-        let copies = if self.random.in_range(0, 1_000_000) < link.doubled { 2 } else { 1 };
+        // TCP delivers an enrolment once. A second one would replace the member that the first made.
+        let may_double = !matches!(&packet, Packet::Call(call) if call.path == ENROL);
+        let copies =
+            if may_double && self.random.in_range(0, 1_000_000) < link.doubled { 2 } else { 1 };
         for _ in 0..copies {
             let late = self.random.in_range(link.delay.0, link.delay.1 + 1) * 1_000;
             self.in_flight.insert((now + late, self.next), packet.clone());
@@ -223,9 +229,9 @@ impl Channels for Wires {
         })
     }
 
-    fn connect(&self, _node: NodeId, endpoint: Endpoint) -> Transport {
+    fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
         let to = host_of(&endpoint.uri().to_string());
-        Transport::new(Wire { life: self.life, to, network: self.network.clone() })
+        Transport::new(Wire { life: self.life, to, node, network: self.network.clone() })
     }
 }
 
@@ -233,6 +239,7 @@ impl Channels for Wires {
 struct Wire {
     life: DaemonRun,
     to: Option<usize>,
+    node: NodeId,
     network: Network,
 }
 
@@ -251,7 +258,12 @@ impl Service<http::Request<Body>> for Wire {
             let to = this.to.ok_or_else(|| Status::unavailable("no host has this address"))?;
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            let answered = this.network.call(this.life, to, head.uri.path().to_owned(), body);
+            let answered = this.network.call(
+                this.life,
+                (to, Some(this.node)),
+                head.uri.path().to_owned(),
+                body,
+            );
             let (headers, body, trailers) =
                 answered.await.map_err(|_| Status::unavailable("the connection was closed"))?;
             let mut response = http::Response::new(Body::new(

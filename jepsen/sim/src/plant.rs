@@ -31,4 +31,6 @@ pub enum Plant {
     BindNotTested,
     /// With --placement: a director reports late services after every takeover.
     LateServicesAlwaysReported,
+    /// With --members: an empty host takes a host that does not answer for empty.
+    UnreachableCountsAsEmpty,
 }

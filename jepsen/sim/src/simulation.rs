@@ -2,6 +2,7 @@
 //! invariants.
 
 mod healing;
+mod members;
 mod placement;
 
 use std::net::IpAddr;
@@ -26,6 +27,7 @@ use crate::sys;
 use crate::trace::Trace;
 use crate::world::{Shared, Violation};
 use healing::Handicap;
+use members::MemberFaults;
 use placement::Trial;
 
 const TICK: u64 = 1_000_000;
@@ -45,6 +47,7 @@ pub struct Settings {
     pub span: u64,
     pub plant: Option<Plant>,
     pub tests_placement: bool,
+    pub tests_members: bool,
 }
 
 /// The result of a run.
@@ -104,6 +107,7 @@ struct Simulation {
     phase: Phase,
     later: Vec<(u64, Later)>,
     handicap: Option<Handicap>,
+    members: MemberFaults,
     /// The last time at which an address was down during a healing phase.
     last_outage: u64,
     addresses: Vec<IpAddr>,
@@ -137,13 +141,13 @@ impl Simulation {
         world.lock().tests_placement = settings.tests_placement;
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
-        let plant = settings.plant;
+        let Settings { plant, tests_members, .. } = settings;
         // Every third cluster begins on the previous version, and is upgraded as its daemons restart.
         let old_runs = match plant {
             Some(Plant::NoWaitAfterElection) => u64::MAX,
-            Some(_) | None => u64::from(settings.seed.is_multiple_of(3)),
+            Some(_) | None => u64::from(settings.seed.is_multiple_of(3) && !tests_members),
         };
-        let site = Site { hosts, timing, old_runs, plant, world, network, ledger };
+        let site = Site { hosts, timing, old_runs, tests_members, plant, world, network, ledger };
         let pretends = (plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
         let hosts: Vec<Host> = (0..hosts)
             .map(|index| {
@@ -169,6 +173,7 @@ impl Simulation {
             phase: Phase::Forming,
             later: Vec::new(),
             handicap: None,
+            members: MemberFaults::default(),
             last_outage: 0,
             addresses,
             faults: 0,
@@ -178,15 +183,18 @@ impl Simulation {
     }
 
     fn run(&mut self) {
-        if let Ok(mut ledger) = self.site.ledger.lock() {
-            ledger.nodes.insert(0, NodeId(1));
+        if self.settings.tests_members {
+            self.start_empty_hosts();
+        } else {
+            self.site.ledger().nodes.insert(0, NodeId(1));
+            self.hosts[0].start(NodeId(1));
         }
-        self.hosts[0].start(NodeId(1));
         loop {
             self.now += TICK;
             self.site.world.lock().now = self.now;
             self.deliver();
             self.due();
+            let heals = self.heals;
             self.follow_phase();
             for host in &mut self.hosts {
                 if !host.is_frozen(self.now) {
@@ -194,11 +202,15 @@ impl Simulation {
                 }
             }
             self.handle_exits();
+            if self.settings.tests_members && self.now.is_multiple_of(50 * TICK) {
+                self.follow_members();
+            }
             if self.now.is_multiple_of(SECOND) {
                 self.site.network.sweep();
             }
             let over = self.now >= self.settings.span
-                && matches!(self.phase, Phase::Chaos { .. } | Phase::Placement(_));
+                && matches!(self.phase, Phase::Chaos { .. } | Phase::Placement(_))
+                && (!self.settings.tests_members || self.heals > heals);
             if over || self.site.world.lock().violation.is_some() {
                 return;
             }
@@ -230,13 +242,20 @@ impl Simulation {
     fn due(&mut self) {
         for index in 0..self.hosts.len() {
             let host = &mut self.hosts[index];
-            let first = host.life().1 == 0;
+            if host.has_just_joined() {
+                host.kill();
+                host.starts_at = Some(self.now);
+            }
+            let first = host.life().1 == 0 && !self.settings.tests_members;
             let starts = host.starts_at.is_some_and(|at| at <= self.now) || first;
-            if !host.runs()
-                && starts
-                && let Some(node) = host.node()
-            {
-                host.start(node);
+            match host.node() {
+                _ if host.runs() || !starts => {}
+                Some(node) => host.start(node),
+                None => {
+                    if self.settings.tests_members {
+                        host.start_empty();
+                    }
+                }
             }
         }
         let now = self.now;
@@ -308,7 +327,7 @@ impl Simulation {
             if self.hosts[index].ended().is_some() {
                 let down = self.random.in_range(300, 2_000);
                 self.hosts[index].disk.heal();
-                self.kill(index, down, true);
+                self.kill(index, down, !self.hosts[index].is_stopping());
             }
         }
     }
@@ -331,8 +350,12 @@ impl Simulation {
                     self.draw_handicap();
                     self.phase = Phase::Healing { since: self.now, asked: 0 };
                 } else if self.now >= next {
-                    let fault = self.bounds.draw(&mut self.random);
-                    self.inject(fault);
+                    if self.settings.tests_members {
+                        self.inject_among_members();
+                    } else {
+                        let fault = self.bounds.draw(&mut self.random);
+                        self.inject(fault);
+                    }
                     let pause = self.random.in_range(20, 1_500) * TICK;
                     self.phase = Phase::Chaos { until, next: self.now + pause };
                 }

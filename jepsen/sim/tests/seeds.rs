@@ -97,3 +97,18 @@ fn planted_placement_bugs_are_found() {
         assert!(!run.status.success() && text(&run).contains(scenario), "{}", text(&run));
     }
 }
+
+#[test]
+fn starts_stops_wipes_and_rollbacks_leave_one_cluster_that_serves() {
+    let run = simulate(&["--members", "--seed", "1", "--seeds", "8", "--hours", "0.005"]);
+    let has_all =
+        ["stopped: ", "wiped: ", "rolled_back: "].iter().all(|event| text(&run).contains(event));
+    assert!(run.status.success() && has_all, "{}", text(&run));
+}
+
+#[test]
+fn a_second_cluster_is_found() {
+    let plant = "--plant=unreachable-counts-as-empty";
+    let run = simulate(&["--members", "--seed", "4", "--hours", "1", plant]);
+    assert!(!run.status.success() && text(&run).contains("a second cluster"), "{}", text(&run));
+}

@@ -16,7 +16,7 @@ use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use super::{Parts, Socket, report};
+use super::{Parts, Socket, report, stop};
 use crate::plant::Plant;
 
 const INTERFACE: &str = "eth0";
@@ -58,6 +58,9 @@ pub(super) async fn run(
         let checks =
             report::run(parts.clone(), report.clone(), orderer.clone(), desired.subscribe());
         tokio::spawn(checks);
+    }
+    if parts.tests_members {
+        tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
     }
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {

@@ -1,16 +1,18 @@
 //! A director's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
+pub(crate) mod joining;
 mod machine;
 mod proposals;
 mod report;
 mod socket;
+mod stop;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, calling_node, governor};
+use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, calling_node, governor, membership};
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
@@ -19,7 +21,7 @@ use leasehold_raft::store::{self};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
-pub(crate) use proposals::{Ledger, OperatorRequest};
+pub(crate) use proposals::{Ledger, OperatorRequest, changes};
 use socket::{Received, Socket};
 
 use crate::disk::{Disk, Paced};
@@ -30,6 +32,7 @@ use crate::world::Shared;
 /// The services of one run of the daemon, to which the network delivers calls.
 #[derive(Clone)]
 pub(crate) struct Services {
+    pub(crate) node: RaftNode,
     pub(crate) raft: RaftService,
     pub(crate) lease: LeaseServer<LeaseService>,
 }
@@ -42,6 +45,9 @@ pub(crate) struct Parts {
     pub(crate) hosts: usize,
     /// Whether this daemon initialises the cluster.
     pub(crate) founds: bool,
+    pub(crate) tests_members: bool,
+    /// Set by the signal for a clean stop.
+    pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) timing: Timing,
     /// The log format that this daemon announces.
     pub(crate) format: u8,
@@ -103,6 +109,7 @@ async fn serve(
     let (to_voters, voter) =
         ToVoters::new(raft.clone(), wires.clone(), socket, watch::Sender::default());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
+        node: raft.clone(),
         raft: raft.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
             raft: raft.clone(),
@@ -114,10 +121,28 @@ async fn serve(
         tokio::spawn(raft.clone().stay_reachable());
     }
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
+    if parts.tests_members {
+        tokio::spawn(membership::reconcile(raft.clone()));
+        tokio::spawn(note_voters(parts.clone(), raft.clone()));
+    }
     let to_leader = ToLeader::new(governor, &raft, wires);
     tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness));
     tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));
     Ok(raft.fatal().await)
+}
+
+/// Writes the applied changes of the voters into the trace.
+async fn note_voters(parts: Parts, raft: RaftNode) -> Option<()> {
+    let (mut states, mut noted) = (raft.state(), Vec::new());
+    loop {
+        let state = states.wait_for(|state| state.voters != noted).await.ok()?.clone();
+        noted.clone_from(&state.voters);
+        parts.world.lock().note(
+            parts.host(),
+            "voters",
+            &json!({"sets": noted, "applied": state.applied}),
+        );
+    }
 }
 
 /// Writes changes of leadership into the trace.

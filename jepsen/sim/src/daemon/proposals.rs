@@ -11,8 +11,9 @@ use leasehold_raft::state::{Cause, Command, Note, Outcome, Part, State, TimingSo
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use super::joining::{CLUSTER, FOUNDER};
 use super::{Parts, RaftNode};
-use crate::network::address_of;
+use crate::network::{DaemonRun, address_of};
 
 /// A change of the voters is given up after this long.
 const VOTE_WITHIN: Duration = Duration::from_secs(2);
@@ -48,6 +49,8 @@ pub(crate) enum OperatorRequest {
 pub(crate) struct Ledger {
     /// The node id of each host that has been admitted.
     pub(crate) nodes: BTreeMap<usize, NodeId>,
+    /// The node id under which each daemon ran. A wipe gives its host a new one.
+    pub(crate) runs: BTreeMap<DaemonRun, NodeId>,
     /// Whether all members are voters and the first configuration is applied.
     pub(crate) formed: bool,
     /// When a host was last asked to give up its vote. `None` once all hosts vote again.
@@ -61,6 +64,11 @@ pub(super) async fn run(
     raft: RaftNode,
     mut requests: mpsc::Receiver<OperatorRequest>,
 ) {
+    if parts.tests_members && parts.node == FOUNDER {
+        while found_dynamic(&raft).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
     tokio::spawn(commit_incarnation(parts.clone(), raft.clone()));
     if parts.founds {
         while let Err(why) = form(&parts, &raft).await {
@@ -97,14 +105,28 @@ async fn propose(raft: &RaftNode, command: Command) -> Result<Proposed, String> 
     raft.propose(command).await.map_err(|error| error.to_string())
 }
 
-/// Founds the cluster, admits every other host and makes it a voter.
-async fn form(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+async fn found(raft: &RaftNode) -> Result<(), String> {
     if raft.state().borrow().cluster.is_empty() {
         // Ignore the error: an earlier attempt may have initialised Raft already.
         drop(raft.found().await);
         let (name, address) = ("host-0".to_owned(), address_of(0));
-        propose(raft, Command::Found { cluster: "simulated".to_owned(), name, address }).await?;
+        propose(raft, Command::Found { cluster: CLUSTER.to_owned(), name, address }).await?;
     }
+    Ok(())
+}
+
+/// Founds the cluster with a dynamic quorum, or finishes what an earlier run began.
+async fn found_dynamic(raft: &RaftNode) -> Result<(), String> {
+    found(raft).await?;
+    if !raft.state().borrow().dynamic_quorum {
+        propose(raft, Command::DynamicQuorum(true)).await?;
+    }
+    Ok(())
+}
+
+/// Founds the cluster, admits every other host and makes it a voter.
+async fn form(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
+    found(raft).await?;
     for host in 1..parts.hosts {
         let name = format!("host-{host}");
         let peer = Peer { name: name.clone(), address: address_of(host) };

@@ -13,6 +13,9 @@ use crate::world::QUICK;
 /// The time limit for recovery, in units of the ttl or of one second, whichever is longer.
 const HEALS_WITHIN: u64 = 20;
 
+/// The same with `--members`, where a stop or an enrolment may first have to time out.
+const MEMBERS_HEAL_WITHIN: u64 = 40;
+
 /// A lasting fault. A majority still works under it, and at least one director can serve.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Handicap {
@@ -59,7 +62,7 @@ impl Simulation {
         let leader = self.hosts.iter().position(Host::is_leader).unwrap_or(any);
         self.handicap = match self.random.in_range(0, 7) {
             // With fewer voters, a handicap could leave no majority.
-            _ if self.lacks_voters() => None,
+            _ if self.lacks_voters() || self.settings.tests_members => None,
             0 => Some(Handicap::Firewall(any)),
             1 => Some(Handicap::Firewall(leader)),
             2 => Some(Handicap::HungDisk(any)),
@@ -99,19 +102,25 @@ impl Simulation {
         // Require three ttls without an outage. This rules out a lease left over from before the
         // handicap, and a lease that is lost repeatedly.
         let is_steady = self.now - self.last_outage.max(since) > 3 * ttl;
-        if down.is_empty() && !self.lacks_voters() && (self.handicap.is_none() || is_steady) {
+        let (longest_chaos, limit) = if self.settings.tests_members {
+            (15, MEMBERS_HEAL_WITHIN)
+        } else {
+            (40, HEALS_WITHIN)
+        };
+        let is_whole = down.is_empty() && !self.lacks_voters() && self.unsettled().is_none();
+        if is_whole && (self.handicap.is_none() || is_steady) {
             if self.handicap.is_none() {
                 self.longest_heal = self.longest_heal.max(took);
             }
             self.heals += 1;
             self.hosts.iter().for_each(|host| host.disk.heal());
-            let until = self.now + self.random.in_range(5, 40) * SECOND;
+            let until = self.now + self.random.in_range(5, longest_chaos) * SECOND;
             self.phase = Phase::Chaos { until, next: self.now + SECOND };
-        } else if took > HEALS_WITHIN * ttl.max(SECOND) {
+        } else if took > limit * ttl.max(SECOND) {
             let (seconds, handicap) = (took / SECOND, self.handicap);
-            let why = format!(
-                "{down:?} still down {seconds} s after healing; remaining fault: {handicap:?}"
-            );
+            let detail =
+                self.unsettled().unwrap_or_else(|| format!("remaining fault: {handicap:?}"));
+            let why = format!("{down:?} still down {seconds} s after healing; {detail}");
             self.site.world.lock().report_violation(why);
         } else if self.now >= asked + SECOND {
             self.operate();
