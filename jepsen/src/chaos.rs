@@ -20,7 +20,8 @@ pub(super) struct Chaos {
     /// How long to inject faults
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
+    /// Two directors without a witness run with the dynamic quorum
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=5))]
     directors: u8,
     /// Add a witness to the cluster
     #[arg(long)]
@@ -50,8 +51,9 @@ pub(super) struct Chaos {
 /// Runs the chaos test, and returns the overall verdict.
 pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
     let few = args.as_a_pair || args.keepalived.is_some();
-    let all: &[Kind] = if few { &KEEPALIVED_KINDS } else { Kind::all() };
-    let kinds = if args.nemesis.is_empty() { all.to_vec() } else { args.nemesis };
+    let members = usize::from(args.directors) + usize::from(args.witness);
+    let all = if few { KEEPALIVED_KINDS.to_vec() } else { Kind::for_members(members) };
+    let kinds = if args.nemesis.is_empty() { all } else { args.nemesis };
     let settings = Settings {
         binary: if args.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
         // By default, derive a new seed from the low digits of the clock.

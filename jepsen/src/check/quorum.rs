@@ -7,6 +7,9 @@
 //!
 //! Only confirmed faults count. A reply counts only if its probe was sent after that limit, and the
 //! reply arrived before the heal began.
+//!
+//! In a pair, either director may have the only vote. The vote can't move while the two are apart, so
+//! only one of them may reply in that time.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,11 +21,10 @@ pub(super) fn judge(run: &Run) -> Judged {
     let setup = &run.setup;
     let bound_ns = bound_ns(setup);
     let spans = spans(&run.history);
-    let electorates = voter_sets(setup, &run.history);
     let mut violations = Vec::new();
     let (mut times, mut asked, mut latest_ns) = (0_usize, 0_usize, 0);
     for director in &setup.directors {
-        for cut in without_quorum(&director.name, &spans, &electorates) {
+        for cut in must_be_silent(run, &director.name, &spans) {
             let from_ns = cut.start.saturating_add(bound_ns);
             if from_ns >= cut.end {
                 continue;
@@ -79,6 +81,33 @@ pub(super) fn judge(run: &Run) -> Judged {
         ms(latest_ns)
     );
     Judged::by(violations, &[], vec![note])
+}
+
+/// The periods in which `holder` certainly had no quorum.
+fn must_be_silent(run: &Run, holder: &str, spans: &[Span]) -> Vec<Range<Nanos>> {
+    let setup = &run.setup;
+    if !setup.shares_a_vote {
+        return without_quorum(holder, spans, &voter_sets(setup, &run.history));
+    }
+    let without = |voters: Vec<String>| without_quorum(holder, spans, &[(0, vec![voters])]);
+    let mut apart = without(setup.voters.clone());
+    apart.retain(|period| other_has_the_vote(run, holder, period));
+    let mut down = without(vec![holder.to_owned()]);
+    down.retain(|period| !apart.iter().any(|longer| longer.contains(&period.start)));
+    [apart, down].concat()
+}
+
+/// Whether the other director of a pair replied so late in `apart` that it must have renewed alone.
+fn other_has_the_vote(run: &Run, holder: &str, apart: &Range<Nanos>) -> bool {
+    let setup = &run.setup;
+    let from_ns = apart.start.saturating_add(bound_ns(setup));
+    let records = run.observations.neighbours.values().flat_map(|seen| seen.records.values());
+    records.flat_map(|record| &record.replies).any(|reply| {
+        from_ns < reply.sent_ns
+            && reply.sent_ns <= reply.received_ns
+            && reply.received_ns + setup.error_bound_ns < apart.end
+            && setup.director(reply.mac).is_some_and(|name| name != holder)
+    })
 }
 
 /// How long a director may keep replying after it loses its quorum.
@@ -225,6 +254,25 @@ mod tests {
         let bridge = Fault::new(1, "bridge").with(Effect::split(&["ds1"], &["ds3"]));
         let judged = judged(&bridge, HEAL);
         assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
+    }
+
+    #[test]
+    fn of_a_pair_that_is_apart_only_one_running_director_may_reply() {
+        let of = |effect: &Effect, reigns: &[Vec<(Nanos, Nanos, u8)>]| {
+            let mut builder = HistoryBuilder::default();
+            builder.fault(&Fault::new(1, "apart").with(effect.clone()), CUT, HEAL);
+            let mut run = run(builder.history(), seen(&reigns.concat()));
+            run.setup.directors.truncate(2);
+            run.setup.voters.truncate(2);
+            run.setup.shares_a_vote = true;
+            judge(&run)
+        };
+        let (cut, down) = (Effect::split(&["ds1"], &["ds2"]), Effect::down(&["ds1"]));
+        let takeover = |at| [reign(1, CUT, at - 10 * MS), reign(2, at, HEAL)];
+        assert_eq!(of(&cut, &[reign(1, CUT, HEAL)]).verdict, Verdict::Valid);
+        assert_eq!(of(&cut, &takeover(LAST)).verdict, Verdict::Valid);
+        assert_eq!(violations(&of(&cut, &takeover(LAST + 100 * MS))).len(), 2);
+        assert_eq!(violations(&of(&down, &[reign(1, CUT, HEAL)])).len(), 1);
     }
 
     #[test]

@@ -26,6 +26,9 @@ pub struct Setup {
     pub directors: Vec<Director>,
     /// The voters at the start of the run, including a witness.
     pub voters: Vec<String>,
+    /// The voters are a pair with a dynamic quorum, so either may have the only vote.
+    #[serde(default)]
+    pub shares_a_vote: bool,
     /// The group that each VIP belongs to.
     pub vips: BTreeMap<IpAddr, String>,
     /// True if the lease reports include every grant. A reply that no grant explains is then a

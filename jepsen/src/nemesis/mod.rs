@@ -14,6 +14,7 @@ mod machine;
 mod membership;
 mod network;
 mod operator;
+mod pair;
 mod process;
 mod program_ahead;
 mod schedule;
@@ -32,6 +33,7 @@ use crate::history::{Effect, Outcome};
 use self::process::Part;
 pub use active::{Active, FaultRecord};
 pub use firewall::firewall_outage_max;
+pub use pair::pair_outage_max;
 pub use schedule::{Generator, Planned, Step};
 pub use single_path::LINK_FRAMES;
 pub use world::{Subject, Target, World};
@@ -88,9 +90,25 @@ pub enum Kind {
     Churn,
     AddressMoved,
     SinglePath,
+    PairStopVoter,
+    PairStopStandby,
+    PairKillStandby,
+    PairCut,
 }
 
 impl Kind {
+    /// The faults under which a pair must keep serving.
+    pub const OF_A_PAIR: [Kind; 4] =
+        [Kind::PairStopVoter, Kind::PairStopStandby, Kind::PairKillStandby, Kind::PairCut];
+
+    /// The kinds that apply to a cluster with this many members.
+    #[must_use]
+    pub fn for_members(members: usize) -> Vec<Kind> {
+        let left_out: &[Kind] =
+            if members == 2 { &[Kind::PartitionBridge] } else { &Kind::OF_A_PAIR };
+        Kind::all().iter().copied().filter(|kind| !left_out.contains(kind)).collect()
+    }
+
     /// Every kind, in the order of declaration.
     #[must_use]
     pub fn all() -> &'static [Kind] {
@@ -109,7 +127,7 @@ impl Kind {
     ///   that would restore it are stopped.
     /// - Frames that pass through a relay bypass other partitions.
     /// - An address moves between groups in time only if the cluster is healthy.
-    /// - The outage under a firewall is judged only while no other fault could explain it.
+    /// - The outage under a firewall or in a pair is judged only while no other fault could explain it.
     #[must_use]
     pub fn is_exclusive(self) -> bool {
         match self {
@@ -124,7 +142,11 @@ impl Kind {
             | Kind::LateAnswers
             | Kind::AddressMoved
             | Kind::RateLimit
-            | Kind::LossBursts => true,
+            | Kind::LossBursts
+            | Kind::PairStopVoter
+            | Kind::PairStopStandby
+            | Kind::PairKillStandby
+            | Kind::PairCut => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -192,6 +214,9 @@ impl Kind {
             Kind::FirewallLeader => {
                 let allowed = firewall_outage_max(ttl);
                 (allowed + ttl * 3, allowed + ttl * 4)
+            }
+            Kind::PairStopVoter | Kind::PairStopStandby | Kind::PairKillStandby | Kind::PairCut => {
+                (pair_outage_max(ttl) + ttl * 6, pair_outage_max(ttl) + ttl * 8)
             }
             // Allow extra time for two configuration changes.
             Kind::AddressMoved => (ttl * 3 + seconds(1), ttl * 4 + seconds(2)),
@@ -267,6 +292,10 @@ impl Kind {
             Kind::MemoryPressure => machine::memory_pressure(random, site),
             Kind::Rejoin => membership::rejoin(random, site),
             Kind::Demote => membership::demote(random, site),
+            Kind::PairStopVoter => pair::at_rest(pair::Event::StopVoter),
+            Kind::PairStopStandby => pair::at_rest(pair::Event::StopStandby),
+            Kind::PairKillStandby => pair::at_rest(pair::Event::KillStandby),
+            Kind::PairCut => pair::at_rest(pair::Event::Cut),
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),

@@ -60,6 +60,10 @@ pub(super) fn kill(part: Part, random: &mut Random, site: &Site) -> Box<dyn Inje
     Box::new(Kill { part, targets, down: Vec::new() })
 }
 
+pub(super) fn kill_both(target: Target) -> Box<dyn Injector> {
+    Box::new(Kill { part: Part::Both, targets: Targets::One(target), down: Vec::new() })
+}
+
 pub(super) fn kill_all() -> Box<dyn Injector> {
     Box::new(Kill { part: Part::Both, targets: Targets::Everyone, down: Vec::new() })
 }
@@ -75,14 +79,16 @@ pub(super) fn stop_all() -> Box<dyn Injector> {
 }
 
 pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Injector> {
-    let targets = Targets::One(Target::draw(random, site));
-    Box::new(Restart { targets, down: Vec::new() })
+    terminate(Target::draw(random, site))
 }
 
 /// Stops a holder with SIGTERM. Packets of the open flows then reach a host without a daemon.
 pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Injector> {
-    let targets = Targets::One(Target::Holder(random.below(site.instances)));
-    Box::new(Restart { targets, down: Vec::new() })
+    terminate(Target::Holder(random.below(site.instances)))
+}
+
+pub(super) fn terminate(target: Target) -> Box<dyn Injector> {
+    Box::new(Restart { targets: Targets::One(target), down: Vec::new() })
 }
 
 pub(super) fn rolling() -> Box<dyn Injector> {

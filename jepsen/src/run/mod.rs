@@ -50,6 +50,14 @@ pub struct Settings {
 }
 
 impl Settings {
+    fn members(&self) -> usize {
+        self.directors + usize::from(self.witness)
+    }
+
+    fn is_pair(&self) -> bool {
+        self.members() == 2
+    }
+
     /// The command that repeats this run.
     #[must_use]
     pub fn command(&self) -> String {
@@ -70,7 +78,7 @@ impl Settings {
         if self.disk == DiskKind::Ext4 {
             words += " --disk ext4";
         }
-        if self.kinds != Kind::all() {
+        if self.kinds != Kind::for_members(self.members()) {
             let kinds: Vec<String> = self.kinds.iter().map(|kind| kind.name()).collect();
             words += &format!(" --nemesis {}", kinds.join(","));
         }

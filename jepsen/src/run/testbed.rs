@@ -14,7 +14,9 @@ use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, grant_log};
 use crate::history::{Director, LeaseReport, Limits, Recorder, Setup, Version};
-use crate::nemesis::{Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max};
+use crate::nemesis::{
+    Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max, pair_outage_max,
+};
 use crate::workload::document::{Document, Layout, Values};
 use crate::workload::register::{Address, Clients, Shared};
 use crate::workload::status_poller::StatusPoller;
@@ -170,8 +172,8 @@ impl Testbed {
             logs: Some(self.folder.join(LOGS)),
             disk: Some((settings.disk.make(), DISK_MIB)),
             wall_clocks: true,
-            // The judges count a quorum among all members that the operator lets vote.
-            fixed_quorum: true,
+            // Except in a pair, the judges count a quorum among all members that the operator lets vote.
+            fixed_quorum: !settings.is_pair(),
             subnet6: Some("fd77::/64"),
             ..Plan::new(settings.binary.clone())
         };
@@ -322,7 +324,13 @@ impl Testbed {
         let (revision, document) =
             until("the first configuration", SOON, || end::export(&desk, false).ok())?;
         let groups = INSTANCES.iter().chain(&INSTANCES[..1]).map(|(name, ..)| (*name).to_owned());
-        let firewall_ns = nanos(firewall_outage_max(settings.profile.ttl()));
+        let ttl = settings.profile.ttl();
+        // In a pair, `firewall-leader` strikes while the vote moves, so it has no limit.
+        let after_fault_ns = if settings.is_pair() {
+            Kind::OF_A_PAIR.map(|kind| (kind.name(), nanos(pair_outage_max(ttl)))).into()
+        } else {
+            [(Kind::FirewallLeader.name(), nanos(firewall_outage_max(ttl)))].into()
+        };
         self.setup = Setup {
             command: settings.command(),
             seed: settings.seed,
@@ -333,13 +341,11 @@ impl Testbed {
             directors: (0..settings.directors).map(director).collect(),
             voters: nodes.iter().map(|node| node.name.clone()).collect(),
             vips: self.vips.iter().copied().zip(groups).collect(),
+            shares_a_vote: settings.is_pair(),
             grants_complete: false,
             quickest_return_ns: 10_000_000,
             first: Version { revision, value: document.value() },
-            limits: Limits {
-                after_heal_ns: Some(AFTER_HEAL_NS),
-                after_fault_ns: [(Kind::FirewallLeader.name(), firewall_ns)].into(),
-            },
+            limits: Limits { after_heal_ns: Some(AFTER_HEAL_NS), after_fault_ns },
             refused: 0,
         };
         Ok(())

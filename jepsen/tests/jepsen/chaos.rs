@@ -1,4 +1,4 @@
-//! A short chaos run with a fixed seed, on real processes, disks and packets. Needs root.
+//! Short chaos runs with a fixed seed, on real processes, disks and packets. Needs root.
 
 use std::sync::atomic::AtomicBool;
 
@@ -39,7 +39,27 @@ fn half_a_minute_of_chaos_violates_no_guarantee() {
         ballast: 40,
         keep: None,
     };
-    let report = run(&settings, &AtomicBool::new(false), |line| println!("{line}"));
+    assert_passes(&settings);
+}
+
+#[test]
+fn a_pair_serves_through_stops_cuts_and_the_death_of_its_standby() {
+    assert_passes(&Settings {
+        binary: find_binary().expect("the program under test is built"),
+        seed: SEED,
+        seconds: 40,
+        directors: 2,
+        witness: false,
+        profile: Profile::Default,
+        kinds: Kind::OF_A_PAIR.to_vec(),
+        disk: DiskKind::Layer,
+        ballast: 0,
+        keep: None,
+    });
+}
+
+fn assert_passes(settings: &Settings) {
+    let report = run(settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
     println!("{report}");
     assert_ne!(report.sum(), OverallVerdict::Broken, "run saved in {}", report.folder.display());
