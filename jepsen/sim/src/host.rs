@@ -61,6 +61,8 @@ pub(crate) struct VmSnapshot {
     pub(crate) applied: u64,
     /// Whether the member may be the only voter in this copy.
     pub(crate) votes_alone: bool,
+    /// The voters and learners in this copy.
+    pub(crate) nodes: Vec<NodeId>,
 }
 
 struct Daemon {
@@ -222,10 +224,18 @@ impl Host {
         let (state, logged) = (raft.state().borrow().clone(), raft.members().voter_sets);
         let votes_alone =
             logged.iter().chain(&state.voters).any(|voters| voters.iter().eq([&raft.node()]));
+        let nodes =
+            raft.members().voters.into_keys().chain(raft.members().learners.into_keys()).collect();
         let paths = fs::read_dir(self.dir.join(STORE)).ok()?.flatten().map(|entry| entry.path());
         let files = paths.map(|path| fs::read(&path).ok().map(|bytes| (path, bytes)));
         let (files, applied) = (files.collect::<Option<_>>()?, state.applied);
-        (applied > 0).then(|| VmSnapshot { log: self.disk.durable(), files, applied, votes_alone })
+        (applied > 0).then(|| VmSnapshot {
+            log: self.disk.durable(),
+            files,
+            applied,
+            votes_alone,
+            nodes,
+        })
     }
 
     /// Rolls the disk of a host that is off back to `snapshot`, or wipes it if there is none.

@@ -167,8 +167,10 @@ impl Simulation {
         self.hosts[host].restore(snapshot);
         self.hosts[host].starts_at = Some(self.now + self.random.in_range(1, 500) * TICK);
         let what = if is_wipe { "wiped" } else { "rolled_back" };
-        let data = json!({"applied": snapshot.map(|old| old.applied), "votes_alone": votes_alone});
-        self.site.world.lock().note(host, what, &data);
+        let data = snapshot.map(
+            |old| json!({"applied": old.applied, "nodes": old.nodes, "votes_alone": votes_alone}),
+        );
+        self.site.world.lock().note(host, what, &json!(data));
         if votes_alone {
             // Only a peer can tell this host that it is no longer a quorum by itself.
             self.heal();
