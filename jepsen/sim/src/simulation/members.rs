@@ -11,6 +11,7 @@ use super::{Phase, SECOND, Simulation, TICK};
 use crate::daemon::changes;
 use crate::host::{Host, VmSnapshot};
 use crate::nemesis::Fault;
+use crate::plant::Plant;
 
 /// How long a host stays off while the others can't do without its data. It then starts with them.
 const LOSS_WITHIN_MS: u64 = 4_000;
@@ -74,7 +75,9 @@ impl Simulation {
         if self.hosts[host].node().is_none() {
             return;
         }
-        let is_wipe = self.random.one_in(3) || !self.members.snapshots.contains_key(&host);
+        let is_wipe = self.random.one_in(3) || !self.members.snapshots.contains_key(&host)
+// Only a wipe can show this planted fault.
+|| self.settings.plant == Some(Plant::UnreachableCountsAsEmpty);
         self.members.loss = Some(Loss { host, is_wipe, off_since: None });
         if self.random.one_in(2) {
             self.stop_cleanly(host);
