@@ -31,7 +31,7 @@ pub(super) fn certificate(target: &Target, command: Certificate) -> anyhow::Resu
     match command {
         Certificate::Create(new) => create_certificate(target, &new),
         Certificate::List(output) => print(fetch(target)?.certificates, "name", output),
-        Certificate::Revoke { certificate, unlisted, output } => {
+        Certificate::Revoke { id_or_name: certificate, unlisted, output } => {
             request_change(target, "revoking", output, async |mut client| {
                 client.revoke_certificate(RevokeCertificateRequest { certificate, unlisted }).await
             })

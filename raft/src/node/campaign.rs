@@ -41,7 +41,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
         let is_voter = node.members().voters.contains_key(&node.node());
         if has_voted && vote.is_some_and(|vote| !vote.committed) {
             elections = DOUBLINGS_MAX.min(elections + 1);
-        } else if !has_voted && is_voter && !(votes_alone && node.is_rolled_back().await) {
+        } else if !has_voted && is_voter && !(votes_alone && node.may_be_rolled_back().await) {
             // An engine that is being replaced refuses, and the next round tries again.
             _ = engine.raft.trigger().elect(!votes_alone).await;
         }

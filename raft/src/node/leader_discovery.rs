@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use super::{Inner, RaftNode, status};
 use crate::TypeConfig;
 use crate::clock::boot_now;
+use crate::lease::IDLE_INTERVAL;
 use crate::network::{LeaderReply, query_leader};
 
 /// This member's record of connectivity between the members and the leader.
@@ -142,9 +143,14 @@ impl RaftNode {
     /// For the only voter: whether another member has applied an entry that this node lacks. Every
     /// committed entry is in the only voter's log, so that log was rolled back. Then this node must not
     /// elect itself. If the vote has moved since, the new leader repairs the log.
-    pub(super) async fn is_rolled_back(&self) -> bool {
-        self.ask_for_applied().await;
-        self.lacks_committed_entries().await
+    ///
+    /// If no peer replies, the members may all have joined after the snapshot. Their leader then gets
+    /// the time to reach this node.
+    pub(super) async fn may_be_rolled_back(&self) -> bool {
+        let has_replies = self.ask_for_applied().await;
+        let silence = boot_now().since(self.inner.acks.latest_before(u64::MAX));
+        (!has_replies && silence < IDLE_INTERVAL + self.settings().connection_timeout())
+            || self.lacks_committed_entries().await
     }
 
     pub(super) async fn lacks_committed_entries(&self) -> bool {
@@ -158,13 +164,15 @@ impl RaftNode {
         self.inner.rollbacks.last_found.subscribe()
     }
 
-    /// Learns from the peers how far the log is committed.
-    async fn ask_for_applied(&self) {
+    /// Learns from the peers how far the log is committed. Returns whether any replied.
+    async fn ask_for_applied(&self) -> bool {
         let (raft, rollbacks) = (&self.engine().raft, &self.inner.rollbacks);
         // openraft has published its membership by the time that it answers this.
         _ = raft.with_raft_state(|_| ()).await;
+        let mut has_replies = false;
         for (peer, reply) in self.ask_all().join_all().await {
             let Some(LeaderReply::Follows { vote, applied }) = reply else { continue };
+            has_replies = true;
             let is_news = rollbacks.record_committed(applied.unwrap_or_default());
             if !status::votes_alone(raft) {
                 continue;
@@ -179,6 +187,7 @@ impl RaftNode {
             }
         }
         rollbacks.end_wait();
+        has_replies
     }
 
     async fn follow(&self, peer: NodeId, vote: VoteOf<TypeConfig>) {

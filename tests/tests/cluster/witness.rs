@@ -46,7 +46,7 @@ fn a_director_gets_a_snapshot_from_the_witness() -> Result<()> {
     };
     let cluster = catches_up_from_the_witness(|cluster| {
         // Together over 4 MiB, which compacts the log.
-        for letter in ["a", "b", "c"] {
+        for letter in ["a", "b", "c", "d", "e"] {
             cluster.apply("toml", &document(VIP, &letter.repeat(200)))?;
         }
         cluster.daemon(WITNESS)?.wait_for_line("replaced the Raft log", SOON).map(drop)
@@ -74,7 +74,8 @@ fn directors_that_are_cut_apart_still_take_changes() -> Result<()> {
 #[test]
 fn on_a_witness_an_operator_can_only_look_and_leave() -> Result<()> {
     let cluster = start()?;
-    for line in ["token create", "drain ds1", "member remove ds1", "global set lvs_flush=true"] {
+    for line in ["token create", "drain ds1", "member remove ds1", "global set drain_timeout_ms=5"]
+    {
         let why =
             cluster.cli(WITNESS, &line.split(' ').collect::<Vec<_>>()).unwrap_err().to_string();
         assert!(why.contains("run this on a director"), "{why}");

@@ -39,7 +39,7 @@ pub(crate) enum Certificate {
     /// Revoke a client certificate, and close its connections.
     Revoke {
         /// An id from `certificate list`, or a name to revoke all certificates of that name.
-        certificate: String,
+        id_or_name: String,
         /// Accept a name that is not listed, as for a certificate from an earlier version.
         #[arg(long)]
         unlisted: bool,

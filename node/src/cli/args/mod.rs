@@ -47,7 +47,7 @@ pub(super) struct Arguments {
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT", requires = "certificate")]
     pub(super) connect: Option<String>,
 
-    /// The client certificate for `--connect` (see `leasehold member certificate`).
+    /// The client certificate for `--connect` (see `leasehold certificate create`).
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE")]
     pub(super) certificate: Option<PathBuf>,
 }
