@@ -58,6 +58,7 @@ fn a_pair_serves_through_stops_cuts_and_the_death_of_its_standby() {
     });
 }
 
+#[expect(clippy::print_stdout, reason = "a failed test shows the run")]
 fn assert_passes(settings: &Settings) {
     let report = run(settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
