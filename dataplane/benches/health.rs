@@ -56,7 +56,7 @@ fn main() {
     let digest = Digest::Md5(<md5::Md5 as md5::Digest>::digest(&page).into());
     let plain = |version| CheckKind::Http(http(version, url()));
     let over_tls = |trust: &Trust| {
-        let tls = TlsCheck { sni: Sni::Virtualhost, trust: trust.clone() };
+        let tls = TlsCheck { sni: Sni::Virtualhost, trust: trust.clone(), ..TlsCheck::default() };
         CheckKind::Http(HttpCheck { tls: Some(tls), ..http(HttpVersion::Http11, url()) })
     };
     let regex = CheckKind::Http(http(HttpVersion::Http11, Url { regex: Some(pattern), ..url() }));

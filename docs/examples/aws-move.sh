@@ -5,7 +5,7 @@
 #
 #   TABLE       a DynamoDB table whose key is the string `unit`
 #   INTERFACE   this director's network interface: eni-...
-#   ALLOCATION  an Elastic IP to put on the first address: eipalloc-...
+#   ALLOCATION  an Elastic IP to put on the first address, or else on the interface's own: eipalloc-...
 #
 # Leasehold runs it as notify_master and gives LEASEHOLD_INSTANCE, LEASEHOLD_EPOCH and
 # LEASEHOLD_VIPS. The table holds the highest epoch so far and the interface that it names; the
@@ -56,9 +56,12 @@ move_to() {
             --private-ip-addresses "$vip" --allow-reassignment >/dev/null
         : "${first:=$vip}"
     done
-    if [ -n "$allocation" ] && [ -n "$first" ]; then
+    if [ -n "$allocation" ]; then
         aws ec2 associate-address --allocation-id "$allocation" --network-interface-id "$1" \
-            --private-ip-address "$first" --allow-reassociation >/dev/null
+            ${first:+--private-ip-address "$first"} --allow-reassociation >/dev/null
+    elif [ -z "$first" ]; then
+        say "nothing to move: give the instance an IPv4 address, or this script an ALLOCATION"
+        exit 2
     fi
 }
 

@@ -34,3 +34,14 @@ pub fn settings(data_dir: &Path) -> Value {
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
+
+/// The code blocks in `language` on a page of the manual.
+pub fn examples(page: &str, language: &str) -> Vec<String> {
+    let page = std::fs::read_to_string(root().join("docs").join(page)).expect("the page");
+    let start = format!("```{language}\n");
+    page.split(&start)
+        .skip(1)
+        .filter_map(|rest| rest.split("```").next())
+        .map(str::to_owned)
+        .collect()
+}

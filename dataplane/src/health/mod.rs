@@ -74,7 +74,7 @@ pub struct Prober {
 #[derive(Debug)]
 enum Protocol {
     Tcp,
-    Http(http::Pages),
+    Http(Box<http::Pages>),
     Smtp(smtp::Hosts),
     Dns(dns::Lookup),
     Udp(udp::Exchange),
@@ -94,7 +94,9 @@ impl Prober {
         let address = check.connect.unwrap_or(real);
         let protocol = match &check.kind {
             CheckKind::Tcp => Protocol::Tcp,
-            CheckKind::Http(kind) => Protocol::Http(http::Pages::new(kind, address, virtualhost)),
+            CheckKind::Http(kind) => {
+                Protocol::Http(Box::new(http::Pages::new(kind, address, virtualhost)))
+            }
             CheckKind::Smtp(kind) => Protocol::Smtp(smtp::Hosts::new(kind)),
             CheckKind::Dns(kind) => Protocol::Dns(dns::Lookup::new(kind)),
             CheckKind::Udp(kind) => Protocol::Udp(udp::Exchange::new(kind)),
@@ -124,13 +126,14 @@ impl Prober {
     /// # Errors
     /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.
     pub async fn probe(&self) -> Result<(), CheckError> {
+        // Boxed, so that a TCP check does not need the memory for the other protocols' buffers.
         match &self.protocol {
             Protocol::Tcp => tcp::probe(&self.target).await,
-            Protocol::Http(pages) => pages.probe(&self.target).await,
-            Protocol::Smtp(hosts) => hosts.probe(&self.target).await,
-            Protocol::Dns(lookup) => lookup.probe(&self.target).await,
-            Protocol::Udp(exchange) => exchange.probe(&self.target).await,
-            Protocol::Ping => ping::probe(&self.target).await,
+            Protocol::Http(pages) => Box::pin(pages.probe(&self.target)).await,
+            Protocol::Smtp(hosts) => Box::pin(hosts.probe(&self.target)).await,
+            Protocol::Dns(lookup) => Box::pin(lookup.probe(&self.target)).await,
+            Protocol::Udp(exchange) => Box::pin(exchange.probe(&self.target)).await,
+            Protocol::Ping => Box::pin(ping::probe(&self.target)).await,
         }
     }
 }

@@ -9,6 +9,7 @@
 //! [`legacy`] retries with OpenSSL.
 
 mod any;
+mod client_certificate;
 mod legacy;
 mod sessions;
 
@@ -79,6 +80,7 @@ struct Key {
     http2: bool,
     /// Whether the server name is sent in the handshake (SNI).
     sends_name: bool,
+    client: Option<client_certificate::Files>,
 }
 
 impl Tls {
@@ -87,7 +89,13 @@ impl Tls {
             HttpVersion::Http2 => true,
             HttpVersion::Http10 | HttpVersion::Http10Close | HttpVersion::Http11 => false,
         };
-        let key = Key { trust: check.trust.clone(), http2, sends_name: check.sni != Sni::Off };
+        let client =
+            check.client_certificate.clone().map(|certificate| client_certificate::Files {
+                key: check.client_key.clone().unwrap_or_else(|| certificate.clone()),
+                certificate,
+            });
+        let key =
+            Key { trust: check.trust.clone(), http2, sends_name: check.sni != Sni::Off, client };
         Self { key, sni: check.sni.clone(), settings: OnceLock::new(), is_legacy: false.into() }
     }
 
@@ -101,7 +109,7 @@ impl Tls {
         if !self.is_legacy.swap(false, Ordering::Relaxed) {
             match self.handshake(target, tcp::connect(target).await?, &name).await {
                 Err(CheckError::Tls(_, TlsFault::Other(_) | TlsFault::Broken(_)))
-                    if self.key.trust == Trust::Any => {}
+                    if self.key.trust == Trust::Any && self.key.client.is_none() => {}
                 done => return done,
             }
         }
@@ -208,10 +216,14 @@ fn build_config(key: &Key) -> io::Result<ClientConfig> {
         Trust::File(path) => Some(file(path)?),
     };
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
-        None => Arc::new(any::AnyCertificate::new(provider)),
-        Some(roots) => verifier(roots, provider)?,
+        None => Arc::new(any::AnyCertificate::new(provider.clone())),
+        Some(roots) => verifier(roots, provider.clone())?,
     };
     let mut config = builder.with_custom_certificate_verifier(verifier).with_no_client_auth();
+    if let Some(files) = key.client.clone() {
+        config.client_auth_cert_resolver =
+            Arc::new(client_certificate::Resolver::new(files, provider)?);
+    }
     config.resumption = Resumption::disabled();
     config.enable_sni = key.sends_name;
     if key.http2 {
@@ -300,7 +312,7 @@ mod tests {
     use super::*;
 
     fn tls(trust: Trust, sni: Sni, version: HttpVersion) -> Tls {
-        Tls::new(&TlsCheck { sni, trust }, version)
+        Tls::new(&TlsCheck { sni, trust, ..TlsCheck::default() }, version)
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Turns tracked interfaces, scripts, processes and files into a verdict for each instance: a
-//! change of this director's priority, or a fault that forbids it to hold the instance.
+//! Turns tracked interfaces, scripts, endpoints, processes and files into a verdict for each instance:
+//! a change of this director's priority, or a fault that forbids it to hold the instance.
 //!
 //! The rules are keepalived's:
 //!
@@ -14,9 +14,13 @@
 //! new instance waits for that result. An existing instance without a fault stays eligible, as it
 //! does when keepalived reloads. With `init_fail` the script starts as failed instead. A new
 //! instance also waits for the first count of a process and the first read of a file.
+//!
+//! With `follow_role`, a director is a standby unless its scripts and endpoints of weight 0 have passed.
 
 mod debounce;
 mod parse;
+#[cfg(test)]
+mod role_tests;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +40,10 @@ pub struct Facts {
     pub interfaces_up: BTreeSet<String>,
     /// By script name. A script without an entry has no result yet.
     pub scripts: BTreeMap<String, ItemState>,
+    /// By endpoint name.
+    pub endpoints: BTreeMap<String, ItemState>,
+    /// The HTTP endpoints that give no response at all, and so say nothing about a role.
+    pub silent_endpoints: BTreeSet<String>,
     /// By process name. A process without an entry has not been counted yet.
     pub processes: BTreeMap<String, ItemState>,
     /// The number in each tracked file, by name; 0 if the file is missing. A file without an entry
@@ -53,6 +61,7 @@ impl Facts {
             of.get(name).is_some_and(|condition| *condition != ItemState::Unknown)
         };
         tracked.scripts.keys().all(|name| known(&self.scripts, name))
+            && tracked.endpoints.keys().all(|name| known(&self.endpoints, name))
             && tracked.processes.keys().all(|name| known(&self.processes, name))
             && tracked.files.keys().all(|name| self.files.contains_key(name))
     }
@@ -79,6 +88,8 @@ pub struct Verdict {
     pub remark: Option<String>,
     /// The scripts that can't be started.
     pub unusable: Vec<Condition>,
+    /// The instance follows a role, and this director has it.
+    pub claims_role: bool,
 }
 
 impl Verdict {
@@ -91,7 +102,8 @@ impl Verdict {
     pub fn conditions(&self) -> impl Iterator<Item = Condition> {
         let fault = self.fault.iter().map(|(code, why)| Condition::new(*code, why));
         let remark = self.remark.iter().map(|why| Condition::new(Code::TrackingWarning, why));
-        fault.chain(remark).chain(self.unusable.iter().cloned())
+        let claim = self.claims_role.then(|| Condition::new(Code::RoleClaimed, "has the role"));
+        fault.chain(claim).chain(remark).chain(self.unusable.iter().cloned())
     }
 }
 
@@ -112,12 +124,22 @@ pub fn evaluate(
     facts: &Facts,
     before: &BTreeMap<String, Verdict>,
 ) -> BTreeMap<String, Verdict> {
-    evaluate_part(config, director, facts, before, |all| all)
+    let mut verdicts = evaluate_part(config, director, facts, before, |all| all);
+    for (name, verdict) in &mut verdicts {
+        if follows_role(config, name) && !verdict.claims_role {
+            verdict.fault.get_or_insert((Code::RoleStandby, "it has no check for it".to_owned()));
+        }
+    }
+    verdicts
+}
+
+fn follows_role(config: &Config, instance: &str) -> bool {
+    config.instances.get(instance).is_some_and(|instance| instance.follow_role)
 }
 
 /// Predicts the report that `director` would send after a configuration change. Only tracked
 /// interfaces are evaluated, because the results of new scripts are unknown. The director's
-/// unfinished self-checks are assumed to pass.
+/// unfinished self-checks are assumed to pass, and so are the checks of a new role.
 #[must_use]
 pub fn predict_report(
     before: &Config,
@@ -144,6 +166,11 @@ pub fn predict_report(
         let known = now.conditions.of(Some(&name)).iter().find(|known| is_fault(known));
         let known = known.map(|known| (known.code, known.reason.clone()));
         let other = known.filter(|fault| Some(fault) != old.fault.as_ref());
+        let other =
+            other.filter(|(code, _)| *code != Code::RoleStandby || follows_role(after, &name));
+        if follows_role(after, &name) && !follows_role(before, &name) {
+            report.conditions.add(&name, Code::RoleClaimed, "may have the role");
+        }
         if let Some((code, why)) = new.fault.or(other) {
             report.conditions.add(&name, code, why);
         }
@@ -160,9 +187,9 @@ fn evaluate_part(
 ) -> BTreeMap<String, Verdict> {
     let mut verdicts = BTreeMap::new();
     for unit in config.units() {
-        let group = unit.sync_group.map(|group| &group.tracking);
+        let group = unit.sync_group.map(|group| group.tracking_at(director));
         for (name, instance) in unit.members {
-            let tracking = part(combined(config, &instance.tracking, group));
+            let tracking = part(combined(config, &instance.tracking_at(director), group.as_ref()));
             let owner = instance.priority_of(director) == OWNER;
             let was_fit = before.get(name).is_some_and(|verdict| verdict.fault.is_none());
             let judge = Evaluator { config, facts, instance, director, owner, was_fit };
@@ -172,20 +199,15 @@ fn evaluate_part(
     verdicts
 }
 
-/// All items that are tracked by an instance, a sync group or a `FILE_CHECK`. Unused definitions
+/// All items that `director` tracks for an instance, a sync group or a `FILE_CHECK`. Other definitions
 /// are left out, so they are neither run nor read.
 #[must_use]
-pub fn tracked_items(config: &Config) -> Tracking {
-    let mut all = Tracking::default();
-    let of = |instance: &Instance| instance.tracking.clone();
+pub fn tracked_items(config: &Config, director: &str) -> Tracking {
     let groups = config.units().into_iter().filter_map(|unit| unit.sync_group);
-    let each = config.instances.values().map(of).chain(groups.map(|group| group.tracking.clone()));
-    for mut tracking in each {
-        all.interfaces.append(&mut tracking.interfaces);
-        all.scripts.append(&mut tracking.scripts);
-        all.processes.append(&mut tracking.processes);
-        all.files.append(&mut tracking.files);
-    }
+    let of_instances = config.instances.values().map(|instance| instance.tracking_at(director));
+    let each = of_instances.chain(groups.map(|group| group.tracking_at(director)));
+    let mut all = each.fold(Tracking::default(), Tracking::with);
+    all.endpoints.retain(|name, _| config.endpoints.contains_key(name));
     all.files.extend(config.file_checks().map(|check| (check.track_file.clone(), check.weight)));
     all.scripts.retain(|name, _| config.scripts.contains_key(name));
     all.processes.retain(|name, _| config.processes.contains_key(name));
@@ -212,10 +234,13 @@ fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracki
         |name: &str| config.scripts.get(name).map(|script| script.weight).unwrap_or_default();
     let process =
         |name: &str| config.processes.get(name).map(|process| process.weight).unwrap_or_default();
+    let endpoint =
+        |name: &str| config.endpoints.get(name).map(|endpoint| endpoint.weight).unwrap_or_default();
     let file = |name: &str| config.files.get(name).map(|file| file.weight).unwrap_or_default();
     Tracking {
         interfaces: of(&own.interfaces, &group.interfaces, &none, 0),
         scripts: of(&own.scripts, &group.scripts, &script, 0),
+        endpoints: of(&own.endpoints, &group.endpoints, &endpoint, 0),
         processes: of(&own.processes, &group.processes, &process, 0),
         files: of(&own.files, &group.files, &file, 1),
     }
@@ -247,6 +272,7 @@ struct Item<'a> {
 }
 
 const SCRIPT: &str = "script";
+const ENDPOINT: &str = "endpoint";
 
 impl Evaluator<'_> {
     fn verdict(&self, tracking: &Tracking) -> Verdict {
@@ -271,13 +297,20 @@ impl Evaluator<'_> {
             let severity = if item.weight == 0 { Severity::Ineligible } else { Severity::Impaired };
             Some(Condition::script_cannot_start(item.name, why).with_severity(severity))
         });
+        let mut role_checks = items.iter().filter(|item| self.checks_role(item)).peekable();
         let bounded = sum.clamp(i64::from(i16::MIN), i64::from(i16::MAX));
         Verdict {
             priority_delta: i16::try_from(bounded).unwrap_or(0),
             fault: code.map(|code| (code, reasons.join("; "))),
             remark: self.remark(&items, tracking),
             unusable: unusable.collect(),
+            claims_role: role_checks.peek().is_some()
+                && role_checks.all(|item| self.effect(item).is_ok()),
         }
+    }
+
+    fn checks_role(&self, item: &Item<'_>) -> bool {
+        self.instance.follow_role && item.weight == 0 && [SCRIPT, ENDPOINT].contains(&item.kind)
     }
 
     fn items<'a>(&'a self, tracking: &'a Tracking) -> Vec<Item<'a>> {
@@ -311,7 +344,12 @@ impl Evaluator<'_> {
             let state = self.facts.processes.get(name).cloned().unwrap_or_default();
             Some(item("process", name.as_str(), state, weight(*entry, process.weight, 0)))
         });
-        interfaces.chain(scripts).chain(processes).collect()
+        let endpoints = tracking.endpoints.iter().filter_map(|(name, entry)| {
+            let endpoint = self.config.endpoints.get(name)?;
+            let state = self.facts.endpoints.get(name).cloned().unwrap_or_default();
+            Some(item(ENDPOINT, name.as_str(), state, weight(*entry, endpoint.weight, 0)))
+        });
+        interfaces.chain(scripts).chain(endpoints).chain(processes).collect()
     }
 
     fn remark(&self, items: &[Item<'_>], tracking: &Tracking) -> Option<String> {
@@ -333,14 +371,20 @@ impl Evaluator<'_> {
     fn effect(&self, item: &Item<'_>) -> Effect {
         let &Item { kind, name, ref state, weight, reverse } = item;
         if weight == 0 {
-            let code = if kind == SCRIPT { Code::ScriptFailed } else { Code::TrackingFault };
+            let code = match kind {
+                ENDPOINT if self.facts.silent_endpoints.contains(name) => Code::TrackingFault,
+                _ if self.checks_role(item) => Code::RoleStandby,
+                SCRIPT => Code::ScriptFailed,
+                _ => Code::TrackingFault,
+            };
             let fault = |why: &str| Err((code, format!("{kind} {name} {why}")));
             return match (state, reverse) {
-                (ItemState::Unknown, _) if self.was_fit => Ok(0),
+                (ItemState::Unknown, _) if self.was_fit && !self.checks_role(item) => Ok(0),
                 (ItemState::Unknown, _) => {
                     Err((Code::TrackingPending, format!("{kind} {name} has no result yet")))
                 }
                 (ItemState::Failed(why), false) => fault(why),
+                (ItemState::Unusable(why), _) if code == Code::RoleStandby => fault(why),
                 // Keep this text: `predict_report` compares it with the faults of older members.
                 (ItemState::Healthy, true) => fault("is well, and must not be"),
                 (ItemState::Healthy, false)

@@ -247,6 +247,7 @@ impl Daemon {
             lower_adverts: lower_adverts.1,
             server_changes: server_changes.1,
             reporter: self.reporter.clone(),
+            report: self.report.clone(),
             tallies: channels.tallies.writer(),
         })?;
         let inputs = vrrp::Inputs {
@@ -276,6 +277,7 @@ impl Daemon {
             name: settings.name.clone(),
             state: self.state.clone(),
             report: self.report.clone(),
+            sources: self.dialer.sources.clone(),
             numbers: channels.numbers.writer(),
             scripts: channels.scripts.writer(),
             orders: self.orders.clone(),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Config, Difference, Global, Instance, RealServer, ServerKey, SyncGroup, TrackFile,
-    TrackProcess, TrackScript, VirtualServer, VirtualServerGroup,
+    Config, Difference, Global, Instance, RealServer, ServerKey, SyncGroup, TrackEndpoint,
+    TrackFile, TrackProcess, TrackScript, VirtualServer, VirtualServerGroup,
 };
 
 /// The maximum number of real servers in one change. A large virtual server is split into many
@@ -21,6 +21,7 @@ pub enum Change {
     Instance(String, Option<Box<Instance>>),
     SyncGroup(String, Option<Box<SyncGroup>>),
     Script(String, Option<Box<TrackScript>>),
+    Endpoint(String, Option<Box<TrackEndpoint>>),
     Process(String, Option<Box<TrackProcess>>),
     File(String, Option<Box<TrackFile>>),
     Group(String, Option<Box<VirtualServerGroup>>),
@@ -47,6 +48,7 @@ impl Config {
             instances,
             sync_groups,
             scripts,
+            endpoints,
             processes,
             files,
             groups,
@@ -57,6 +59,7 @@ impl Config {
         all.extend(named(&before.instances, instances, Change::Instance));
         all.extend(named(&before.sync_groups, sync_groups, Change::SyncGroup));
         all.extend(named(&before.scripts, scripts, Change::Script));
+        all.extend(named(&before.endpoints, endpoints, Change::Endpoint));
         all.extend(named(&before.processes, processes, Change::Process));
         all.extend(named(&before.files, files, Change::File));
         all.extend(named(&before.groups, groups, Change::Group));
@@ -85,6 +88,7 @@ impl Config {
             Change::Instance(name, item) => put(&mut self.instances, name, item.as_deref()),
             Change::SyncGroup(name, item) => put(&mut self.sync_groups, name, item.as_deref()),
             Change::Script(name, item) => put(&mut self.scripts, name, item.as_deref()),
+            Change::Endpoint(name, item) => put(&mut self.endpoints, name, item.as_deref()),
             Change::Process(name, item) => put(&mut self.processes, name, item.as_deref()),
             Change::File(name, item) => put(&mut self.files, name, item.as_deref()),
             Change::Group(name, item) => put(&mut self.groups, name, item.as_deref()),

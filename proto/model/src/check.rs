@@ -159,6 +159,12 @@ pub struct TlsCheck {
     pub sni: Sni,
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: Trust,
+    /// A PEM file with the certificate to present to the server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<String>,
+    /// A PEM file with that certificate's key. Default: the certificate's file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_key: Option<String>,
 }
 
 /// The server name sent in the TLS handshake.

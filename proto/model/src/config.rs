@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::endpoint::TrackEndpoint;
 use crate::load::{Dataplane, LvsTimeouts, SyncDaemon};
 use crate::notify::{Alerts, Notify};
 use crate::route::{Route, Rule};
@@ -28,6 +29,9 @@ pub struct Config {
     /// By name.
     #[serde(rename = "script", skip_serializing_if = "BTreeMap::is_empty")]
     pub scripts: BTreeMap<String, TrackScript>,
+    /// By name.
+    #[serde(rename = "endpoint", skip_serializing_if = "BTreeMap::is_empty")]
+    pub endpoints: BTreeMap<String, TrackEndpoint>,
     /// By name.
     #[serde(rename = "process", skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<String, TrackProcess>,
@@ -127,6 +131,9 @@ pub struct Instance {
     pub use_vmac: Option<Vmac>,
     #[serde(default, skip_serializing_if = "Tracking::is_empty")]
     pub tracking: Tracking,
+    /// The tracked scripts and endpoints without a weight are meant to pass on one director only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow_role: bool,
     /// Do not treat it as a fault when the instance's own interface is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dont_track_primary: bool,
@@ -136,6 +143,9 @@ pub struct Instance {
     pub track_gateway: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub notify: Notify,
+    /// `notify_master` is repeated until it succeeds, because clients depend on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retry_notify_master: bool,
     /// Per-director overrides, by director name.
     #[serde(default, rename = "director", skip_serializing_if = "BTreeMap::is_empty")]
     pub directors: BTreeMap<String, Candidate>,
@@ -154,6 +164,9 @@ pub struct Candidate {
     /// The source address of adverts. Default: the interface's first address that is not a VIP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub src_ip: Option<IpAddr>,
+    /// Tracked in addition to the instance's items; see [`Instance::tracking_at`].
+    #[serde(skip_serializing_if = "Tracking::is_empty")]
+    pub tracking: Tracking,
     /// Overrides the instance's notify settings; see [`Instance::notify_at`].
     #[serde(skip_serializing_if = "is_default")]
     pub notify: Notify,
@@ -223,6 +236,14 @@ pub struct Unit<'a> {
 }
 
 impl Config {
+    /// Every list of tracked items: of instances, of sync groups, and of their directors.
+    pub fn all_tracking(&self) -> impl Iterator<Item = &Tracking> {
+        let of_groups = self.sync_groups.values().flat_map(|group| {
+            group.directors.values().map(|own| &own.tracking).chain([&group.tracking])
+        });
+        self.instances.values().flat_map(Instance::all_tracking).chain(of_groups)
+    }
+
     /// All units: sync groups first, then lone instances, each sorted by name.
     #[must_use]
     pub fn units(&self) -> Vec<Unit<'_>> {
@@ -271,9 +292,11 @@ impl Instance {
             garp: Garp::default(),
             use_vmac: None,
             tracking: Tracking::default(),
+            follow_role: false,
             dont_track_primary: false,
             track_gateway: Vec::new(),
             notify: Notify::default(),
+            retry_notify_master: false,
             directors: BTreeMap::new(),
         }
     }
@@ -325,6 +348,18 @@ impl Instance {
     pub fn interface_at<'a>(&'a self, director: &str) -> &'a str {
         let own = self.directors.get(director).and_then(|candidate| candidate.interface.as_deref());
         own.unwrap_or(&self.interface)
+    }
+
+    /// What `director` tracks for this instance, apart from its sync group's items.
+    #[must_use]
+    pub fn tracking_at(&self, director: &str) -> Tracking {
+        let own = self.directors.get(director).map(|own| own.tracking.clone());
+        self.tracking.clone().with(own.unwrap_or_default())
+    }
+
+    /// The instance's list of tracked items, and those of its directors.
+    pub fn all_tracking(&self) -> impl Iterator<Item = &Tracking> {
+        self.directors.values().map(|own| &own.tracking).chain([&self.tracking])
     }
 
     /// The notify settings of `director`: its own overrides, with the instance's settings as

@@ -9,6 +9,7 @@ mod check;
 mod condition;
 mod config;
 mod connectivity;
+mod endpoint;
 mod id;
 mod load;
 mod member;
@@ -17,6 +18,7 @@ mod overriding;
 pub mod pairs;
 mod report_format;
 mod route;
+mod secret;
 mod service_match;
 mod sorted;
 mod time;
@@ -35,16 +37,21 @@ pub use check::{
 pub use condition::{Code, Condition, Conditions, Severity, Since};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
+pub use endpoint::TrackEndpoint;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, Eligibility, ForeignRouter, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use route::{Network, Route, RouteKind, Rule};
+pub use secret::SecretUrl;
 pub use service_match::{ServiceMatch, VipIndex};
 pub use sorted::{Difference, Keyed, Sorted};
 pub use time::BootNanos;
-pub use track::{ParamMatch, SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
+pub use track::{
+    ParamMatch, SyncGroup, SyncGroupDirector, TrackFile, TrackProcess, TrackScript, Tracking,
+    Weight,
+};
 pub use virtual_server::{
     Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
     SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,

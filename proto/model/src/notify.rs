@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::secret::SecretUrl;
 use crate::virtual_server::Script;
 
 /// The notifications that a director sends when an instance or sync group changes state.
@@ -128,7 +129,7 @@ pub struct Alerts {
     pub no_email_faults: bool,
     /// URLs that receive every change as a JSON POST.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub webhook: Vec<String>,
+    pub webhook: Vec<SecretUrl>,
 }
 
 /// A mail relay.

@@ -1,9 +1,10 @@
-//! The interfaces, scripts, processes and files that a director tracks to adjust its priority.
+//! The interfaces, scripts, endpoints, processes and files that a director tracks to adjust its priority.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::notify::Notify;
 use crate::virtual_server::Script;
 
 /// The items that an instance or sync group tracks, by name. With weight 0, a failed item is a
@@ -15,6 +16,8 @@ pub struct Tracking {
     pub interfaces: BTreeMap<String, Weight>,
     #[serde(rename = "track_script", skip_serializing_if = "BTreeMap::is_empty")]
     pub scripts: BTreeMap<String, Weight>,
+    #[serde(rename = "track_endpoint", skip_serializing_if = "BTreeMap::is_empty")]
+    pub endpoints: BTreeMap<String, Weight>,
     #[serde(rename = "track_process", skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<String, Weight>,
     #[serde(rename = "track_file", skip_serializing_if = "BTreeMap::is_empty")]
@@ -24,10 +27,22 @@ pub struct Tracking {
 impl Tracking {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.interfaces.is_empty()
-            && self.scripts.is_empty()
-            && self.processes.is_empty()
-            && self.files.is_empty()
+        *self == Self::default()
+    }
+
+    /// The items of each kind.
+    pub fn kinds_mut(&mut self) -> [&mut BTreeMap<String, Weight>; 5] {
+        let Self { interfaces, scripts, endpoints, processes, files } = self;
+        [interfaces, scripts, endpoints, processes, files]
+    }
+
+    /// Adds the items of `more`, whose weights win.
+    #[must_use]
+    pub fn with(mut self, mut more: Self) -> Self {
+        for (own, more) in self.kinds_mut().into_iter().zip(more.kinds_mut()) {
+            own.extend(std::mem::take(more));
+        }
+        self
     }
 }
 
@@ -181,7 +196,39 @@ pub struct SyncGroup {
     #[serde(skip_serializing_if = "Tracking::is_empty")]
     pub tracking: Tracking,
     #[serde(skip_serializing_if = "is_default")]
-    pub notify: crate::notify::Notify,
+    pub notify: Notify,
+    /// By director name.
+    #[serde(rename = "director", skip_serializing_if = "BTreeMap::is_empty")]
+    pub directors: BTreeMap<String, SyncGroupDirector>,
+}
+
+/// One director's additions to a sync group's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct SyncGroupDirector {
+    #[serde(skip_serializing_if = "Tracking::is_empty")]
+    pub tracking: Tracking,
+    #[serde(skip_serializing_if = "is_default")]
+    pub notify: Notify,
+}
+
+impl SyncGroup {
+    /// What `director` tracks for the whole group.
+    #[must_use]
+    pub fn tracking_at(&self, director: &str) -> Tracking {
+        let own = self.directors.get(director).map(|own| own.tracking.clone());
+        self.tracking.clone().with(own.unwrap_or_default())
+    }
+
+    /// The notify settings of `director`, with the group's as defaults.
+    #[must_use]
+    pub fn notify_at(&self, director: &str) -> Notify {
+        self.directors
+            .get(director)
+            .map(|own| own.notify.clone())
+            .unwrap_or_default()
+            .or(&self.notify)
+    }
 }
 
 fn second() -> u32 {

@@ -7,17 +7,10 @@ use std::path::PathBuf;
 
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Host, Lan, PinDir, Process, Program, Result, Signal, find_binary, until};
-use leasehold_tests::{Folder, root, settings};
+use leasehold_tests::{Folder, examples, settings};
 
 const NAMES: [&str; 4] = ["ds1", "ds2", "web1", "ds3"];
 const WITNESS: usize = 2;
-
-/// The first TOML block on a page of the manual.
-fn example(page: &str) -> String {
-    let page = fs::read_to_string(root().join("docs").join(page)).expect("the page");
-    let text = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next());
-    text.expect("an example").to_owned()
-}
 
 struct Site {
     daemons: [Option<Process>; 4],
@@ -64,7 +57,8 @@ impl Site {
     /// Writes the manual's file, with `more` directors.
     fn write_file(&self, hosts: std::ops::Range<usize>, more: &str) {
         let header = "[cluster.directors]\n";
-        let text = example("cluster-file.md").replace(header, &format!("{header}{more}"));
+        let text =
+            examples("cluster-file.md", "toml")[0].replace(header, &format!("{header}{more}"));
         for host in hosts {
             fs::write(self.path(host, "cluster.toml"), &text).expect("a file");
         }
@@ -164,7 +158,7 @@ fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> R
 #[test]
 fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
     let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
-    let text = example("getting-started.md").replace(".183", ".184");
+    let text = examples("getting-started.md", "toml")[0].replace(".183", ".184");
     for host in [3, 1, 0] {
         fs::write(site.path(host, "cluster.toml"), &text).expect("a file");
         site.start(host)?;

@@ -155,14 +155,19 @@ impl Cloud {
     }
 
     fn run(&self, epoch: u64, interface: &str) -> Output {
+        self.run_with(epoch, &[interface, "eipalloc-1"], "10.0.0.100 2001:db8::1")
+    }
+
+    fn run_with(&self, epoch: u64, arguments: &[&str], vips: &str) -> Output {
         Command::new(script())
-            .args(["leases", interface, "eipalloc-1"])
+            .arg("leases")
+            .args(arguments)
             .env_clear()
             .env("PATH", self.search_path())
             .env("LEASEHOLD_CLUSTER", "c1")
             .env("LEASEHOLD_INSTANCE", "VI_1")
             .env("LEASEHOLD_EPOCH", epoch.to_string())
-            .env("LEASEHOLD_VIPS", "10.0.0.100 2001:db8::1")
+            .env("LEASEHOLD_VIPS", vips)
             .output()
             .expect("the example runs")
     }
@@ -191,6 +196,14 @@ fn the_example_for_aws_moves_for_a_later_epoch_and_refuses_an_earlier_one() {
         "nothing else is done"
     );
     assert_eq!(cloud.run(9, "eni-2").status.code(), Some(0), "it can be run again");
+}
+
+#[test]
+fn without_vips_the_example_for_aws_moves_the_elastic_ip_or_fails() {
+    let cloud = Cloud::new();
+    assert_eq!(cloud.run_with(7, &["eni-1"], "").status.code(), Some(2));
+    assert_eq!(cloud.run_with(7, &["eni-1", "eipalloc-1"], "").status.code(), Some(0));
+    assert_eq!(cloud.read("elastic"), "eni-1");
 }
 
 /// The script is delayed between its claim and its move. It detects the newer claim and moves the

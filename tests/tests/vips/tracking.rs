@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -56,6 +57,12 @@ impl Site {
 
     fn lower_flag(&self, director: usize) {
         fs::remove_file(self.flag(director)).expect("the flag was raised");
+    }
+
+    fn wait_for_status(&self, text: &str) -> Result<String> {
+        self.cluster.wait_for(text, |this| {
+            this.cli(0, &["status"]).ok().filter(|status| status.contains(text))
+        })
     }
 
     fn epoch(&self) -> Option<u64> {
@@ -215,4 +222,58 @@ fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Resul
     let seen = observer.stop()?;
     assert_eq!(seen.duplicates(site.vip, Returns::AtMost(1)), []);
     Ok(())
+}
+
+#[test]
+fn a_role_moves_the_vip_only_when_the_holder_loses_it() -> Result<()> {
+    let site = Site::start()?;
+    let claim = |director: usize| {
+        site.cluster.nodes()[director]
+            .host
+            .enter(|| TcpListener::bind("127.0.0.1:8008").expect("a port"))
+    };
+    site.apply(
+        "follow_role = true\ntrack_endpoint = { primary = {} }\ndirector.ds1.priority = 200\n\
+         [endpoint.primary]\nurl = \"tcp://localhost:8008\"\n",
+    )?;
+    site.wait_for_status("endpoint primary failed")?;
+    assert!(!site.cluster.cli(0, &["events"])?.contains("started on"));
+    let second = claim(1)?;
+    site.wait_for_holder(1)?;
+    site.wait_for_status("OK: 1 of 1 instances served; survives 1")?;
+    let (epoch, _first) = (site.epoch(), claim(0)?);
+    assert!(site.wait_for_status("several directors claim the role")?.contains("DEGRADED"));
+    assert!(site.cluster.cli(0, &["explain", INSTANCE])?.contains("preemption is off"));
+    assert_eq!(site.epoch(), epoch);
+    drop(second);
+    site.wait_for_holder(0)
+}
+
+#[test]
+fn a_check_of_one_director_does_not_bar_the_others() -> Result<()> {
+    let site = Site::start()?;
+    (1..3).for_each(|director| site.raise_flag(director));
+    site.apply(&format!(
+        "director.ds1 = {{ priority = 200, track_script.chk = {{}} }}\n{}",
+        site.flag_script()
+    ))?;
+    site.wait_for_holder(0)?;
+    site.raise_flag(0);
+    site.wait_for_other(0).map(drop)
+}
+
+#[test]
+fn a_failed_hook_is_a_condition_until_it_succeeds_or_the_lease_ends() -> Result<()> {
+    let site = Site::start()?;
+    let folder = site.folder.display();
+    (0..2).for_each(|director| site.raise_flag(director));
+    site.apply(&format!(
+        "retry_notify_master = true\ndirector.ds1.priority = 200\n\
+         notify_master = '/bin/sh -c \"test ! -e {folder}/$(readlink /proc/self/ns/net)\"'\n"
+    ))?;
+    assert!(site.wait_for_status("on ds1: notify_master exited")?.contains("DOWN"));
+    site.cluster.cli(0, &["move", INSTANCE, "--to", "ds2"])?;
+    site.wait_for_status("on ds2: notify_master exited")?;
+    site.lower_flag(1);
+    site.wait_for_status("OK: 1 of 1").map(drop)
 }

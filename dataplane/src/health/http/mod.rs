@@ -11,7 +11,7 @@ mod http2;
 use std::io;
 use std::net::SocketAddr;
 
-use leasehold_model::{HttpCheck, HttpVersion, Url};
+use leasehold_model::{HttpCheck, HttpVersion, SecretUrl, Url};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::tls::Tls;
@@ -24,7 +24,7 @@ const USER_AGENT: &str = "leasehold";
 #[error("{server}{path}: {fault}")]
 pub struct HttpError {
     pub server: SocketAddr,
-    pub path: String,
+    pub path: SecretUrl,
     pub fault: HttpFault,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Pages {
 /// One page of a check, with its prebuilt request.
 #[derive(Debug)]
 struct Page {
-    path: String,
+    path: SecretUrl,
     /// The host name sent to the server; `None`: the server's address.
     virtualhost: Option<String>,
     /// The prebuilt request, or why it could not be built.
@@ -122,12 +122,15 @@ impl Page {
             Ok(body) => (body, None),
             Err(error) => (
                 body::Requirements::default(),
-                Some(format!("the regex for {} is invalid: {error}", url.path)),
+                Some(format!(
+                    "the regex for {} is invalid: {error}",
+                    SecretUrl::from(url.path.as_str())
+                )),
             ),
         };
         let request = Request::new(url, check, address, virtualhost);
         Self {
-            path: url.path.clone(),
+            path: url.path.as_str().into(),
             virtualhost: virtualhost.map(str::to_owned),
             request: fault.map_or(request, Err),
             status: url.status_code.clone(),
@@ -176,6 +179,7 @@ impl Request {
         virtualhost: Option<&str>,
     ) -> Result<Self, String> {
         let path = &url.path;
+        let shown = SecretUrl::from(path.as_str());
         // `SocketAddr` would print a link-local address's zone, which only has local meaning.
         let host = virtualhost.map_or_else(
             || match address {
@@ -186,7 +190,7 @@ impl Request {
         );
         let odd = |text: &str| text.bytes().any(|byte| byte <= b' ' || byte == 0x7f);
         if path.is_empty() || odd(path) {
-            return Err(format!("invalid URL path {path:?}; write spaces as %20"));
+            return Err(format!("invalid URL path {shown:?}; write spaces as %20"));
         }
         if odd(&host) {
             return Err(format!(
@@ -202,7 +206,7 @@ impl Request {
                     .scheme(if check.tls.is_some() { "https" } else { "http" })
                     .authority(host)
                     .path_and_query(path);
-                let odd = |error| format!("cannot build an HTTP/2 request for {path}: {error}");
+                let odd = |error| format!("cannot build an HTTP/2 request for {shown}: {error}");
                 return uri.build().map(Self::Http2).map_err(odd);
             }
         };

@@ -20,11 +20,11 @@ fn server(listen: &str, certificate: &str, protocols: &str) -> String {
 }
 
 fn tls(sni: Sni, trust: Trust) -> HttpCheck {
-    over_tls(TlsCheck { sni, trust }, pages(vec![url("/")]))
+    over_tls(TlsCheck { sni, trust, ..TlsCheck::default() }, pages(vec![url("/")]))
 }
 
 fn tls_expecting(sni: Sni, trust: Trust, body: &str) -> HttpCheck {
-    over_tls(TlsCheck { sni, trust }, pages(with_exact_body(body)))
+    over_tls(TlsCheck { sni, trust, ..TlsCheck::default() }, pages(with_exact_body(body)))
 }
 
 fn tls_fault(asked: Result<(), CheckError>) -> TlsFault {
@@ -156,7 +156,7 @@ fn sessions_are_resumed_only_where_any_certificate_will_do() {
         let mut pages = pages(with_exact_body(&body(FRESH)));
         pages.urls.extend(with_exact_body(&body("r")));
         pages.urls.extend(with_exact_body(&body("r")));
-        let any = TlsCheck { sni: Sni::Virtualhost, trust: Trust::Any };
+        let any = TlsCheck { sni: Sni::Virtualhost, trust: Trust::Any, ..TlsCheck::default() };
         ask(over_tls(any, pages), address).expect("the first handshake is the only whole one");
         let verified = prober(&file, FRESH);
         for _ in 0..3 {

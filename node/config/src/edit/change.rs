@@ -39,9 +39,8 @@ fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
     let mut before = config.excerpt([&key]);
     // Keep only the tracked files that this excerpt uses. The other files would get a false
     // "unused" warning.
-    let tracking = config.instances.values().map(|instance| &instance.tracking);
-    let tracking = tracking.chain(config.sync_groups.values().map(|group| &group.tracking));
-    let used = tracking
+    let used = config
+        .all_tracking()
         .flat_map(|tracking| tracking.files.keys())
         .chain(before.file_checks().map(|check| &check.track_file));
     before.files =

@@ -44,7 +44,7 @@ pub(crate) fn survey<'a>(
                 found.add(Some(director.name), names(), condition);
             }
         }
-        let count = all.iter().filter(|(_, own)| own.severity() < Severity::Impaired).count();
+        let count = all.iter().filter(|(_, own)| could_serve(own)).count();
         match able.last_mut().filter(|(name, _)| slot.owner.is_some() && *name == slot.name) {
             Some((_, shares)) => *shares += count,
             None => able.push((slot.name, count)),
@@ -71,6 +71,14 @@ pub(crate) fn survey<'a>(
         spare_voters: Director::spare_voters(directors),
         spare_directors: able.iter().map(|(_, count)| count.saturating_sub(1)).min(),
     }
+}
+
+/// A standby counts, because it gets the role if the holder fails.
+fn could_serve(candidacy: &Candidacy) -> bool {
+    candidacy
+        .conditions
+        .iter()
+        .all(|found| found.severity < Severity::Impaired || found.code == Code::RoleStandby)
 }
 
 fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
@@ -114,6 +122,16 @@ fn of_group(
         let severity = match condition.code {
             _ if holds && refuses_clients(condition) => Severity::Down,
             code if PENDING.contains(&code) || follows_a_role(code, slot, all) => Severity::Notice,
+            Code::RoleStandby => Severity::Notice,
+            Code::RoleClaimed => {
+                let claims = all
+                    .iter()
+                    .filter(|(_, own)| own.has(Code::RoleClaimed) && !own.has(Code::RoleStandby))
+                    .count();
+                let conflict =
+                    Condition::new(Code::RoleClaimed, "several directors claim the role");
+                return (claims > 1).then(|| conflict.with_severity(Severity::Warning));
+            }
             // A standby that runs no checks has nothing to say.
             Code::TooFewRealServers if condition.severity == Severity::Notice => return None,
             _ => condition.severity,
@@ -155,7 +173,10 @@ fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> 
 fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
     let is_certain = *severity == Severity::Ineligible;
     matches!(code, Code::BalancingFailed | Code::BalancingLate | Code::TooFewRealServers)
-        || matches!(code, Code::InterfaceDown | Code::BindFailed | Code::SharedOnLink)
+        || matches!(
+            code,
+            Code::InterfaceDown | Code::BindFailed | Code::SharedOnLink | Code::HookFailed
+        )
         || (is_certain && matches!(code, Code::ClientNetwork | Code::OtherCluster))
 }
 

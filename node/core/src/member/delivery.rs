@@ -13,9 +13,10 @@ use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
 const FREQUENT_FOR: Duration = IDLE_INTERVAL.saturating_mul(2);
 
 /// The conditions that show a fault without a comparison with the other directors.
-const COSTS_A_LEASE: [Code; 6] = [
+const COSTS_A_LEASE: [Code; 7] = [
     Code::TrackingFault,
     Code::ScriptFailed,
+    Code::RoleStandby,
     Code::TrackingPending,
     Code::BindFailed,
     Code::BalancingFailed,

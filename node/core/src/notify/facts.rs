@@ -78,7 +78,7 @@ impl Facts {
             held: unit.members.first().and_then(|(name, _)| held(name)),
             group: unit.sync_group.map(|group| MemberFacts {
                 name: unit.name.to_owned(),
-                ..MemberFacts::default().with_settings(&group.notify)
+                ..MemberFacts::default().with_settings(&group.notify_at(director))
             }),
             members: members(&unit, director, report),
         });
@@ -136,5 +136,5 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 /// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a stop,
 /// leave the instance in BACKUP.
 fn is_fault(code: Code) -> bool {
-    !matches!(code, Code::Stopping | Code::Yielding | Code::ScriptCannotStart)
+    !matches!(code, Code::Stopping | Code::Yielding | Code::ScriptCannotStart | Code::RoleStandby)
 }

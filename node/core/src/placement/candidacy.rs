@@ -127,6 +127,7 @@ pub fn describe_bar(Condition { code, reason, .. }: &Condition) -> String {
         Code::Yielding => "it yields to routers outside the cluster: ",
         Code::BindFailed | Code::OtherCluster => "it can't serve the instance: ",
         Code::ClientNetwork => "clients do not reach it: ",
+        Code::RoleStandby => "it does not have the role: ",
         code if Code::TRACKING_FAULTS.contains(code) => "fault: ",
         _ => "",
     };
@@ -158,6 +159,15 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
         // Holding the group tests the bind.
         conditions
             .extend(all.filter(|found| !is_holder || found.code != Code::BindUntested).cloned());
+        // A report from before the role was configured has no fault, so ask for a claim.
+        let is_undecided = |(name, instance): &(&str, &Instance)| {
+            let mut verdicts = Code::TRACKING_FAULTS.into_iter().chain([Code::RoleClaimed]);
+            instance.follow_role
+                && verdicts.all(|code| report.conditions.find(Some(name), code).is_none())
+        };
+        if slot.members.iter().any(is_undecided) {
+            conditions.push(Condition::new(Code::RoleStandby, "its check has no result yet"));
+        }
         // If `foreigners` has no entry, the director does not know the instance yet. Treat the
         // director as still listening for a foreign master.
         let listens = |(name, instance): &(&str, &Instance)| {

@@ -133,7 +133,7 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
 impl Slot<'_> {
     /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
-        self.members.iter().all(|(_, instance)| instance.preempt)
+        self.members.iter().all(|(_, instance)| instance.preempt && !instance.follow_role)
     }
 
     /// Whether the director's connectivity fault is on a network of this group's VIPs.

@@ -26,7 +26,9 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
             real_servers: Vec::new(),
         });
     }
-    for kind in ["instance", "sync_group", "script", "process", "file", "virtual_server_group"] {
+    for kind in
+        ["instance", "sync_group", "script", "endpoint", "process", "file", "virtual_server_group"]
+    {
         sections(&mut all, kind, table(&old, kind, &none), table(&new, kind, &none));
     }
     virtual_servers(&mut all, (&less, &old), (&more, &new));
@@ -47,6 +49,7 @@ fn differing(before: &Config, after: &Config) -> (Config, Config) {
         instances: differing_entries(&config.instances, &other.instances),
         sync_groups: differing_entries(&config.sync_groups, &other.sync_groups),
         scripts: differing_entries(&config.scripts, &other.scripts),
+        endpoints: differing_entries(&config.endpoints, &other.endpoints),
         processes: differing_entries(&config.processes, &other.processes),
         files: differing_entries(&config.files, &other.files),
         groups: differing_entries(&config.groups, &other.groups),

@@ -33,6 +33,15 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
                 fatal.entry(interface.to_owned()).or_insert(effect);
             }
             for (director, _) in directors {
+                let of_instance = instance.directors.get(*director).map(|own| &own.tracking);
+                let of_group = unit
+                    .sync_group
+                    .and_then(|group| Some(&group.directors.get(*director)?.tracking));
+                for interface in
+                    of_instance.iter().chain(&of_group).flat_map(|own| own.interfaces.keys())
+                {
+                    named(interface, &format!("{name}'s track_interface for {director}"));
+                }
                 named(
                     instance.interface_at(director),
                     &format!("{name}'s interface for {director}"),

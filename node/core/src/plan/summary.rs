@@ -13,6 +13,7 @@ pub fn summary(before: &Config, after: &Config) -> String {
         ("instances", named(&before.instances, &after.instances)),
         ("sync groups", named(&before.sync_groups, &after.sync_groups)),
         ("scripts", named(&before.scripts, &after.scripts)),
+        ("endpoints", named(&before.endpoints, &after.endpoints)),
         ("processes", named(&before.processes, &after.processes)),
         ("files", named(&before.files, &after.files)),
         ("virtual server groups", named(&before.groups, &after.groups)),

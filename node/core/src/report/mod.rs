@@ -40,6 +40,8 @@ pub enum Fact {
         without_neighbours: BTreeSet<String>,
     },
     HasIpvs(bool),
+    /// The instances whose retried `notify_master` has not succeeded yet, each with its last failure.
+    Hooks(BTreeMap<String, String>),
     Tracking {
         verdicts: BTreeMap<String, Verdict>,
         revision: Revision,
@@ -133,6 +135,9 @@ impl ReportWriter {
                 let all = of_instances(Code::BalancingFailed, &failures);
                 advance(&mut report.services_checked, checked, self.awaited)
                     .max(self.replace(&[Code::BalancingFailed, Code::BalancingLate], all))
+            }
+            Fact::Hooks(failures) => {
+                self.replace(&[Code::HookFailed], of_instances(Code::HookFailed, &failures))
             }
             Fact::ServicesLate(instances) => self.handle_late(instances, now),
             Fact::RealServers { down, too_few } => {

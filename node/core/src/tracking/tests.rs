@@ -183,6 +183,7 @@ fn with_init_fail_a_script_has_failed_before_it_has_run() {
 #[test]
 fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
     let mut config = config(Tracking {
+        endpoints: [].into(),
         interfaces: BTreeMap::from([("eth1".to_owned(), of(-30)), ("eth2".to_owned(), of(0))]),
         scripts: single("chk", of(20)),
         processes: single("lb", of(0)),
@@ -206,7 +207,7 @@ fn all_that_is_tracked_adds_up_and_every_fault_is_named() {
     let found = evaluate(&config, "ds1", &facts, &BTreeMap::new()).remove("VI_1").unwrap();
     assert_eq!(found.priority_delta, -30);
     assert_eq!(reason(&found), Some("tracked interface eth2 is down or missing"));
-    assert!(tracked_items(&config).scripts.is_empty());
+    assert!(tracked_items(&config, "ds1").scripts.is_empty());
 }
 
 #[test]
@@ -251,7 +252,7 @@ fn a_sync_groups_tracking_applies_to_each_member() {
     assert!(found["VI_1"].fault.is_some(), "an instance's own fault stays one");
     let remark = Some("script chk exited with 1".to_owned());
     assert_eq!(found["VI_2"], Verdict { priority_delta: -9, remark, ..Verdict::default() });
-    let followed = tracked_items(&config);
+    let followed = tracked_items(&config, "ds1");
     assert!(followed.scripts.contains_key("chk") && followed.files.is_empty());
 }
 
@@ -430,7 +431,7 @@ fn the_file_of_a_file_check_is_tracked_without_affecting_instances() {
     server.real_servers = vec![real];
     let mut config = config(Tracking::default());
     config.virtual_servers = vec![server].into();
-    assert_eq!(tracked_items(&config).files.into_keys().collect::<Vec<_>>(), ["load"]);
+    assert_eq!(tracked_items(&config, "ds1").files.into_keys().collect::<Vec<_>>(), ["load"]);
     let facts = Facts { files: single("load", -300), ..Facts::default() };
     assert_eq!(verdict(&config, &facts), (0, false));
 }

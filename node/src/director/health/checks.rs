@@ -43,14 +43,15 @@ pub(super) struct CheckSettings {
     pub(super) virtualhost: Option<String>,
     alpha: bool,
     /// For `MISC_CHECK`: the default user and group of its program.
-    pub(super) alerts: Option<Alerts>,
+    pub(super) alerts: Option<Box<Alerts>>,
     /// For `FILE_CHECK`: the tracked file.
-    pub(super) file: Option<TrackFile>,
+    pub(super) file: Option<Box<TrackFile>>,
     ha_suspend: bool,
 }
 
 struct Running {
-    settings: CheckSettings,
+    /// Shared, because the real servers of a pool usually have equal checks.
+    settings: Arc<CheckSettings>,
     number: u64,
     status: CheckState,
     task: AbortHandle,
@@ -100,8 +101,7 @@ impl Checks {
     /// configuration that contains only these virtual servers.
     pub(super) fn reconcile(&mut self, names: &BTreeSet<Name>, config: &Config) {
         let wanted = wanted(config);
-        let mut before: BTreeMap<(Name, SocketAddr), Vec<(CheckSettings, CheckState)>> =
-            BTreeMap::new();
+        let mut before: BTreeMap<(Name, SocketAddr), Vec<_>> = BTreeMap::new();
         for name in names {
             let (first, last) = RealName::all_of(name).into_inner();
             let places =
@@ -128,7 +128,7 @@ impl Checks {
     fn begin(
         &mut self,
         place: CheckId,
-        wanted: CheckSettings,
+        wanted: Arc<CheckSettings>,
         verdict: Option<Verdict>,
         at: BootNanos,
     ) {
@@ -151,7 +151,7 @@ impl Checks {
             suspended: wanted.ha_suspend.then(|| self.suspended.subscribe()),
             shared: self.shared.clone(),
         };
-        let task = tokio::spawn(check_task.run()).abort_handle();
+        let task = tokio::spawn(Box::new(check_task).run()).abort_handle();
         self.running.insert(place, Running { settings: wanted, number, status: said, task });
     }
 
@@ -199,14 +199,19 @@ impl Checks {
 /// The initial verdict of a new check, taken from the real server's previous checks. If a previous
 /// check is identical, for example after the list was reordered, the new check inherits that
 /// verdict. Otherwise the verdicts of all previous checks are combined.
-fn inherited(wanted: &CheckSettings, known: &[(CheckSettings, CheckState)]) -> Option<Verdict> {
+fn inherited(
+    wanted: &Arc<CheckSettings>,
+    known: &[(Arc<CheckSettings>, CheckState)],
+) -> Option<Verdict> {
     let same = known.iter().find(|(previous, _)| previous == wanted);
     let said = same.map_or(known, std::slice::from_ref);
     Finding::of(said.iter().map(|(_, said)| *said)).verdict
 }
 
-fn wanted(config: &Config) -> BTreeMap<CheckId, CheckSettings> {
+fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
     let mut wanted = BTreeMap::new();
+    // The previous real server's checks, by index.
+    let mut previous: BTreeMap<usize, Arc<CheckSettings>> = BTreeMap::new();
     for server in &config.virtual_servers {
         for real in &server.real_servers {
             let virtualhost = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
@@ -217,10 +222,14 @@ fn wanted(config: &Config) -> BTreeMap<CheckId, CheckSettings> {
                     // restart the check.
                     CheckKind::Misc(_) => {
                         let Alerts { script_user, script_group, .. } = config.global.alerts.clone();
-                        alerts = Some(Alerts { script_user, script_group, ..Alerts::default() });
+                        alerts = Some(Box::new(Alerts {
+                            script_user,
+                            script_group,
+                            ..Alerts::default()
+                        }));
                     }
                     CheckKind::File(file_check) => {
-                        file = config.files.get(&file_check.track_file).cloned()
+                        file = config.files.get(&file_check.track_file).cloned().map(Box::new)
                     }
                     CheckKind::Tcp
                     | CheckKind::Http(_)
@@ -237,6 +246,9 @@ fn wanted(config: &Config) -> BTreeMap<CheckId, CheckSettings> {
                     file,
                     ha_suspend: server.ha_suspend,
                 };
+                let equal = previous.remove(&index).filter(|known| **known == settings);
+                let settings = equal.unwrap_or_else(|| Arc::new(settings));
+                previous.insert(index, settings.clone());
                 wanted.insert((server.key(), real.address, index), settings);
             }
         }
@@ -260,7 +272,7 @@ struct CheckTask {
 
 impl CheckTask {
     /// Probes in a loop, and reports the first result and every change.
-    async fn run(mut self) {
+    async fn run(mut self: Box<Self>) {
         loop {
             if self.is_suspended() {
                 self.checker.handle_suspend();
@@ -274,7 +286,8 @@ impl CheckTask {
                 }
                 () = changed(&mut self.suspended) => continue,
             }
-            let Some(outcome) = self.probe().await else { return };
+            // Boxed, so that a check has the memory for a probe only while it probes.
+            let Some(outcome) = Box::pin(self.probe()).await else { return };
             let first = !self.checker.has_probed();
             let changed = self.checker.handle_result(outcome.answer(), boot_now());
             self.log(&outcome, changed);
@@ -289,7 +302,7 @@ impl CheckTask {
             };
             let report =
                 CheckReport { id: self.id.clone(), number: self.number, status: said, why };
-            if self.shared.reports.send(report).await.is_err() {
+            if Box::pin(self.shared.reports.send(report)).await.is_err() {
                 return;
             }
         }

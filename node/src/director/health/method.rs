@@ -51,9 +51,7 @@ impl Method {
                     &alerts,
                 )))
             }
-            Err(LocalCheck::File(file_check)) => {
-                Self::File(file_check.clone(), file.clone().map(Box::new))
-            }
+            Err(LocalCheck::File(file_check)) => Self::File(file_check.clone(), file.clone()),
         }
     }
 
@@ -79,7 +77,7 @@ impl Method {
                 Err(error) if error.is_verdict() => Outcome::Failed(error.to_string()),
                 Err(error) => Outcome::Unknown(error.to_string()),
             },
-            Self::Program(program) => program.probe().await,
+            Self::Program(program) => Box::pin(program.probe()).await,
             Self::File(check, file) => {
                 let number = numbers.get(&check.track_file).copied();
                 match file.as_deref().zip(number) {

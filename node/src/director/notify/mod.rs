@@ -9,6 +9,7 @@ mod fifo;
 mod mail;
 mod notification;
 mod queue;
+mod retries;
 mod scripts;
 mod server;
 mod sinks;
@@ -25,6 +26,8 @@ use anyhow::Context;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -49,6 +52,7 @@ pub(crate) struct Inputs {
     /// State changes of real servers and quorums, from the health thread.
     pub(crate) server_changes: ServerChanges,
     pub(crate) reporter: Reporter,
+    pub(crate) report: ReportSender,
     /// The transition counters, for metrics.
     pub(crate) tallies: watch::Sender<Tallies>,
 }
@@ -119,7 +123,11 @@ impl NotifyThread {
     async fn watch(&mut self) {
         self.update().await;
         let mut heard = true;
+        let mut reported = BTreeMap::new();
         while !self.is_over() {
+            if std::mem::replace(&mut reported, self.sinks.failed_hooks()) != reported {
+                self.inputs.report.send(Fact::Hooks(reported.clone()));
+            }
             let silent_for = self.update_silence();
             tokio::select! {
                 changed = self.inputs.state.changed() => {

@@ -63,6 +63,8 @@ pub(super) struct Call {
     pub(super) setting: &'static str,
     pub(super) script: Script,
     pub(super) arguments: Vec<String>,
+    /// The script is repeated until it succeeds, or its subject changes state.
+    pub(super) is_retried: bool,
 }
 
 #[derive(Clone, Debug)]

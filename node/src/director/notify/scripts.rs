@@ -1,7 +1,8 @@
 //! Runs the operator's notify scripts. Scripts for the same subject (such as an instance or a real
 //! server) run in order. Scripts for different subjects run concurrently.
 //!
-//! A script runs for every state change, even if the state has changed again by then. If too many
+//! A script runs for every state change, even if the state has changed again by then. Only a
+//! [retried](Retries) script is skipped then, because it would pull the address back. If too many
 //! scripts are queued, the oldest is dropped and a warning is logged.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +15,8 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::Sink;
-use super::notification::{Call, Key, Notification};
+use super::notification::{Call, Key, Notification, NotificationKind};
+use super::retries::Retries;
 use crate::director::script::{self, Ended, Job};
 use crate::support::wake;
 
@@ -28,12 +30,14 @@ pub(super) const MAX_QUEUED_PER_KEY: usize = 64;
 pub(super) const MAX_QUEUED: usize = 16_384;
 
 /// One run of one script.
-struct Planned {
+pub(super) struct Planned {
     /// The name of the setting that configures the script, such as `notify_master`.
     setting: &'static str,
     /// The event as a FIFO line, for log messages.
     line: String,
     job: Job,
+    /// Set if the script is [retried](Retries).
+    takeover: Option<u64>,
 }
 
 pub(super) struct Scripts {
@@ -55,6 +59,7 @@ pub(super) struct Scripts {
     running: JoinSet<(Planned, Ended)>,
     running_keys: BTreeMap<Id, Key>,
     dropped: u64,
+    pub(super) retries: Retries<Planned>,
 }
 
 impl Scripts {
@@ -71,19 +76,24 @@ impl Scripts {
             running: JoinSet::new(),
             running_keys: BTreeMap::new(),
             dropped: 0,
+            retries: Retries::new(),
         }
     }
 
     /// Queues the notification's scripts, and starts as many as the limits allow.
     pub(super) fn handle_notification(&mut self, notification: &Notification, alerts: &Alerts) {
-        for Call { setting, script, arguments } in &notification.scripts {
+        if notification.kind != NotificationKind::Transient {
+            self.retries.cancel(&notification.key);
+        }
+        for Call { setting, script, arguments, is_retried } in &notification.scripts {
             match Job::new(script, alerts, notification.env.clone(), self.timeout) {
                 Ok(mut job) => {
                     job.is_patient = true;
                     job.argv.extend(arguments.iter().cloned());
+                    let takeover = is_retried.then(|| self.retries.begin(&notification.key));
                     self.plan(
                         &notification.key,
-                        Planned { setting, line: notification.line.clone(), job },
+                        Planned { setting, line: notification.line.clone(), job, takeover },
                     );
                 }
                 Err(error) => {
@@ -163,6 +173,10 @@ impl Scripts {
             && let Some(key) = self.ready.pop_front()
         {
             let Some(planned) = self.take(&key) else { continue };
+            if planned.takeover.is_some_and(|takeover| !self.retries.is_pending(&key, takeover)) {
+                self.advance(key);
+                continue;
+            }
             let job = planned.job.clone();
             let starting = self.starting;
             let run = async move { (planned, script::run(job, starting).await) };
@@ -179,20 +193,38 @@ impl Scripts {
         tokio::select! {
             Some(ended) = self.running.join_next_with_id() => self.handle_end(ended),
             () = wake::at(may_start.then_some(self.start_at)) => self.start(),
+            () = wake::at(self.retries.poll_timeout()) => self.retry(),
         }
+    }
+
+    fn retry(&mut self) {
+        while let Some((key, planned)) = self.retries.poll_due(Instant::now()) {
+            self.plan(&key, planned);
+        }
+        self.start();
     }
 
     fn handle_end(&mut self, ended: Result<(Id, (Planned, Ended)), JoinError>) {
         let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
         let Some(key) = self.running_keys.remove(&id) else { return };
-        if let Ok((_, (planned, ended))) = &ended {
-            report(planned, ended);
+        if let Ok((_, (planned, ended))) = ended {
+            report(&planned, &ended);
+            if let Some(takeover) = planned.takeover {
+                let failure =
+                    (ended != Ended::Exited(0)).then(|| format!("{} {ended}", planned.setting));
+                self.retries.handle_end(&key, takeover, planned, failure, Instant::now());
+            }
         }
+        self.advance(key);
+        self.start();
+    }
+
+    /// Lets the next script of `key` start, if there is any.
+    fn advance(&mut self, key: Key) {
         match self.queues.get(&key).is_none_or(VecDeque::is_empty) {
             true => drop(self.queues.remove(&key)),
             false => self.mark_ready(key),
         }
-        self.start();
     }
 
     /// Waits until all running and queued scripts have ended.
@@ -209,7 +241,7 @@ impl Scripts {
 }
 
 fn report(planned: &Planned, ended: &Ended) {
-    let Planned { setting, line, job } = planned;
+    let Planned { setting, line, job, .. } = planned;
     if !matches!(ended, Ended::Exited(0)) {
         Sink::Script.failed();
     }

@@ -158,7 +158,7 @@ impl ServerChange {
             (Subject::VirtualServer, false) => "quorum_down",
         };
         let script = self.event.script.clone()?;
-        Some(Call { setting, script, arguments: Vec::new() })
+        Some(Call { is_retried: false, setting, script, arguments: Vec::new() })
     }
 
     /// By default, mail is sent for real servers but not for virtual servers. keepalived does the

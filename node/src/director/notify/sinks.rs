@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Alerts, Config, Global};
+use leasehold_model::{Alerts, Config, Global, SecretUrl};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -49,7 +49,7 @@ struct CategorySinks {
     mailed: Mailed,
     /// During a silence: the latest notification for each key, to be mailed afterwards.
     held: Option<BTreeMap<Key, Arc<Notification>>>,
-    webhooks: BTreeMap<String, Arc<Queue<Arc<Notification>>>>,
+    webhooks: BTreeMap<SecretUrl, Arc<Queue<Arc<Notification>>>>,
 }
 
 /// A handle to the task that writes to a pipe.
@@ -80,6 +80,10 @@ impl Sinks {
             () = self.lvs.scripts.poll() => {}
             Some(_) = self.tasks.join_next() => {}
         }
+    }
+
+    pub(super) fn failed_hooks(&self) -> BTreeMap<String, String> {
+        self.vrrp.scripts.retries.failures()
     }
 
     pub(super) async fn notify(&mut self, notification: Notification, global: &Global) {

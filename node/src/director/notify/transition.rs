@@ -21,6 +21,8 @@ pub(super) struct Change {
     pub(super) notify: Notify,
     /// The instance or sync group was removed from the configuration.
     pub(super) gone: bool,
+    /// Whether the script for the new state is repeated until it succeeds.
+    pub(super) is_retried: bool,
 }
 
 /// The JSON body that is posted to webhooks.
@@ -52,7 +54,13 @@ impl Change {
         let (notify, vips) =
             now.or_else(|| described(before, &transition, node)).unwrap_or_default();
         let (cluster, node) = (state.cluster.clone(), node.to_owned());
-        Self { transition, cluster, node, vips, unix_ms, notify, gone }
+        let is_retried = (transition.kind, transition.state) == (Kind::Instance, State::Master)
+            && state
+                .config
+                .instances
+                .get(&transition.name)
+                .is_some_and(|instance| instance.retry_notify_master);
+        Self { transition, cluster, node, vips, unix_ms, notify, gone, is_retried }
     }
 
     pub(super) fn notification(&self, alerts: &Alerts) -> Notification {
@@ -95,14 +103,14 @@ impl Change {
         };
         let own = own.and_then(|(setting, script)| {
             let script = script.clone()?;
-            Some(Call { setting, script, arguments: Vec::new() })
+            Some(Call { setting, script, arguments: Vec::new(), is_retried: self.is_retried })
         });
         let every = notify.notify.clone().filter(|_| is_state(transition.state));
         let every = every.map(|script| {
             let (kind, state) = (transition.kind.keyword(), transition.state.keyword());
             let (name, priority) = (transition.name.clone(), transition.priority.to_string());
             let arguments = vec![kind.to_owned(), name, state.to_owned(), priority];
-            Call { setting: "notify", script, arguments }
+            Call { setting: "notify", script, arguments, is_retried: false }
         });
         own.into_iter().chain(every).collect()
     }
@@ -204,7 +212,7 @@ fn described(
         Kind::Group => {
             let group = config.sync_groups.get(&transition.name)?;
             let members = group.members.iter().filter_map(|name| config.instances.get(name));
-            Some((group.notify.clone(), members.flat_map(vips).collect()))
+            Some((group.notify_at(director), members.flat_map(vips).collect()))
         }
     }
 }

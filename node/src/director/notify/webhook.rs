@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use http_body_util::Full;
 use hyper::Uri;
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
+use leasehold_model::SecretUrl;
+use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -25,7 +28,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 enum PostError {
     #[error("{0}: {1}")]
-    Url(String, &'static str),
+    Url(SecretUrl, &'static str),
     #[error("can't connect to {0}: {1}")]
     Connect(String, std::io::Error),
     #[error("no reply within {TIMEOUT:?}")]
@@ -44,10 +47,11 @@ struct Target {
     /// host:port
     address: String,
     path: String,
+    authorization: Option<String>,
 }
 
 /// Posts every notification in `queue`, until the queue is closed and empty.
-pub(super) async fn run(url: String, queue: Arc<Queue<Arc<Notification>>>) {
+pub(super) async fn run(url: SecretUrl, queue: Arc<Queue<Arc<Notification>>>) {
     let target = match target(&url) {
         Ok(target) => target,
         Err(error) => return tracing::error!("webhook: {error}"),
@@ -90,7 +94,11 @@ async fn post(target: &Target, body: String) -> Result<(), PostError> {
     let stream = stream.map_err(|error| PostError::Connect(target.address.clone(), error))?;
     let (mut client, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = hyper::Request::post(&target.path)
+    let mut request = hyper::Request::post(&target.path);
+    if let Some(authorization) = &target.authorization {
+        request = request.header(hyper::header::AUTHORIZATION, authorization);
+    }
+    let request = request
         .header(hyper::header::HOST, &target.address)
         .header(hyper::header::USER_AGENT, "leasehold")
         .header(hyper::header::CONTENT_TYPE, "application/json")
@@ -106,13 +114,19 @@ async fn post(target: &Target, body: String) -> Result<(), PostError> {
     }
 }
 
-fn target(url: &str) -> Result<Target, PostError> {
-    let bad = |why| PostError::Url(url.to_owned(), why);
-    let uri: Uri = url.parse().map_err(|_| bad("not a valid URL"))?;
+fn target(url: &SecretUrl) -> Result<Target, PostError> {
+    let bad = |why| PostError::Url(url.clone(), why);
+    let uri: Uri = url.reveal().parse().map_err(|_| bad("not a valid URL"))?;
     if uri.scheme_str() != Some("http") {
         return Err(bad("only http:// is supported; for https, use a local proxy"));
     }
     let host = uri.host().ok_or_else(|| bad("the URL has no host"))?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    Ok(Target { address: format!("{host}:{}", uri.port_u16().unwrap_or(80)), path })
+    let user = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
+    let authorization = user.map(|(user, _)| {
+        let no_password = (!user.contains(':')).then_some(b':');
+        let credentials: Vec<u8> = percent_decode_str(user).chain(no_password).collect();
+        format!("Basic {}", BASE64_STANDARD.encode(credentials))
+    });
+    Ok(Target { address: format!("{host}:{}", uri.port_u16().unwrap_or(80)), path, authorization })
 }

@@ -1,9 +1,10 @@
-//! The tracking thread: monitors the tracked scripts, files and processes.
+//! The tracking thread: monitors the tracked scripts, endpoints, files and processes.
 //!
 //! It reports the resulting faults and priority changes for each instance. Nothing here can delay a
 //! lease: each renewal takes the latest report, so if this thread hangs, the report just stays
 //! unchanged.
 
+mod endpoints;
 mod events;
 mod files;
 mod processes;
@@ -15,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::Sources;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
-    BootNanos, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
+    BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
@@ -31,6 +33,7 @@ use tokio::task::AbortHandle;
 
 use crate::director::script::split;
 use crate::support::paced::Paced;
+use endpoints::Endpoints;
 use scripts::Scripts;
 
 /// The capacity of the observation queue. When it is full, sources wait.
@@ -41,6 +44,7 @@ const OBSERVED: usize = 256;
 #[derive(Debug)]
 enum Observed {
     Script(scripts::Report),
+    Endpoint(endpoints::Report),
     Files { task: u64, readings: files::Readings },
     Processes { task: u64, counts: BTreeMap<String, u32> },
 }
@@ -54,6 +58,7 @@ pub(crate) type ScriptResults = BTreeMap<String, bool>;
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
+    pub(crate) sources: Sources,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) report: ReportSender,
     /// Orders to the lease thread.
@@ -66,13 +71,13 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { node, name, mut state, report, orders, numbers, scripts } = inputs;
+    let Inputs { node, name, sources, mut state, report, orders, numbers, scripts } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = report.subscribe();
-    let mut tracker = Tracker { name, ..Tracker::default() };
+    let mut tracker = Tracker { name, endpoints: Endpoints::new(sources), ..Tracker::default() };
     tracker.reconcile(&state.borrow_and_update().clone(), &sender);
-    let mut only_leases_moved = false;
+    let mut verdicts_are_current = false;
     loop {
         {
             let now = reported.borrow_and_update();
@@ -80,10 +85,10 @@ pub(crate) async fn run(inputs: Inputs) {
                 // Returning kills the running scripts. A stopping node does not need their results.
                 return;
             }
-            only_leases_moved &= !now.has_changed();
+            verdicts_are_current &= !now.has_changed();
             tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
         }
-        if !std::mem::take(&mut only_leases_moved) {
+        if !std::mem::take(&mut verdicts_are_current) {
             tracker.report(&report);
             tracker.publish_numbers(&numbers);
             scripts.send_replace(tracker.script_results());
@@ -99,13 +104,15 @@ pub(crate) async fn run(inputs: Inputs) {
             changed = state.changed() => {
                 if changed.is_err() { return }
                 let state = state.borrow_and_update().clone();
-                only_leases_moved = Arc::ptr_eq(&state.config, &tracker.config);
+                verdicts_are_current = Arc::ptr_eq(&state.config, &tracker.config);
                 tracker.reconcile(&state, &sender);
             }
             changed = reported.changed() => {
                 if changed.is_err() { return }
             }
-            Some(observed) = receiver.recv() => tracker.handle_observed(observed, boot_now()),
+            Some(observed) = receiver.recv() => {
+                verdicts_are_current = !tracker.handle_observed(observed, boot_now());
+            }
             () = tokio::time::sleep(pause), if due.is_some() => tracker.handle_timeout(boot_now()),
         }
     }
@@ -122,6 +129,7 @@ struct Tracker {
     awaited: Revision,
     tracked: Tracking,
     scripts: Scripts,
+    endpoints: Endpoints,
     files: Source<BTreeMap<String, TrackFile>>,
     processes: Source<BTreeMap<String, TrackProcess>>,
     quorums: BTreeMap<String, (TrackProcess, Quorum)>,
@@ -176,9 +184,12 @@ impl Tracker {
             self.awaited = state.revision;
         }
         self.groups = groups;
-        let followed = tracked_items(config);
+        let followed = tracked_items(config, &self.name);
         self.scripts.reconcile(config, &self.name, &followed, sender);
         self.facts.scripts = self.scripts.conditions();
+        self.endpoints.reconcile(config, &self.name, &followed, sender);
+        self.facts.endpoints = self.endpoints.states();
+        self.facts.silent_endpoints = self.endpoints.silent();
         self.reconcile_files(&followed, sender);
         self.reconcile_processes(&followed, sender);
         self.tracked = followed;
@@ -235,8 +246,16 @@ impl Tracker {
         self.processes.of = processes;
     }
 
-    fn handle_observed(&mut self, observed: Observed, now: BootNanos) {
+    /// Returns whether the facts may have changed.
+    fn handle_observed(&mut self, observed: Observed, now: BootNanos) -> bool {
         match observed {
+            Observed::Endpoint(report) => {
+                if !self.endpoints.handle_report(report) {
+                    return false;
+                }
+                self.facts.endpoints = self.endpoints.states();
+                self.facts.silent_endpoints = self.endpoints.silent();
+            }
             Observed::Script(report) => {
                 self.scripts.handle_report(report, &self.config);
                 self.facts.scripts = self.scripts.conditions();
@@ -249,7 +268,7 @@ impl Tracker {
             }
             Observed::Processes { task, counts } => {
                 if task != self.processes.task {
-                    return;
+                    return false;
                 }
                 tracing::debug!(?counts, "counted the tracked processes");
                 for (name, count) in counts {
@@ -264,6 +283,7 @@ impl Tracker {
                 self.count();
             }
         }
+        true
     }
 
     fn handle_files(&mut self, readings: files::Readings) {
@@ -351,6 +371,9 @@ impl Tracker {
         for (name, verdict) in &verdicts {
             let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
             match (before, &verdict.fault) {
+                (None, Some((Code::RoleStandby, why))) => {
+                    tracing::info!(instance = %name, "standby: {why}")
+                }
                 (None, Some((_, why))) => tracing::warn!(instance = %name, "fault: {why}"),
                 (Some(_), None) => tracing::info!(instance = %name, "the fault has cleared"),
                 (None, None) | (Some(_), Some(_)) => {}

@@ -39,7 +39,7 @@ struct Running {
     _alive: Alive,
 }
 
-struct Alive(AbortHandle);
+pub(super) struct Alive(pub(super) AbortHandle);
 
 impl Drop for Alive {
     fn drop(&mut self) {

@@ -40,6 +40,7 @@ impl World {
         let thread = tokio::spawn(run(Inputs {
             node: NodeId(1),
             name: "ds1".to_owned(),
+            sources: leasehold_dataplane::Sources::default(),
             state: paced(seen),
             report: report.clone(),
             orders: order,

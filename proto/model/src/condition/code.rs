@@ -89,9 +89,13 @@ codes! {
     SharedOnLink, "shared_on_link", Ineligible,
         "put a shared VIP on lo or a dummy interface";
     TrackingFault, "tracking_fault", Ineligible,
-        "repair the tracked interface, process, file or script";
+        "repair the tracked interface, endpoint, process, file or script";
     ScriptFailed, "script_failed", Ineligible,
         "repair the service that the script checks, unless only one director is meant to pass";
+    RoleStandby, "role_standby", Ineligible,
+        "nothing to do, if another director has the role";
+    RoleClaimed, "role_claimed", Notice,
+        "demote all but one of these servers";
     TrackingPending, "tracking_pending", Ineligible,
         "wait for the first result, or check that the script ends";
     Yielding, "yielding", Ineligible,
@@ -116,6 +120,8 @@ codes! {
         "wait a few seconds";
     ClientNetwork, "client_network", Suspect,
         "check the director's addresses, routes and firewall, and the VIP's address";
+    HookFailed, "hook_failed", Warning,
+        "remove the cause, which the director's log shows, or move the instance";
     AddressConflict, "address_conflict", Warning,
         "remove the address from that machine";
     ForeignMaster, "foreign_master", Warning,
@@ -128,13 +134,13 @@ codes! {
 
 impl Code {
     /// The codes of a tracked item that makes a director ineligible. An instance has at most one.
-    pub const TRACKING_FAULTS: [Self; 3] =
-        [Self::TrackingFault, Self::ScriptFailed, Self::TrackingPending];
+    pub const TRACKING_FAULTS: [Self; 4] =
+        [Self::TrackingFault, Self::ScriptFailed, Self::RoleStandby, Self::TrackingPending];
 
     /// Whether the condition is about a tracked item.
     #[must_use]
     pub fn is_tracking(self) -> bool {
         Self::TRACKING_FAULTS.contains(&self)
-            || matches!(self, Self::ScriptCannotStart | Self::TrackingWarning)
+            || matches!(self, Self::ScriptCannotStart | Self::TrackingWarning | Self::RoleClaimed)
     }
 }

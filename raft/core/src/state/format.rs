@@ -4,10 +4,7 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
-use std::collections::BTreeSet;
-
-use leasehold_model::{Change, CheckKind, Config, Instance, ServiceMatch, Vip};
-
+use super::config_format::{format_of, format_of_change, has_shared, need_format_8};
 use super::{Command, Member, State};
 use crate::lease::Timing;
 
@@ -24,7 +21,8 @@ use crate::lease::Timing;
 /// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
 ///    election;
 /// 7. [`Command::DynamicQuorum`] and [`Command::Stopping`];
-/// 8. [`Command::Credentials`], [`Command::Enrol`], and signed entries for witnesses.
+/// 8. [`Command::Credentials`], [`Command::Enrol`], signed entries for witnesses, and the settings
+///    in `config_format.rs`.
 pub const FORMAT: u8 = 8;
 
 /// The first format with revocable credentials and restricted witnesses.
@@ -43,7 +41,7 @@ const TIMING: u8 = 5;
 pub const EVENTS: u8 = 4;
 
 /// The first format with shared instances.
-const SHARED: u8 = 4;
+pub(super) const SHARED: u8 = 4;
 
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
@@ -83,8 +81,8 @@ impl Command {
                 format_of_timing(to)
             }
             Self::Asked { .. } | Self::Record { .. } | Self::Silence(_) => EVENTS,
-            Self::Revise(part) if part.changes.iter().any(writes_shared) => SHARED,
-            Self::Revise(_) | Self::Discard => CHANGES,
+            Self::Revise(part) => part.changes.iter().map(format_of_change).fold(CHANGES, u8::max),
+            Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
             Self::Apply { config, .. } => format_of(config),
             Self::Found { .. }
@@ -106,73 +104,6 @@ impl Command {
 
 fn format_of_timing(timing: &Timing) -> u8 {
     if timing.outlasts_election() { TIMING } else { VOTER_RENEWALS }
-}
-
-fn writes_shared(change: &Change) -> bool {
-    matches!(change, Change::Instance(_, Some(instance)) if instance.shared)
-}
-
-/// The earliest format that supports every setting in `config`.
-fn format_of(config: &Config) -> u8 {
-    if has_shared(config) {
-        return SHARED;
-    }
-    if breaks_earlier_rules(config) || uses_routing(config) {
-        return 3;
-    }
-    let mut seen = BTreeSet::new();
-    // The first release does not distinguish the same address on two links. It would open the
-    // address under the lease of either link.
-    let is_first = |instance: &Instance| {
-        instance.track_gateway.is_empty() && instance.vips().all(|vip| seen.insert(vip.address))
-    };
-    if config.instances.values().all(is_first) { FIRST } else { 2 }
-}
-
-fn has_shared(config: &Config) -> bool {
-    config.instances.values().any(|instance| instance.shared)
-}
-
-/// Whether an earlier version would fail to decode `config`, or would refuse every edit of it.
-fn breaks_earlier_rules(config: &Config) -> bool {
-    let is_new = |instance: &Instance| {
-        let is_free = |vip: &Vip| {
-            let interface = vip.dev.as_ref().unwrap_or(&instance.interface);
-            vip.label.as_ref().is_some_and(|label| !label.starts_with(interface))
-        };
-        instance.virtual_ipaddress.is_empty() || instance.vips().any(is_free)
-    };
-    let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
-    for server in &config.virtual_servers {
-        for service in config.service_matches(server) {
-            services += 1;
-            destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
-            let ServiceMatch::Address { address, .. } = service else { continue };
-            serves_itself |= server.real_servers.iter().any(|real| real.address.ip() == address);
-        }
-    }
-    config.scripts.values().any(|script| !script.script_at.is_empty())
-        || config.instances.values().any(is_new)
-        || serves_itself
-        || services.max(config.groups.len()) > 16_384
-        || destinations.max(config.files.len()) > 65_536
-}
-
-/// Whether `config` uses `lo` or `leasehold bfd`. Earlier versions refuse an instance or VIP on
-/// `lo`, and `leasehold bfd` always fails on those versions.
-fn uses_routing(config: &Config) -> bool {
-    let is_on_lo = |instance: &Instance| {
-        let own = instance.directors.values().filter_map(|own| own.interface.as_ref());
-        let devs = instance.vips().filter_map(|vip| vip.dev.as_ref());
-        own.chain(devs).chain([&instance.interface]).any(|name| name == "lo")
-    };
-    let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
-    let checks = reals.flat_map(|real| &real.checks).filter_map(|check| {
-        if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script) } else { None }
-    });
-    let mut scripts = config.scripts.values().map(|tracked| &tracked.script).chain(checks);
-    config.instances.values().any(is_on_lo)
-        || scripts.any(|script| script.command.starts_with("leasehold bfd "))
 }
 
 impl State {
@@ -209,7 +140,10 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
-        if self.clients.is_some() {
+        let draft = self.draft.iter().map(|draft| &*draft.config);
+        let documents: Vec<_> =
+            self.history.documents().chain(draft).chain([&*self.config]).collect();
+        if self.clients.is_some() || need_format_8(&documents) {
             return CREDENTIALS;
         }
         if self.dynamic_quorum || !self.stopped.is_empty() {
@@ -222,11 +156,8 @@ impl State {
             return TIMING;
         }
         if self.draft.is_some() || self.history.is_shared() {
-            let draft = self.draft.iter().map(|draft| &*draft.config);
-            let mut all = self.history.documents().chain(draft).chain([&*self.config]);
-            return if all.any(has_shared) { SHARED } else { CHANGES };
+            return if documents.into_iter().any(has_shared) { SHARED } else { CHANGES };
         }
-        let past = self.history.documents().map(format_of);
-        past.fold(format_of(&self.config), u8::max)
+        documents.into_iter().map(format_of).fold(FIRST, u8::max)
     }
 }

@@ -6,6 +6,7 @@
 mod address;
 mod apply;
 mod command;
+mod config_format;
 mod credentials;
 mod draft;
 mod event;

@@ -143,47 +143,66 @@ impl Check {
                 );
             }
             for (index, url) in urls.iter().enumerate() {
-                check.at(&index.to_string(), |check| check.url(url));
+                check.at(&index.to_string(), |check| {
+                    check.at("path", |check| check.url_path(&url.path));
+                    check.expected_response(url);
+                });
             }
         });
-        let Some(TlsCheck { sni, trust }) = tls else { return };
-        self.at("tls", |check| {
-            match sni {
-                Sni::Off => {}
-                Sni::Virtualhost => {
-                    if urls.iter().any(|url| url.virtualhost.is_none()) && host.is_none() {
-                        let message = "a url has no virtualhost, so the check sends no TLS server \
-                             name for it";
-                        let own = check
-                            .by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
-                        let hint =
-                            &format!("set virtualhost, or set the server name directly: {own}");
-                        check.at("sni", |check| check.warn(message, hint));
-                    }
-                }
-                Sni::Name(name) => check.at("sni", |check| check.host(name)),
-            }
-            match trust {
-                Trust::Any | Trust::System => {}
-                Trust::File(path) if path.starts_with('/') => {}
-                Trust::File(path) => check.at("trust", |check| {
-                    let hint = "expected \"any\", \"system\", or the absolute path of a PEM file";
-                    check.error(format!("{path:?} is not a valid value for trust"), hint);
-                }),
-            }
-        });
+        if let Some(tls) = tls {
+            let has_virtualhost =
+                host.is_some() || urls.iter().all(|url| url.virtualhost.is_some());
+            self.at("tls", |check| check.tls(tls, has_virtualhost));
+        }
     }
 
-    fn url(&mut self, url: &Url) {
-        let broken = |c: char| c.is_control() || c.is_whitespace();
-        self.at("path", |check| {
-            if !url.path.starts_with('/') || url.path.contains(broken) {
-                check.error(
-                    format!("{:?} is not a valid URL path", url.path),
-                    "the path must begin with / and have no spaces; write %20 for a space",
-                );
+    pub(super) fn tls(&mut self, tls: &TlsCheck, has_virtualhost: bool) {
+        let TlsCheck { sni, trust, client_certificate, client_key } = tls;
+        match sni {
+            Sni::Off => {}
+            Sni::Virtualhost => {
+                if !has_virtualhost {
+                    let message = "a url has no virtualhost, so the check sends no TLS server \
+                             name for it";
+                    let own =
+                        self.by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
+                    let hint = &format!("set virtualhost, or set the server name directly: {own}");
+                    self.at("sni", |check| check.warn(message, hint));
+                }
             }
-        });
+            Sni::Name(name) => self.at("sni", |check| check.host(name)),
+        }
+        match trust {
+            Trust::Any | Trust::System => {}
+            Trust::File(path) if path.starts_with('/') => {}
+            Trust::File(path) => self.at("trust", |check| {
+                let hint = "expected \"any\", \"system\", or the absolute path of a PEM file";
+                check.error(format!("{path:?} is not a valid value for trust"), hint);
+            }),
+        }
+        for (key, path) in [("client_certificate", client_certificate), ("client_key", client_key)]
+        {
+            if let Some(path) = path {
+                self.at(key, |check| check.absolute(key, path));
+            }
+        }
+        if client_key.is_some() && client_certificate.is_none() {
+            self.at("client_key", |check| {
+                check.error("the key has no certificate", "set client_certificate too")
+            });
+        }
+    }
+
+    pub(super) fn url_path(&mut self, path: &str) {
+        if !path.starts_with('/') || path.contains(|c: char| c.is_control() || c.is_whitespace()) {
+            self.error(
+                format!("{path:?} is not a valid URL path"),
+                "the path must begin with / and have no spaces; write %20 for a space",
+            );
+        }
+    }
+
+    pub(super) fn expected_response(&mut self, url: &Url) {
         self.at("status_code", |check| {
             for (first, last) in &url.status_code {
                 if first > last || !(100..=999).contains(first) || *last > 999 {
@@ -244,7 +263,7 @@ impl Check {
         }
     }
 
-    fn domain(&mut self, name: &str) {
+    pub(super) fn domain(&mut self, name: &str) {
         if !checks::is_domain(name) {
             self.error(
                 format!("{name:?} is not a valid domain name"),

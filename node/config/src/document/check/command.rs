@@ -18,6 +18,15 @@ impl Check {
             Err(error) => return self.error(error.to_string(), "give the path of a program"),
         };
         let program = words[0].as_str();
+        if program.contains(char::is_control) {
+            return self.printable(program);
+        }
+        if stops_keepalived(command) {
+            self.warn(
+                "this command stops keepalived, which moves no VIP here",
+                "track the service instead, with a script that exits with 1 when it fails",
+            );
+        }
         let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
         // `</dev/tcp/HOST/PORT` is allowed because keepalived's sample files use it.
         if program.contains('/') && !program.starts_with('/') && !program.starts_with("</dev/tcp/")
@@ -45,4 +54,17 @@ impl Check {
             );
         }
     }
+}
+
+/// Whether some part of the command line looks like `pkill keepalived` or `systemctl stop keepalived`.
+fn stops_keepalived(command: &str) -> bool {
+    command.split([';', '|', '&']).any(|part| {
+        let has = |names: &[&str]| {
+            let words = part.split(|c: char| c.is_whitespace() || "'\"`()".contains(c));
+            words.filter_map(|word| word.rsplit('/').next()).any(|word| names.contains(&word))
+        };
+        has(&["keepalived", "keepalived.service", "keepalived.pid"])
+            && has(&["stop", "restart", "kill", "pkill", "killall"])
+            && !has(&["-0"])
+    })
 }

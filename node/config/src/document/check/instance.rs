@@ -49,6 +49,7 @@ impl Check {
                     if let Some(interface) = &own.interface {
                         check.at("interface", |check| check.interface_name(interface));
                     }
+                    check.tracking(config, &own.tracking);
                     check.notify(config, &own.notify);
                 });
             });
@@ -67,6 +68,14 @@ impl Check {
         self.gateways(instance);
         self.loopback(instance);
         self.notify(config, &instance.notify);
+        if instance.retry_notify_master
+            && directors(instance)
+                .all(|director| instance.notify_at(director).notify_master.is_none())
+        {
+            self.at("retry_notify_master", |check| {
+                check.warn("retry_notify_master has no effect without notify_master", "")
+            });
+        }
     }
 
     pub(super) fn name(&mut self, name: &str, noun: &str) {

@@ -3,6 +3,7 @@
 mod backend;
 mod checker;
 mod command;
+mod endpoint;
 mod global;
 mod instance;
 mod notify;
@@ -10,9 +11,11 @@ mod real_server;
 mod routing;
 mod service;
 mod shared;
+mod text;
 mod track;
 mod virtual_server;
 mod vrrp;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,8 +111,16 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
     let in_scripts = config.scripts.iter().flat_map(|(name, script)| {
         script.script_at.keys().map(move |director| (director, format!("script {name}")))
     });
+    let in_endpoints = config.endpoints.iter().flat_map(|(name, endpoint)| {
+        endpoint.url_at.keys().map(move |director| (director, format!("endpoint {name}")))
+    });
+    let in_groups = config.sync_groups.iter().flat_map(|(name, group)| {
+        group.directors.keys().map(move |director| (director, format!("sync group {name}")))
+    });
     let mut unknown: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (director, user) in in_instances.chain(in_global).chain(in_scripts) {
+    for (director, user) in
+        in_instances.chain(in_global).chain(in_scripts).chain(in_endpoints).chain(in_groups)
+    {
         if !known.contains(director) {
             unknown.entry(director).or_default().push(user);
         }
@@ -150,10 +161,15 @@ pub(super) fn findings_in(config: &Config, syntax: Syntax) -> Vec<Finding> {
     });
     check.at("sync_group", |check| check.sync_groups(config));
     check.tracked(config);
+    check.weights(config);
     check.virtual_servers(config);
     check.shared(config);
     if config.global.dataplane == Dataplane::Nftables {
         check.nftables(config);
+    }
+    // A setting's own rule has the better message.
+    if check.errors == 0 {
+        check.control_characters(config);
     }
     check.findings
 }
@@ -222,6 +238,7 @@ impl Check {
         let vips: usize = config.instances.values().map(|instance| instance.vips().count()).sum();
         let of_instances = ("instance", first(config.instances.keys().next()));
         let scripts = ("script", first(config.scripts.keys().next()));
+        let endpoints = ("endpoint", first(config.endpoints.keys().next()));
         let processes = ("process", first(config.processes.keys().next()));
         let files = ("file", first(config.files.keys().next()));
         let groups = ("virtual_server_group", first(config.groups.keys().next()));
@@ -233,6 +250,7 @@ impl Check {
             (vips, MAX_VIPS, "virtual addresses", &of_instances),
             (config.sync_groups.len(), MAX_INSTANCES, "sync groups", &sync_groups),
             (config.scripts.len(), MAX_TRACKED, "scripts", &scripts),
+            (config.endpoints.len(), MAX_TRACKED, "endpoints", &endpoints),
             (config.processes.len(), MAX_TRACKED, "processes", &processes),
             (config.files.len(), MAX_DESTINATIONS, "files", &files),
             (config.groups.len(), MAX_SERVICES, "virtual server groups", &groups),
@@ -264,6 +282,7 @@ impl Check {
             ("instance", bad(&config.instances)),
             ("sync_group", bad(&config.sync_groups)),
             ("script", bad(&config.scripts)),
+            ("endpoint", bad(&config.endpoints)),
             ("process", bad(&config.processes)),
             ("file", bad(&config.files)),
             ("virtual_server_group", bad(&config.groups)),

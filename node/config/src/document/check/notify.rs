@@ -1,6 +1,6 @@
 //! Validates notify scripts, FIFOs, mail and webhooks.
 
-use leasehold_model::{Alerts, Config, Notify, Script};
+use leasehold_model::{Alerts, Config, Notify, Script, SecretUrl};
 
 use super::Check;
 use crate::document::mail;
@@ -43,7 +43,7 @@ impl Check {
             self.at(half, |check| check.no_mail(&format!("{half} alone has no effect")));
         }
         for url in &alerts.webhook {
-            self.at_path(&["webhook", url], |check| check.webhook(url));
+            self.at_path(&["webhook", url.reveal()], |check| check.webhook(url));
         }
         self.fifos(alerts);
         for (name, user) in
@@ -108,15 +108,15 @@ impl Check {
         }
     }
 
-    fn webhook(&mut self, url: &str) {
+    fn webhook(&mut self, url: &SecretUrl) {
         let hint = "for example http://127.0.0.1:8080/leasehold";
         let odd = |c: char| c.is_whitespace() || c.is_control();
-        if url.starts_with("https://") {
+        if url.reveal().starts_with("https://") {
             let message = format!("{url} uses https, which is not supported for webhooks");
             self.error(message, "use an http:// URL of a local proxy that adds TLS");
-        } else if url.strip_prefix("http://").is_none_or(|rest| rest.is_empty()) {
+        } else if url.reveal().strip_prefix("http://").is_none_or(|rest| rest.is_empty()) {
             self.error(format!("{url:?} is not an http:// URL"), hint);
-        } else if url.contains(odd) {
+        } else if url.reveal().contains(odd) {
             self.error(format!("{url:?} contains a space or a control character"), hint);
         }
     }

@@ -3,6 +3,7 @@
 use leasehold_model::{Config, ForeignMaster, Forward, Instance, Scheduler, VirtualServer};
 
 use super::Check;
+use crate::document::tracks::Tracked;
 
 impl Check {
     pub(super) fn shared(&mut self, config: &Config) {
@@ -111,18 +112,11 @@ impl Check {
     }
 }
 
-/// Whether a tracked script, process or interface has a non-zero weight, and so changes the
+/// Whether a tracked item other than a file has a non-zero weight, and so changes the
 /// priority.
 fn is_weighted(config: &Config, instance: &Instance) -> bool {
-    let tracking = &instance.tracking;
-    let scripts = tracking
-        .scripts
-        .iter()
-        .map(|(name, own)| own.weight.or_else(|| config.scripts.get(name)?.weight.weight));
-    let processes = tracking
-        .processes
-        .iter()
-        .map(|(name, own)| own.weight.or_else(|| config.processes.get(name)?.weight.weight));
-    let interfaces = tracking.interfaces.values().map(|own| own.weight);
-    scripts.chain(processes).chain(interfaces).flatten().any(|weight| weight != 0)
+    let kinds = Tracked::ALL.into_iter().filter(|kind| *kind != Tracked::File);
+    let mut weights = kinds
+        .flat_map(|kind| instance.all_tracking().flat_map(move |list| kind.weights(config, list)));
+    weights.any(|(weight, _)| weight != 0)
 }

@@ -22,7 +22,10 @@ impl Check {
                     match group.members.len() {
                         0 => check
                             .error("the sync group has no members", "list the names of instances"),
-                        1 if group.tracking.is_empty() && group.notify == Notify::default() => {
+                        1 if group.directors.is_empty()
+                            && group.tracking.is_empty()
+                            && group.notify == Notify::default() =>
+                        {
                             check.warn(
                                 "a sync group with only one instance has no effect",
                                 "list two or more instances, or remove the group",
@@ -47,6 +50,13 @@ impl Check {
                 });
                 check.tracking(config, &group.tracking);
                 check.notify(config, &group.notify);
+                for (director, own) in &group.directors {
+                    check.at_path(&["director", director], |check| {
+                        check.director_name(director);
+                        check.tracking(config, &own.tracking);
+                        check.notify(config, &own.notify);
+                    });
+                }
             });
         }
     }
@@ -90,6 +100,7 @@ impl Check {
         let others = match kind {
             Tracked::Interface => return self.interface_name(name),
             Tracked::Script => others(&config.scripts, name),
+            Tracked::Endpoint => others(&config.endpoints, name),
             Tracked::Process => others(&config.processes, name),
             Tracked::File => others(&config.files, name),
         };
@@ -105,10 +116,8 @@ impl Check {
 
     pub(super) fn tracked(&mut self, config: &Config) {
         let used = |kind: Tracked| -> BTreeSet<&str> {
-            let instances = config.instances.values().map(|instance| &instance.tracking);
-            let groups = config.sync_groups.values().map(|group| &group.tracking);
-            instances
-                .chain(groups)
+            config
+                .all_tracking()
                 .flat_map(|tracking| kind.of(tracking).keys().map(String::as_str))
                 .collect()
         };
@@ -117,6 +126,13 @@ impl Check {
             self.at_path(&["script", name], |check| {
                 check.unused(&scripts, name);
                 check.track_script(script);
+            });
+        }
+        let endpoints = used(Tracked::Endpoint);
+        for (name, endpoint) in &config.endpoints {
+            self.at_path(&["endpoint", name], |check| {
+                check.unused(&endpoints, name);
+                check.track_endpoint(endpoint);
             });
         }
         for (name, process) in &config.processes {

@@ -120,11 +120,11 @@ fn http() -> Settings<HttpCheck> {
         /// The version of HTTP. `"1.0C"` is 1.0 with `Connection: close`.
         version: choice(checks::VERSIONS).alias("http_protocol"),
         /// Uses HTTPS.
-        tls: switch(tls(), "tls", "true, false, or a table of sni and trust"),
+        tls: switch(tls(), "tls", "true, false, or a table"),
     }
 }
 
-fn tls() -> Settings<TlsCheck> {
+pub(super) fn tls() -> Settings<TlsCheck> {
     let sni_switch = boolean()
         .expecting("a name, true or false")
         .short_for(|on| if on { Sni::Virtualhost } else { Sni::Off }, |sni| *sni != Sni::Off);
@@ -152,10 +152,19 @@ fn tls() -> Settings<TlsCheck> {
         /// certificate must match the server name, or the address if there is no name.
         /// `"/path.pem"` does the same with the authorities in that file.
         trust: trust,
+        /// The path of a PEM certificate to present to the server.
+        client_certificate: text().optional(),
+        /// The path of that certificate's PEM key.
+        client_key: text().or("`client_certificate`"),
     }
 }
 
 fn url() -> Codec<Url> {
+    page(Some("/")).short_table("a url", Short::Identity("path"))
+}
+
+/// A request and its expected response. An endpoint has no `default_path`, since its URL has the path.
+pub(super) fn page(default_path: Option<&str>) -> Settings<Url> {
     let hint = "expected 100 to 999, or a range such as \"200-299\"";
     let status = formatted("status code", hint, checks::status_codes, |(first, last)| {
         Some(if first == last { first.to_string() } else { format!("{first}-{last}") })
@@ -164,19 +173,20 @@ fn url() -> Codec<Url> {
     let hint = "expected \"md5:\" and 32 hexadecimal digits, as genhash prints them, or \
                 \"sha256:\" and 64 digits";
     let digest = formatted("digest", hint, hex::digest, |digest| Some(hex::write_digest(digest)));
-    settings! { Url { path: "/".to_owned(), ..Url::default() };
+    let default_host =
+        default_path.map_or("the URL's", |_| "the real server's, or else the virtual server's");
+    settings! { Url { path: default_path.unwrap_or_default().to_owned(), ..Url::default() };
         /// The path to request. It must begin with `/`.
-        path: text().required().alias("path"),
+        path: default_path.map(|_| text().required().alias("path")),
         /// The accepted status codes and ranges of codes, from 100 to 999.
         status_code: list(status).default_means("`[\"200-299\"]`").alias("status_code"),
         /// The Host header.
-        virtualhost: text().or("the real server's, or else the virtual server's"),
+        virtualhost: text().or(default_host),
         /// The expected hash of the body: `"md5:"` and 32 hexadecimal digits, as `genhash` prints
         /// them, or `"sha256:"` and 64 digits.
         digest: digest.optional().alias("digest"),
         regex: pattern(),
     }
-    .short_table("a url", Short::Identity("path"))
 }
 
 fn pattern() -> Settings<Option<Pattern>> {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{
     Adverts, Auth, AuthType, Candidate, Family, ForeignMaster, Garp, Instance, Scope, SyncGroup,
-    Vip, Vmac, VrrpVersion,
+    SyncGroupDirector, Vip, Vmac, VrrpVersion,
 };
 
 use super::notify::notify;
@@ -59,7 +59,13 @@ pub(super) fn instance() -> Settings<Instance> {
         /// Routing rules that a director has while it holds the instance.
         virtual_rules: list(rule()).layout(Lines),
         tracking: tracking(),
+        /// The VIPs follow a role, such as a database's primary. The tracked scripts and endpoints
+        /// without a weight are meant to pass on one director only.
+        follow_role: boolean(),
         notify: notify(),
+        /// Repeats `notify_master` until it succeeds or the lease ends. Meanwhile the instance counts
+        /// as down.
+        retry_notify_master: boolean(),
         /// Settings for individual directors.
         directors as "director": named(director()).layout(Sections),
     }
@@ -67,11 +73,17 @@ pub(super) fn instance() -> Settings<Instance> {
 }
 
 pub(super) fn sync_group() -> Settings<SyncGroup> {
+    let director = settings! { SyncGroupDirector::default();
+        tracking: tracking(),
+        notify: notify(),
+    };
     settings! { SyncGroup::default();
         /// The names of the member instances. An instance can be in only one sync group.
         members: set(text()).required(),
         tracking: tracking(),
         notify: notify(),
+        /// Additional tracking, and other notify settings, for individual directors.
+        directors as "director": named(director.table("a director")).layout(Sections),
     }
 }
 
@@ -83,6 +95,7 @@ fn director() -> Codec<Candidate> {
         interface: text().or("the instance's"),
         /// The source address of this director's adverts.
         src_ip: ip().or("the interface's first address that is not a VIP"),
+        tracking: tracking(),
         notify: notify(),
     }
     .table("a director")

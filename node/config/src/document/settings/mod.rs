@@ -31,7 +31,7 @@ mod virtual_server;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::LazyLock;
 
-use leasehold_model::Config;
+use leasehold_model::{Config, SecretUrl};
 
 use super::codec::*;
 use super::write::Layout::{Section, Sections};
@@ -53,6 +53,8 @@ fn document() -> Codec<Config> {
             named(instance::sync_group().table("a sync group")).layout(Sections),
         /// Scripts for `track_script`.
         scripts as "script": named(track::script().table("a script")).layout(Sections),
+        /// Network services for `track_endpoint`.
+        endpoints as "endpoint": named(track::endpoint().table("an endpoint")).layout(Sections),
         /// Processes for `track_process`.
         processes as "process": named(track::process().table("a process")).layout(Sections),
         /// Files for `track_file` and for file checks.
@@ -64,6 +66,10 @@ fn document() -> Codec<Config> {
             sorted(virtual_server::virtual_server().table("a virtual server")).layout(Sections),
     }
     .table("the document")
+}
+
+fn secret_url() -> Codec<SecretUrl> {
+    text().map(|text| text.as_str().into(), |url: &SecretUrl| Some(url.reveal().to_owned()))
 }
 
 fn ip() -> Codec<IpAddr> {

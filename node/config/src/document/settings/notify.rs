@@ -67,8 +67,9 @@ pub(super) fn alerts() -> Settings<Alerts> {
             .alias("smtp_alert_checker"),
         /// Sends no mail on entering the FAULT state.
         no_email_faults: boolean().alias("no_email_faults"),
-        /// `http://` URLs. Every state change is sent to each URL as a JSON POST request.
-        webhook: set(text()),
+        /// `http://` URLs. Every state change is sent to each URL as a JSON POST request. A
+        /// `user:password@` is sent as basic authorization.
+        webhook: set(super::secret_url()),
     }
 }
 

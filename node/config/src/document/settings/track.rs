@@ -1,11 +1,17 @@
-//! Tracking: `[script.NAME]`, `[process.NAME]` and `[file.NAME]`, and the references to them.
+//! Tracking: `[script.NAME]`, `[endpoint.NAME]`, `[process.NAME]` and `[file.NAME]`, and the references to them.
 
-use leasehold_model::{ParamMatch, TrackFile, TrackProcess, TrackScript, Tracking, Weight};
+use leasehold_model::{
+    ParamMatch, TrackEndpoint, TrackFile, TrackProcess, TrackScript, Tracking, Weight,
+};
 
 use super::notify::command;
+use super::{checker, secret_url};
 use crate::document::canonical;
+use crate::document::checks::CONNECT_TIMEOUT_MS;
 use crate::document::codec::*;
-use crate::document::tracks::{COUNT, DELAY_MS, INTERVAL_MS, QUORUM, Tracked};
+use crate::document::tracks::{
+    COUNT, DELAY_MS, ENDPOINT_INTERVAL_MS, INTERVAL_MS, QUORUM, Tracked,
+};
 
 pub(super) fn tracking() -> Settings<Tracking> {
     settings! { Tracking::default();
@@ -13,6 +19,8 @@ pub(super) fn tracking() -> Settings<Tracking> {
         interfaces as "track_interface": named(reference(Tracked::Interface)),
         /// Tracked scripts, and their weights.
         scripts as "track_script": named(reference(Tracked::Script)),
+        /// Tracked endpoints, and their weights.
+        endpoints as "track_endpoint": named(reference(Tracked::Endpoint)),
         /// Tracked processes, and their weights.
         processes as "track_process": named(reference(Tracked::Process)),
         /// Tracked files, and their weights.
@@ -46,6 +54,28 @@ pub(super) fn script() -> Settings<TrackScript> {
         init_fail: boolean(),
     }
     .finish(|script, _| canonical::track_script(script))
+}
+
+pub(super) fn endpoint() -> Settings<TrackEndpoint> {
+    settings! { TrackEndpoint::new("http://localhost/unread");
+        /// `http://HOST:PORT/PATH`, `https://HOST:PORT/PATH`, `tcp://HOST:PORT`, or
+        /// `dns://HOST/NAME` to ask for an A record. `HOST` is an IP address or `localhost`.
+        url: secret_url().required(),
+        /// URLs to check instead on individual directors: `{ ds2 = "tcp://10.0.0.2:80" }`.
+        url_at: named(secret_url()),
+        /// The interval between two checks.
+        interval_ms: number(ENDPOINT_INTERVAL_MS),
+        /// The timeout for connecting, and for each reply.
+        timeout_ms: number(CONNECT_TIMEOUT_MS),
+        weight: weight(Tracked::Endpoint, "0"),
+        /// How many consecutive successes make the endpoint count as healthy.
+        rise: number(COUNT),
+        /// How many consecutive failures make the endpoint count as failed.
+        fall: number(COUNT),
+        page: checker::page(None),
+        tls: checker::tls(),
+    }
+    .finish(|endpoint, _| canonical::weight(&mut endpoint.weight, 0))
 }
 
 pub(super) fn process() -> Settings<TrackProcess> {
@@ -93,7 +123,7 @@ fn reference(kind: Tracked) -> Codec<Weight> {
         .expecting("a weight, or a table of weight and reverse")
         .optional()
         .short_for(|weight| Weight { weight, reverse: false }, |long| long.weight);
-    let long = weight(kind, "0, or the weight of the script, process or file");
+    let long = weight(kind, "0, or the weight in the item's definition");
     either(short, long.short_table(kind.setting(), Short::Weight)).recovering(Weight::default())
 }
 

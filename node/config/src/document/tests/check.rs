@@ -46,7 +46,7 @@ fn any_http() -> impl Strategy<Value = HttpCheck> {
     let sni =
         prop_oneof![Just(Sni::Off), Just(Sni::Virtualhost), any::<String>().prop_map(Sni::Name)];
     let trust = prop_oneof![Just(Trust::Any), Just(Trust::System), "/.{0,5}".prop_map(Trust::File)];
-    let tls = (sni, trust).prop_map(|(sni, trust)| TlsCheck { sni, trust });
+    let tls = (sni, trust).prop_map(|(sni, trust)| TlsCheck { sni, trust, ..TlsCheck::default() });
     let version = select(checks::VERSIONS.map(|(_, version)| version).to_vec());
     (prop::collection::vec(any_url(), 0..3), version, of(tls))
         .prop_map(|(urls, version, tls)| HttpCheck { urls, version, tls })

@@ -71,6 +71,7 @@ fn any_tracking() -> impl Strategy<Value = Tracking> {
         btree_map(names, any_weight(254, None), 0..3),
     )
         .prop_map(|(interfaces, scripts, processes, files)| Tracking {
+            endpoints: [].into(),
             interfaces,
             scripts,
             processes,
@@ -99,7 +100,13 @@ fn any_notify() -> impl Strategy<Value = Notify> {
 pub(super) fn any_candidate() -> impl Strategy<Value = Candidate> {
     let interface = of("[a-z]{1,5}[0-9]");
     (of(1..=255u8), interface, of(any::<IpAddr>()), any_notify()).prop_map(
-        |(priority, interface, src_ip, notify)| Candidate { priority, interface, src_ip, notify },
+        |(priority, interface, src_ip, notify)| Candidate {
+            priority,
+            interface,
+            src_ip,
+            notify,
+            ..Candidate::default()
+        },
     )
 }
 
@@ -220,6 +227,7 @@ fn any_track_file() -> impl Strategy<Value = TrackFile> {
 fn any_sync_group() -> impl Strategy<Value = SyncGroup> {
     (btree_set(".{0,6}", 0..4), any_tracking(), any_notify()).prop_map(
         |(members, tracking, notify)| SyncGroup {
+            directors: [].into(),
             members: members.into_iter().collect(),
             tracking,
             notify,
@@ -277,7 +285,7 @@ fn any_alerts() -> impl Strategy<Value = Alerts> {
             smtp_alert,
             smtp_alert_checker,
             no_email_faults,
-            webhook: webhook.into_iter().collect(),
+            webhook: webhook.iter().map(|url| url.as_str().into()).collect(),
         },
     )
 }

@@ -76,7 +76,7 @@ impl Lower<'_> {
             (Some(true), None) => Sni::Virtualhost,
             (Some(true), Some(name)) => Sni::Name(name),
         };
-        http.tls = secure.then_some(TlsCheck { sni, trust: Trust::Any });
+        http.tls = secure.then_some(TlsCheck { sni, trust: Trust::Any, ..TlsCheck::default() });
         Some(http)
     }
 

@@ -124,7 +124,13 @@ impl Lower<'_> {
                 );
             }
             "nopreempt" => router.nopreempt = Some(line.keyword.at),
-            "preempt" => router.nopreempt = None,
+            "preempt" => {
+                if let Some(extra) = line.arguments.first() {
+                    let message = format!("{:?} after preempt is ignored", extra.text);
+                    self.report.warn(extra.at, message, "to turn preemption off, write nopreempt");
+                }
+                router.nopreempt = None;
+            }
             "authentication" => self.authentication(line, router),
             "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, line)),
             "virtual_ipaddress_excluded" => router.excluded.extend(vip::addresses(self, line)),
@@ -176,6 +182,10 @@ impl Lower<'_> {
                 false
             }
         };
+        // keepalived lets MASTER replace BACKUP, but not the reverse.
+        if router.master.is_some_and(|first| first.value) && !master {
+            return self.warn_repeated(line, "state", "first");
+        }
         self.set(line, &mut router.master, At { value: master, at: word.at });
     }
 

@@ -196,7 +196,8 @@ impl Lower<'_> {
             }
             let adds_up = statement.block.is_some()
                 || ["real_server", "status_code", "regex_options"].contains(&name);
-            if !adds_up {
+            // Which `state` counts depends on the values, so it has its own warning.
+            if !adds_up && name != "state" {
                 self.warn_repeated(statement, statement.name(), "last");
             }
             true

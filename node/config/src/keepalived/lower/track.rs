@@ -266,6 +266,14 @@ impl Lower<'_> {
                 }
                 "reverse" => weight.reverse = true,
                 "noreverse" => {}
+                other if other.starts_with("//") => {
+                    self.report.warn(
+                        word.at,
+                        "the rest of the line is ignored, but `//` begins no comment",
+                        "write #",
+                    );
+                    break;
+                }
                 other => {
                     let message = format!("{other:?} is not an option of {}", kind.setting());
                     self.report.error(

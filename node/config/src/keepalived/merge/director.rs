@@ -1,10 +1,10 @@
 //! Merges the settings of an instance that may differ between directors: priority, interface,
-//! preemption, unicast peers and notify scripts.
+//! preemption, unicast peers, tracking and notify scripts.
 
 use leasehold_model::{Candidate, Instance, Notify, OWNER};
 
-use super::Merge;
 use super::instance::Member;
+use super::{Merge, common};
 use crate::keepalived::lower::Router;
 use crate::keepalived::report::Pos;
 
@@ -115,28 +115,20 @@ impl Merge<'_> {
         instance.adverts.unicast_peer.dedup();
     }
 
-    /// Merges the notify settings. A setting that is equal in all files is stored on the instance.
+    /// Merges tracking and notify settings. What is equal in all files is stored on the instance.
     /// Any other setting is stored per director.
-    pub(super) fn notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
+    pub(super) fn tracking_and_notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
         let notify = |member: &Member<'_>| member.router.settings.value.notify.clone();
         let mut own: Vec<Notify> = members.iter().map(notify).collect();
-        instance.notify = Notify {
-            notify: common(&mut own, |notify| &mut notify.notify),
-            notify_master: common(&mut own, |notify| &mut notify.notify_master),
-            notify_backup: common(&mut own, |notify| &mut notify.notify_backup),
-            notify_fault: common(&mut own, |notify| &mut notify.notify_fault),
-            notify_stop: common(&mut own, |notify| &mut notify.notify_stop),
-            notify_deleted: common(&mut own, |notify| &mut notify.notify_deleted),
-            notify_master_rx_lower_pri: common(&mut own, |notify| {
-                &mut notify.notify_master_rx_lower_pri
-            }),
-            notify_priority_changes: common(&mut own, |notify| &mut notify.notify_priority_changes),
-            smtp_alert: common(&mut own, |notify| &mut notify.smtp_alert),
-        };
-        for (Member { node, router }, own) in members.iter().zip(own) {
+        instance.notify = common::notify(&mut own);
+        let tracking =
+            |member: &Member<'_>| member.router.shared_settings(&instance.interface).tracking;
+        let mut tracked: Vec<_> = members.iter().map(tracking).collect();
+        instance.tracking = common::tracking(&mut tracked);
+        for (Member { node, router }, own) in members.iter().zip(own.into_iter().zip(tracked)) {
             let Some(node) = node else { continue };
             if let Some(candidate) = instance.directors.get_mut(*node) {
-                candidate.notify = own;
+                (candidate.notify, candidate.tracking) = own;
             }
             for (setting, at) in &router.settings.places.0 {
                 let path = ["instance", &router.name, "director", node];
@@ -144,22 +136,6 @@ impl Merge<'_> {
             }
         }
     }
-}
-
-/// If `field` is equal in all entries, clears it in each and returns its value.
-fn common<T: Clone + PartialEq>(
-    all: &mut [Notify],
-    field: impl Fn(&mut Notify) -> &mut Option<T>,
-) -> Option<T> {
-    let (first, others) = all.split_first_mut()?;
-    let value = field(first).clone();
-    if others.iter_mut().any(|other| *field(other) != value) {
-        return None;
-    }
-    for notify in all {
-        *field(notify) = None;
-    }
-    value
 }
 
 impl Router {

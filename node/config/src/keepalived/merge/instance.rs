@@ -1,7 +1,6 @@
 //! Merges the `vrrp_instance` blocks of the same name, and checks that they agree.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use leasehold_model::{Family, Instance, Notify, Vip, VrrpVersion, Zoned};
 
@@ -26,7 +25,6 @@ impl Merge<'_> {
                 members.entry(&router.name).or_default().push(Member { node: *node, router });
             }
         }
-        self.one_name_per_router(&members);
         for (name, members) in &members {
             for node in absent_nodes(files, members.iter().map(|member| member.node)) {
                 self.report.warn(
@@ -44,45 +42,6 @@ impl Merge<'_> {
             // would cause false errors.
             for section in ["sync_group", "script", "process", "file", "virtual_server"] {
                 self.places.put_unread(&[section]);
-            }
-        }
-    }
-
-    /// Reports a virtual router that has different names in two files. keepalived pairs routers by
-    /// VRID and ignores their names; Leasehold identifies an instance by name.
-    fn one_name_per_router(&mut self, members: &BTreeMap<&str, Vec<Member<'_>>>) {
-        let mut seen: BTreeMap<(u8, IpAddr), Vec<Member<'_>>> = BTreeMap::new();
-        for member in members.values().flatten() {
-            let Some(vrid) = &member.router.virtual_router_id else { continue };
-            let addresses = member.router.addresses.iter().map(|vip| vip.value.address);
-            let addresses: BTreeSet<IpAddr> = addresses.collect();
-            let mut twin: Option<Member<'_>> = None;
-            for address in addresses {
-                let others = seen.entry((vrid.value, address)).or_default();
-                twin =
-                    twin.or_else(|| others.iter().find(|other| other.is_twin_of(member)).copied());
-                // Keep at most two instances per node. Their names differ, so a later instance
-                // can't have the same name as both.
-                if others.iter().filter(|other| other.node == member.node).count() < 2 {
-                    others.push(*member);
-                }
-            }
-            // If one node defines both names, they are two separate routers. For example, the node
-            // may have fe80::1 on two links.
-            let has_both = |twin: &Member<'_>| {
-                members[twin.router.name.as_str()].iter().any(|other| other.node == member.node)
-            };
-            if let Some(twin) = twin.filter(|twin| !has_both(twin)) {
-                let first = self.report.place(twin.router.at);
-                self.report.error(
-                    member.router.at,
-                    format!(
-                        "the same instance has two names: {} here and {} at {first} both have \
-                         virtual_router_id {}",
-                        member.router.name, twin.router.name, vrid.value
-                    ),
-                    "use the same name in every file",
-                );
             }
         }
     }
@@ -122,7 +81,7 @@ impl Merge<'_> {
         for member in members {
             self.candidate(name, *member, &mut instance);
         }
-        self.notify(members, &mut instance);
+        self.tracking_and_notify(members, &mut instance);
         canonical::instance(&mut instance);
         self.note_instance(name, first);
         self.config.instances.insert(name.to_owned(), instance);
@@ -167,7 +126,7 @@ impl Merge<'_> {
         }
     }
 
-    /// Compares the advert, routing and tracking settings of an instance.
+    /// Compares the advert and routing settings of an instance.
     fn compare_settings(&mut self, first: &Router, other: &Router) {
         let base = first.interface_name();
         let (mine, theirs) = (first.shared_settings(base), other.shared_settings(base));
@@ -267,12 +226,6 @@ impl Merge<'_> {
     }
 }
 
-impl Member<'_> {
-    fn is_twin_of(&self, other: &Self) -> bool {
-        self.node != other.node && self.router.name != other.router.name
-    }
-}
-
 impl Router {
     /// The version of this director's adverts.
     fn advert_version(&self) -> VrrpVersion {
@@ -281,7 +234,7 @@ impl Router {
 
     /// The settings that all directors share, with this director's interface renamed to
     /// `base`.
-    fn shared_settings(&self, base: &str) -> Instance {
+    pub(super) fn shared_settings(&self, base: &str) -> Instance {
         let own = self.interface_name();
         let named = |name: &str| if name == own { base.to_owned() } else { name.to_owned() };
         let mut shared = self.settings.value.clone();

@@ -2,16 +2,19 @@
 //!
 //! keepalived nodes never compare their files, so a mismatch shows up at run time, for example as
 //! two masters. Here such a mismatch is an error that names both positions. Priority, interface,
-//! source address, `router_id`, notify settings and tracked commands are kept per director. For any
+//! source address, `router_id`, notify settings and tracking are kept per director. For any
 //! other setting that differs, the first file's value is used, with a warning.
 
 mod bindto;
+mod common;
 mod director;
 mod global;
 mod instance;
+mod names;
 mod script;
 mod sync_group;
 mod virtual_server;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,17 +55,15 @@ pub(super) fn merge(
     machine: &dyn Includes,
     report: &mut Report,
 ) -> (Config, Places) {
-    sync_group::keep_own_scripts(files, report);
+    names::unify(files, report);
+    weights::move_to_trackers(files);
     let mut merge = Merge { report, config: Config::default(), places: Places::default() };
     merge.global(files);
     merge.script_user(files, machine);
     merge.compare_globals(files);
     merge.router_ids(files);
     merge.mcast_group4(files);
-    let groups =
-        merge.named(files, "sync_group", |file| &file.sync_groups, Merge::compare_sync_groups);
-    merge.config.sync_groups =
-        groups.into_iter().map(|(name, lowered)| (name, lowered.group)).collect();
+    merge.sync_groups(files);
     merge.config.scripts =
         merge.named(files, "script", |file| &file.scripts, Merge::compare_scripts);
     merge.own_commands(files);

@@ -182,7 +182,10 @@ impl Merge<'_> {
         let place = self.report.place(other.at);
         let service = &other.value.service;
         let message = format!("{} is missing in virtual_server {service} at {place}", real.address);
-        self.report.error(at, message, "use the same real servers on every node");
+        let hint = "list the same real servers on every node; but if each director is to use only \
+                    its own, as with two database masters, drop the virtual server and track the \
+                    service";
+        self.report.error(at, message, hint);
     }
 }
 

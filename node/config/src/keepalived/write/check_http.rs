@@ -32,7 +32,13 @@ impl Writer<'_> {
     }
 
     fn tls(&mut self, tls: &TlsCheck) {
-        let TlsCheck { sni, trust } = tls;
+        let TlsCheck { sni, trust, client_certificate, client_key: _ } = tls;
+        if client_certificate.is_some() {
+            self.leave_out(
+                "client_certificate",
+                "keepalived has one for all checks, in its SSL block",
+            );
+        }
         match sni {
             Sni::Off => {}
             Sni::Virtualhost => self.line("enable_sni"),

@@ -113,6 +113,8 @@ impl Writer<'_> {
         self.switch("smtp_alert_vrrp", smtp_alert.then_some(true));
         self.switch("smtp_alert_checker", *smtp_alert_checker);
         self.flag("no_email_faults", *no_email_faults);
+        // Leasehold always makes these checks.
+        self.flag("enable_script_security", self.has_script);
         let mut script_user = script_user.as_deref();
         if script_user.is_none() && self.needs_user {
             let why = "the export sets script_user to `nobody`, so that keepalived does not run \

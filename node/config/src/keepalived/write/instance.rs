@@ -48,7 +48,13 @@ impl Writer<'_> {
         }
         self.garp("garp", &instance.garp);
         let own = |written: &str| own(instance, self.director, written);
-        self.tracking(&instance.tracking, own);
+        self.tracking(&instance.tracking_at(self.director), own);
+        if instance.follow_role {
+            self.leave_out("follow_role", "keepalived treats the standbys as faulty");
+        }
+        if instance.retry_notify_master {
+            self.leave_out("retry_notify_master", "keepalived runs the script once");
+        }
         if instance.shared {
             self.leave_out(
                 "shared",
@@ -287,7 +293,9 @@ impl Writer<'_> {
         let groups = self.config.sync_groups.values();
         let mut of_groups =
             groups.filter(|group| group.members.iter().any(|member| member == name));
-        if of_groups.any(|group| group.notify.notify_priority_changes == Some(true)) {
+        if of_groups
+            .any(|group| group.notify_at(self.director).notify_priority_changes == Some(true))
+        {
             // Write `off` explicitly, or keepalived would inherit `on` from the sync group.
             notify.notify_priority_changes.get_or_insert(false);
         }

@@ -73,11 +73,11 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
         left_out: Vec::new(),
         unwritable: Vec::new(),
         needs_user: has_own_script_without_user(config),
+        has_script: false,
     };
     writer.everything();
-    if writer.needs_user && config.global.alerts.script_user.is_none() {
-        // A script needs `script_user`, but `global_defs` is already written. Write the whole file
-        // again.
+    if writer.has_script {
+        // Scripts need settings in `global_defs`, which is already written. Write the file again.
         writer =
             Writer { text: String::new(), left_out: Vec::new(), unwritable: Vec::new(), ..writer };
         writer.everything();
@@ -89,12 +89,14 @@ pub fn to_keepalived(config: &Config, director: &str) -> Result<Written, Unwrita
     Ok(Written { text, left_out })
 }
 
-/// Whether any instance has a notify script without a user, on any director. All directors are
+/// Whether any instance or group has a notify script without a user, on any director. All directors are
 /// checked because all exported files need the same `script_user`.
 fn has_own_script_without_user(config: &Config) -> bool {
     let all = config.instances.values().flat_map(|instance| {
         instance.directors.values().map(|own| &own.notify).chain([&instance.notify])
     });
+    let of_groups = config.sync_groups.values().flat_map(|group| group.directors.values());
+    let all = all.chain(of_groups.map(|own| &own.notify));
     let mut scripts = all.flat_map(Notify::scripts).filter_map(|(_, script)| script.as_ref());
     scripts.any(|script| script.user.is_none())
 }
@@ -116,6 +118,7 @@ struct Writer<'a> {
     unwritable: Vec<String>,
     /// Whether a script without a user was written, so that `script_user` is needed.
     needs_user: bool,
+    has_script: bool,
 }
 
 impl Writer<'_> {
@@ -195,6 +198,7 @@ impl Writer<'_> {
 
     fn script(&mut self, word: &str, script: Option<&Script>) {
         if let Some(script) = script {
+            self.has_script = true;
             self.needs_user |= script.user.is_none();
             self.value(word, word, words::script(script));
         }

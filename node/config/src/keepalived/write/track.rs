@@ -65,6 +65,7 @@ impl Writer<'_> {
 
     /// Writes `user USER [GROUP]` on a line of its own.
     pub(super) fn user(&mut self, script: &Script) {
+        self.has_script = true;
         let who = [&script.user, &script.group].into_iter().flatten();
         let who: Option<Vec<String>> = who.map(|name| words::word(name)).collect();
         match who {
@@ -147,14 +148,16 @@ impl Writer<'_> {
     fn sync_group(&mut self, group: &SyncGroup) {
         let members: Vec<String> = group.members.iter().map(|member| self.name(member)).collect();
         self.block("group", |writer| members.iter().for_each(|member| writer.line(member)));
+        let (tracking, notify) = (group.tracking_at(self.director), group.notify_at(self.director));
         let instances = group.members.iter().filter_map(|member| self.config.instances.get(member));
-        let mut tracked = instances.map(|instance| &instance.tracking).chain([&group.tracking]);
+        let mut tracked =
+            instances.map(|instance| instance.tracking_at(self.director)).chain([tracking.clone()]);
         if tracked.any(|tracking| !tracking.is_empty()) {
             // Leasehold always applies weights in a sync group; keepalived needs this keyword.
             self.line("sync_group_tracking_weight");
         }
-        self.tracking(&group.tracking, str::to_owned);
-        let Notify { notify_deleted, notify_master_rx_lower_pri, .. } = &group.notify;
+        self.tracking(&tracking, str::to_owned);
+        let Notify { notify_deleted, notify_master_rx_lower_pri, .. } = &notify;
         let missing = [
             ("notify_deleted", notify_deleted),
             ("notify_master_rx_lower_pri", notify_master_rx_lower_pri),
@@ -165,11 +168,7 @@ impl Writer<'_> {
                 "keepalived has this script only for instances, not for sync groups",
             );
         }
-        let known = Notify {
-            notify_deleted: None,
-            notify_master_rx_lower_pri: None,
-            ..group.notify.clone()
-        };
+        let known = Notify { notify_deleted: None, notify_master_rx_lower_pri: None, ..notify };
         self.notify(&known, |_| false);
     }
 
@@ -178,6 +177,13 @@ impl Writer<'_> {
         for kind in Tracked::ALL {
             let all = kind.of(tracking);
             if all.is_empty() {
+                continue;
+            }
+            if kind == Tracked::Endpoint {
+                self.leave_out(
+                    kind.setting(),
+                    "keepalived can't track an endpoint; add a vrrp_script",
+                );
                 continue;
             }
             self.at(kind.setting(), |writer| {
@@ -193,15 +199,7 @@ impl Writer<'_> {
     }
 
     fn tracker(&mut self, kind: Tracked, name: &str, written: &str, setting: &Weight) {
-        let Config { scripts, processes, files, .. } = self.config;
-        let followed = match kind {
-            Tracked::Interface => Weight::default(),
-            Tracked::Script => scripts.get(name).map(|script| script.weight).unwrap_or_default(),
-            Tracked::Process => {
-                processes.get(name).map(|process| process.weight).unwrap_or_default()
-            }
-            Tracked::File => files.get(name).map(|file| file.weight).unwrap_or_default(),
-        };
+        let followed = kind.defined_weight(self.config, name);
         let otherwise = followed.weight.unwrap_or(if kind == Tracked::File { 1 } else { 0 });
         let word = self.name(written);
         let is_followed = setting.weight.is_none() && (followed.reverse || !setting.reverse);

@@ -127,6 +127,8 @@ fn http(draw: &mut Draw) -> HttpCheck {
         urls,
         version: draw.pick(&versions),
         tls: draw.some(|draw| TlsCheck {
+            client_certificate: None,
+            client_key: None,
             sni: draw.pick(&[Sni::Off, Sni::Virtualhost, Sni::Name("a.example.org".to_owned())]),
             trust: draw.pick(&[Trust::Any, Trust::System, Trust::File("/etc/ca.pem".to_owned())]),
         }),

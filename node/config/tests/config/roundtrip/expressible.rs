@@ -134,10 +134,12 @@ fn each(instance: &Instance, nodes: &[String], inherited: Option<bool>) -> Insta
         .iter()
         .zip(all)
         .map(|(node, notify)| {
+            let own = instance.directors.get(node);
             let candidate = Candidate {
+                tracking: own.map(|own| own.tracking.clone()).unwrap_or_default(),
                 priority: Some(instance.priority_of(node)).filter(|priority| *priority != 0),
                 interface: Some(instance.interface_at(node).to_owned()).filter(|own| *own != base),
-                src_ip: instance.directors.get(node).and_then(|own| own.src_ip),
+                src_ip: own.and_then(|own| own.src_ip),
                 notify,
             };
             (node.clone(), candidate)
@@ -188,6 +190,12 @@ fn process(process: &mut TrackProcess) {
 pub(super) fn forget(config: &mut Config, path: &[String]) {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     match path.as_slice() {
+        ["instance", name, "track_endpoint"] => {
+            config.endpoints.clear();
+            let instance = config.instances.get_mut(*name).unwrap();
+            let own = instance.directors.values_mut().map(|own| &mut own.tracking);
+            own.chain([&mut instance.tracking]).for_each(|tracking| tracking.endpoints.clear());
+        }
         ["global", "alerts", rest @ ..] => alerts(config, rest),
         ["global", rest @ ..] => global(config, rest),
         ["instance", name, rest @ ..] => {
@@ -255,6 +263,7 @@ fn alerts(config: &mut Config, path: &[&str]) {
 fn instance(target: &mut Instance, path: &[&str]) {
     match path {
         ["authentication"] => target.authentication = None,
+        ["follow_role"] => target.follow_role = false,
         ["preempt"] => target.preempt = true,
         ["preempt_delay_ms"] => target.preempt_delay_ms = 0,
         ["foreign_master"] => target.adverts.foreign_master = ForeignMaster::Warn,

@@ -99,7 +99,7 @@ fn alerts(draw: &mut Draw) -> Alerts {
         draw.some(|draw| draw.number(1, 3600) * 1000).filter(|ms| *ms != 30_000);
     alerts.smtp_alert = draw.rarely(3);
     alerts.no_email_faults = draw.rarely(3);
-    alerts.webhook = draw.list(1, |_, _| "http://127.0.0.1:8080/hook".to_owned());
+    alerts.webhook = draw.list(1, |_, _| "http://127.0.0.1:8080/hook".into());
     alerts
 }
 
@@ -226,6 +226,9 @@ fn sync_groups(draw: &mut Draw, config: &mut Config) {
         let rest = names.split_off(2);
         let members = std::mem::replace(&mut names, rest);
         let (tracking, notify) = (tracking(draw, config), notify(draw));
-        config.sync_groups.insert(group.to_owned(), SyncGroup { members, tracking, notify });
+        config.sync_groups.insert(
+            group.to_owned(),
+            SyncGroup { members, tracking, notify, ..SyncGroup::default() },
+        );
     }
 }

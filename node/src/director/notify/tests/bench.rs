@@ -48,6 +48,7 @@ pub(super) fn notification(
 
 pub(super) fn change(name: &str, state: State, epoch: u64, notify: &Notify) -> Change {
     Change {
+        is_retried: false,
         transition: Transition {
             kind: Kind::Instance,
             name: name.to_owned(),

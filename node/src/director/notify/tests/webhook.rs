@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::Notify;
+use leasehold_model::{Notify, SecretUrl};
 use leasehold_node_core::notify::State;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,9 +17,9 @@ use crate::director::notify::webhook;
 
 /// Starts a server that replies to each request with the next status in `answers`; 0 means no
 /// reply. The returned channel yields the head and body of each request.
-async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) {
+async fn server(answers: Vec<u16>) -> (SecretUrl, mpsc::Receiver<(String, Value)>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
+    let url = format!("http://ops:p%40ss@{}/hook?a=b", listener.local_addr().unwrap());
     let (sender, requests) = mpsc::channel(64);
     tokio::spawn(async move {
         let mut silent = Vec::new();
@@ -49,7 +49,7 @@ async fn server(answers: Vec<u16>) -> (String, mpsc::Receiver<(String, Value)>) 
         drop(listener);
         std::future::pending::<()>().await;
     });
-    (url, requests)
+    (url.as_str().into(), requests)
 }
 
 async fn next(requests: &mut mpsc::Receiver<(String, Value)>) -> (String, Value) {
@@ -65,6 +65,7 @@ async fn a_notification_is_posted_as_json_and_retried_after_an_error() {
     queue.push(notification("VI_1", State::Backup, 42, &Notify::default()));
     let (head, body) = next(&mut requests).await;
     assert!(head.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{head}");
+    assert!(head.contains("authorization: Basic b3BzOnBAc3M="), "{head}");
     assert!(head.contains("content-type: application/json"), "{head}");
     let wanted = json!({
         "cluster": "c1", "node": "ds1", "kind": "INSTANCE", "name": "VI_1", "state": "MASTER",
@@ -123,7 +124,7 @@ async fn only_http_urls_are_accepted() {
         let queue = Queue::new("webhook", 8);
         queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
         // The task exits at once, although the queue is still open.
-        timeout(LONG, webhook::run(url.to_owned(), queue)).await.expect("refused");
+        timeout(LONG, webhook::run(url.into(), queue)).await.expect("refused");
     }
 }
 

@@ -40,6 +40,7 @@ impl Daemon {
         let (lower_adverts, heard) = mpsc::channel(8);
         let (line, server_changes) = server_changes();
         let inputs = Inputs {
+            report: leasehold_node_lease::ReportSender::default(),
             reporter: crate::member::events::Reporter::default(),
             tallies: watch::Sender::default(),
             name: "ds1".to_owned(),

@@ -1,6 +1,7 @@
 //! Tests of clusters whose members run different versions.
 
 use super::*;
+use crate::state::Note;
 
 fn start(node: NodeId, incarnation: u64, format: u8) -> Command {
     Command::Started { node, incarnation, format }
@@ -94,5 +95,28 @@ fn a_vip_on_lo_and_a_script_that_asks_for_bfd_need_format_3() {
         let script = serde_json::json!({ "script": { "command": command } });
         tracking.scripts.insert("check".to_owned(), serde_json::from_value(script).unwrap());
         assert_eq!(format(tracking), expected);
+    }
+}
+
+#[test]
+fn new_settings_need_format_8_whole_and_as_changes() {
+    let instance = |more: &str| {
+        format!(
+            r#"{{"instance":{{"a":{{"virtual_router_id":1,"interface":"eth0","virtual_ipaddress":[],{more}}}}}}}"#
+        )
+    };
+    let texts = [
+        instance(r#""follow_role":true"#),
+        instance(r#""retry_notify_master":true"#),
+        instance(r#""director":{"ds1":{"tracking":{"track_interface":{"eth1":{}}}}}"#),
+        r#"{"sync_group":{"g":{"director":{"ds1":{}}}}}"#.to_owned(),
+    ];
+    let endpoints =
+        [("a".to_owned(), leasehold_model::TrackEndpoint::new("tcp://localhost:1"))].into();
+    let configs = texts.iter().map(|text| serde_json::from_str(text).unwrap());
+    for config in configs.chain([Config { endpoints, ..Config::default() }]) {
+        let part = State::default().parts(&config, Note::default(), u64::MAX).remove(0);
+        assert_eq!(Command::Revise(part).format(), 8);
+        assert_eq!(Command::apply_whole(config, None, Note::default()).format(), 8);
     }
 }

@@ -1,0 +1,46 @@
+//! The one rule for all text in a configuration: no control characters. They could add a command to
+//! an SMTP session, a line to a log or a pipe, or an escape sequence to a terminal.
+
+use leasehold_model::Config;
+use serde_json::Value;
+
+use super::Check;
+
+/// The fields that may have tabs and line breaks: patterns, and a program's arguments.
+const MULTILINE: [&str; 3] = ["regex", "command", "script_at"];
+
+impl Check {
+    /// Works on the JSON form, so that no setting can be forgotten.
+    pub(super) fn control_characters(&mut self, config: &Config) {
+        let json = serde_json::to_string(config).unwrap_or_default();
+        if !json.is_ascii() || json.contains('\\') || json.contains('\x7f') {
+            self.text(&serde_json::from_str(&json).unwrap_or_default(), false);
+        }
+    }
+
+    fn text(&mut self, value: &Value, is_multiline: bool) {
+        match value {
+            Value::String(text) => {
+                let is_allowed = |c: &char| is_multiline && matches!(c, '\t' | '\n' | '\r');
+                if let Some(found) = text.chars().find(|c| c.is_control() && !is_allowed(c)) {
+                    let key = self.path.last().cloned().unwrap_or_default();
+                    self.error(format!("{key} has the control character {found:?}"), "remove it");
+                }
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.at(&index.to_string(), |check| check.text(item, false));
+                }
+            }
+            Value::Object(fields) => {
+                for (key, field) in fields {
+                    self.printable(key);
+                    let is_multiline =
+                        MULTILINE.contains(&key.as_str()) || (is_multiline && field.is_string());
+                    self.at(key, |check| check.text(field, is_multiline));
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Finds tracking that can't do what it is meant for.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use leasehold_model::{Config, Instance, OWNER, Unit};
+
+use super::Check;
+use crate::document::tracks::Tracked;
+
+/// Stands for every director that the configuration does not name.
+const OTHERS: &str = "";
+
+const USE_A_FAULT: &str = "remove the weight, so that a failure moves the instance";
+
+impl Check {
+    pub(super) fn weights(&mut self, config: &Config) {
+        for unit in config.units() {
+            let of_members =
+                unit.members.iter().flat_map(|(_, instance)| instance.directors.keys());
+            let named =
+                of_members.chain(unit.sync_group.iter().flat_map(|group| group.directors.keys()));
+            let directors: BTreeSet<&str> = named.map(String::as_str).chain([OTHERS]).collect();
+            let section = if unit.sync_group.is_some() { "sync_group" } else { "instance" };
+            self.at_path(&[section, unit.name], |check| {
+                check.idle_weights(config, &unit, &directors)
+            });
+            for (name, instance) in unit.members.iter().filter(|(_, instance)| instance.follow_role)
+            {
+                let kinds = [Tracked::Script, Tracked::Endpoint];
+                let all: Vec<_> = directors
+                    .iter()
+                    .flat_map(|director| weights(config, &unit, instance, director, &kinds))
+                    .collect();
+                self.at_path(&["instance", name, "follow_role"], |check| {
+                    if instance.shared {
+                        check.error(
+                            "a shared instance can't follow a role",
+                            "remove one of the two settings",
+                        );
+                    } else if all.contains(&(0, true)) {
+                        check.error(
+                            "with reverse, a broken check would claim the role",
+                            "track what passes on the director that has the role",
+                        );
+                    } else if !all.contains(&(0, false)) {
+                        check.error(
+                            format!("nothing tells {name} which director has the role"),
+                            "track an endpoint or a script, without a weight",
+                        );
+                    }
+                });
+            }
+        }
+    }
+
+    /// Warns if weights change priorities, but can never take the unit from its first director.
+    fn idle_weights(&mut self, config: &Config, unit: &Unit<'_>, directors: &BTreeSet<&str>) {
+        let ranges =
+            directors.iter().map(|director| Some((priorities(config, unit, director)?, *director)));
+        let Some(mut ranges) = ranges.collect::<Option<Vec<_>>>() else { return };
+        ranges.retain(|(range, _)| *range.end() > 0);
+        ranges.sort_by_key(|(range, _)| (*range.start(), *range.end()));
+        if ranges.iter().all(|(range, _)| range.start() == range.end()) {
+            return;
+        }
+        let what = format!("the weights can never move {}", unit.name);
+        if unit.members.iter().any(|(_, instance)| !instance.preempt) {
+            self.warn(format!("{what}, because preemption is off"), USE_A_FAULT);
+        } else if let Some((range, first)) = ranges.pop().filter(|(_, first)| *first != OTHERS)
+            && let Some(rival) = ranges.iter().map(|(range, _)| range.end()).max()
+            && range.start() >= rival
+        {
+            let why = format!(
+                "{first} keeps a priority of {}, and no other director exceeds {rival}",
+                range.start()
+            );
+            self.warn(format!("{what}: {why}"), &format!("use a larger weight, or {USE_A_FAULT}"));
+        }
+    }
+}
+
+/// Bounds the priority that `director` can have for the unit. `None` if priorities do not decide, or
+/// if a tracked file can add any number.
+fn priorities(config: &Config, unit: &Unit<'_>, director: &str) -> Option<RangeInclusive<i32>> {
+    let (mut lowest, mut highest) = (i32::MAX, i32::MAX);
+    for (_, instance) in &unit.members {
+        if instance.shared
+            || !weights(config, unit, instance, director, &[Tracked::File]).is_empty()
+        {
+            return None;
+        }
+        let base = instance.priority_of(director);
+        let (mut low, mut high) = (i32::from(base), i32::from(base));
+        if !matches!(base, 0 | OWNER) {
+            for (weight, reverse) in weights(config, unit, instance, director, &Tracked::ALL) {
+                let change = if reverse { -i32::from(weight) } else { weight.into() };
+                (low, high) = ((low + change.min(0)).max(1), (high + change.max(0)).min(254));
+            }
+        }
+        (lowest, highest) = (lowest.min(low), highest.min(high));
+    }
+    Some(lowest..=highest)
+}
+
+/// The weights of what `director` tracks for the instance and for its sync group.
+fn weights(
+    config: &Config,
+    unit: &Unit<'_>,
+    instance: &Instance,
+    director: &str,
+    kinds: &[Tracked],
+) -> Vec<(i16, bool)> {
+    let of_group = unit.sync_group.map(|group| group.tracking_at(director));
+    let lists = of_group.into_iter().chain([instance.tracking_at(director)]);
+    lists.flat_map(|list| kinds.iter().flat_map(move |kind| kind.weights(config, &list))).collect()
+}

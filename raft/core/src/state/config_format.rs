@@ -1,0 +1,133 @@
+//! The earliest [format](super::FORMAT) that holds a configuration.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{
+    Change, CheckKind, Config, Instance, RealServer, ServiceMatch, SyncGroup, Vip,
+};
+
+use super::format::{CHANGES, FIRST, SHARED};
+
+/// The first format with endpoints, roles, tracking per director, client certificates for checks, and
+/// `retry_notify_master`.
+const ENDPOINTS: u8 = 8;
+
+pub(super) fn format_of_change(change: &Change) -> u8 {
+    match change {
+        Change::Endpoint(..) => ENDPOINTS,
+        Change::Instance(_, Some(instance)) if instance_needs_format_8(instance) => ENDPOINTS,
+        Change::SyncGroup(_, Some(group)) if group_needs_format_8(group) => ENDPOINTS,
+        Change::Server(server) if has_client_certificate(&server.real_servers) => ENDPOINTS,
+        Change::RealServers { insert, .. } if has_client_certificate(insert) => ENDPOINTS,
+        Change::Instance(_, Some(instance)) if instance.shared => SHARED,
+        Change::Global(_)
+        | Change::Instance(..)
+        | Change::SyncGroup(..)
+        | Change::Script(..)
+        | Change::Process(..)
+        | Change::File(..)
+        | Change::Group(..)
+        | Change::Server(_)
+        | Change::RemoveServer(_)
+        | Change::RealServers { .. } => CHANGES,
+    }
+}
+
+pub(super) fn need_format_8(documents: &[&Config]) -> bool {
+    // Revisions share most virtual servers, so look only at those that differ from the previous one.
+    let empty = Config::default();
+    documents.iter().zip([&&empty].into_iter().chain(documents)).any(|(config, previous)| {
+        let mut servers = config
+            .virtual_servers
+            .since(&previous.virtual_servers)
+            .filter_map(|difference| difference.after);
+        !config.endpoints.is_empty()
+            || config.instances.values().any(instance_needs_format_8)
+            || config.sync_groups.values().any(group_needs_format_8)
+            || servers.any(|server| has_client_certificate(&server.real_servers))
+    })
+}
+
+fn instance_needs_format_8(instance: &Instance) -> bool {
+    instance.follow_role
+        || instance.retry_notify_master
+        || !instance.tracking.endpoints.is_empty()
+        || instance.directors.values().any(|own| !own.tracking.is_empty())
+}
+
+fn group_needs_format_8(group: &SyncGroup) -> bool {
+    !group.tracking.endpoints.is_empty() || !group.directors.is_empty()
+}
+
+fn has_client_certificate(real_servers: &[RealServer]) -> bool {
+    real_servers.iter().flat_map(|real| &real.checks).any(|check| {
+        let CheckKind::Http(http) = &check.kind else { return false };
+        http.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some())
+    })
+}
+
+/// The earliest format that supports every setting in `config`.
+pub(super) fn format_of(config: &Config) -> u8 {
+    if need_format_8(&[config]) {
+        return ENDPOINTS;
+    }
+    if has_shared(config) {
+        return SHARED;
+    }
+    if breaks_earlier_rules(config) || uses_routing(config) {
+        return 3;
+    }
+    let mut seen = BTreeSet::new();
+    // The first release does not distinguish the same address on two links. It would open the
+    // address under the lease of either link.
+    let is_first = |instance: &Instance| {
+        instance.track_gateway.is_empty() && instance.vips().all(|vip| seen.insert(vip.address))
+    };
+    if config.instances.values().all(is_first) { FIRST } else { 2 }
+}
+
+pub(super) fn has_shared(config: &Config) -> bool {
+    config.instances.values().any(|instance| instance.shared)
+}
+
+/// Whether an earlier version would fail to decode `config`, or would refuse every edit of it.
+fn breaks_earlier_rules(config: &Config) -> bool {
+    let is_new = |instance: &Instance| {
+        let is_free = |vip: &Vip| {
+            let interface = vip.dev.as_ref().unwrap_or(&instance.interface);
+            vip.label.as_ref().is_some_and(|label| !label.starts_with(interface))
+        };
+        instance.virtual_ipaddress.is_empty() || instance.vips().any(is_free)
+    };
+    let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
+    for server in &config.virtual_servers {
+        for service in config.service_matches(server) {
+            services += 1;
+            destinations += server.real_servers.len() + usize::from(server.sorry_server.is_some());
+            let ServiceMatch::Address { address, .. } = service else { continue };
+            serves_itself |= server.real_servers.iter().any(|real| real.address.ip() == address);
+        }
+    }
+    config.scripts.values().any(|script| !script.script_at.is_empty())
+        || config.instances.values().any(is_new)
+        || serves_itself
+        || services.max(config.groups.len()) > 16_384
+        || destinations.max(config.files.len()) > 65_536
+}
+
+/// Whether `config` uses `lo` or `leasehold bfd`. Earlier versions refuse an instance or VIP on
+/// `lo`, and `leasehold bfd` always fails on those versions.
+fn uses_routing(config: &Config) -> bool {
+    let is_on_lo = |instance: &Instance| {
+        let own = instance.directors.values().filter_map(|own| own.interface.as_ref());
+        let devs = instance.vips().filter_map(|vip| vip.dev.as_ref());
+        own.chain(devs).chain([&instance.interface]).any(|name| name == "lo")
+    };
+    let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
+    let checks = reals.flat_map(|real| &real.checks).filter_map(|check| {
+        if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script) } else { None }
+    });
+    let mut scripts = config.scripts.values().map(|tracked| &tracked.script).chain(checks);
+    config.instances.values().any(is_on_lo)
+        || scripts.any(|script| script.command.starts_with("leasehold bfd "))
+}
