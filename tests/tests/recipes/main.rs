@@ -1,0 +1,5 @@
+//! Runs the files and client commands of docs/recipes with the real programs.
+
+mod patroni;
+mod recipe;
+mod services;
