@@ -84,7 +84,8 @@ struct Inner {
     links: BTreeMap<(usize, usize), Link>,
     /// The packets in flight, ordered by arrival time and then by send order.
     in_flight: BTreeMap<(u64, u64), Packet>,
-    waiting: BTreeMap<u64, (DaemonRun, oneshot::Sender<Answer>)>,
+    /// The pending calls: caller, called host, and where the reply goes.
+    waiting: BTreeMap<u64, (DaemonRun, usize, oneshot::Sender<Answer>)>,
     next: u64,
     random: Random,
     world: Shared,
@@ -132,7 +133,7 @@ impl Network {
         let (answer, answered) = oneshot::channel();
         let mut inner = self.lock();
         let id = inner.next;
-        inner.waiting.insert(id, (from, answer));
+        inner.waiting.insert(id, (from, to, answer));
         inner.send(Packet::Call(Call { from, to, callee, id, path, body }));
         answered
     }
@@ -155,21 +156,26 @@ impl Network {
     /// The caller that waits for this reply, if the caller's daemon is still in the same run.
     pub(crate) fn waiter(&self, to: DaemonRun, id: u64) -> Option<oneshot::Sender<Answer>> {
         let mut inner = self.lock();
-        let (of, _) = inner.waiting.get(&id)?;
+        let (of, ..) = inner.waiting.get(&id)?;
         if *of != to {
             return None;
         }
-        inner.waiting.remove(&id).map(|(_, waiter)| waiter)
+        inner.waiting.remove(&id).map(|(.., waiter)| waiter)
     }
 
     /// Drops the pending calls of a daemon run that has ended.
     pub(crate) fn forget(&self, life: DaemonRun) {
-        self.lock().waiting.retain(|_, (of, _)| *of != life);
+        self.lock().waiting.retain(|_, (of, ..)| *of != life);
+    }
+
+    /// Fails the pending calls to `host`, as TCP resets and keepalive pings do after its restart.
+    pub(crate) fn reset_calls_to(&self, host: usize) {
+        self.lock().waiting.retain(|_, (_, to, _)| *to != host);
     }
 
     /// Removes the pending calls whose callers have stopped waiting.
     pub(crate) fn sweep(&self) {
-        self.lock().waiting.retain(|_, (_, waiter)| !waiter.is_closed());
+        self.lock().waiting.retain(|_, (.., waiter)| !waiter.is_closed());
     }
 }
 

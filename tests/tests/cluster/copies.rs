@@ -140,3 +140,32 @@ fn a_clone_refuses_to_start_beside_its_original() -> Result<()> {
     assert_eq!((clone.wait(SOON)?.code(), epoch()), (Some(1), before));
     Ok(())
 }
+
+#[test]
+fn a_snapshot_from_before_the_others_joined_makes_no_second_holder() -> Result<()> {
+    let (vip, scratch) = ("192.168.1.100".parse().expect("an address"), Scratch::new()?);
+    let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
+    let dir = cluster.nodes()[0].data_dir.clone();
+    cluster.stop(0)?;
+    copy(&cluster, &dir, &scratch.join("snapshot"))?;
+    cluster.run(0)?;
+    cluster.cli(0, &["wait"])?;
+    cluster.add("ds2", "director", "relaxed")?;
+    cluster.cli(1, &["wait"])?;
+    cluster.cli(1, &["move", INSTANCE, "--to", "ds2"])?;
+    cluster.stop(0)?;
+    copy(&cluster, &scratch.join("snapshot"), &dir)?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    // The leader's heartbeats hang, as they do while a machine is off.
+    cluster.lan.partition(&[&cluster.nodes()[0].host], &[&cluster.nodes()[1].host])?;
+    cluster.launch(0, &[])?;
+    // Sleeps for longer than a sole voter would take to elect itself.
+    std::thread::sleep(Duration::from_millis(400));
+    cluster.lan.heal_all()?;
+    cluster.cli(0, &["wait"])?;
+    assert_eq!(cluster.wait_for_holder(INSTANCE)?, 1);
+    assert!(!cluster.daemon(0)?.output().concat().contains("this node is the leader"));
+    assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
+    Ok(())
+}

@@ -75,9 +75,9 @@ impl Simulation {
         if self.hosts[host].node().is_none() {
             return;
         }
-        let is_wipe = self.random.one_in(3) || !self.members.snapshots.contains_key(&host)
-// Only a wipe can show this planted fault.
-|| self.settings.plant == Some(Plant::UnreachableCountsAsEmpty);
+        let needs_wipes = self.settings.plant == Some(Plant::UnreachableCountsAsEmpty);
+        let is_wipe =
+            self.random.one_in(3) || !self.members.snapshots.contains_key(&host) || needs_wipes;
         self.members.loss = Some(Loss { host, is_wipe, off_since: None });
         if self.random.one_in(2) {
             self.stop_cleanly(host);
