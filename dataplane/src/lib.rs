@@ -7,6 +7,7 @@
 pub mod address;
 pub mod announce;
 mod balancer;
+mod conntrack;
 mod error;
 pub mod fence;
 pub mod firewall;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane_core::service::{Key, Service, Table, refused, ruleset, unservable};
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
+use crate::conntrack::UdpFlowCleaner;
 use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
@@ -43,6 +44,7 @@ pub struct Nftables {
     applied: Option<(Table, String)>,
     /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
+    udp_flows: UdpFlowCleaner,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,7 @@ impl Nftables {
             Some(_) | None => {}
         }
         nft(&["-f", "-"], &ruleset(TABLE, table))?;
+        self.udp_flows.clean(table);
         // List the table now, before another program can change it.
         self.applied = Some((table.clone(), list()?));
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::fs::Permissions;
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -124,6 +124,37 @@ fn an_outside_change_to_the_table_is_repaired() {
     assert_ne!(nft(&list), is);
     put(&mut balancer, &table);
     assert_eq!(nft(&list), is);
+}
+
+#[test]
+fn a_udp_flow_leaves_a_dead_real_server_but_not_a_drained_server() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    let set_up =
+        "ip link set lo up; ip address add 10.0.0.1 dev lo; ip address add fd00::1 dev lo nodad";
+    assert!(Command::new("sh").args(["-ec", set_up]).status().expect("ip").success());
+    let mut balancer = Balancer::open(Dataplane::Nftables).expect("nft");
+    for host in ["10.0.0.1", "[fd00::1]"] {
+        let [client, vip, first, second] = [0, 53, 1053, 2053].map(|port| format!("{host}:{port}"));
+        let client = UdpSocket::bind(client).expect("a port");
+        let arrives_at = |address: &str| {
+            let socket = UdpSocket::bind(address).expect("a port");
+            socket.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
+            (0..100).any(|_| client.send_to(b"x", &vip).is_ok() && socket.recv(&mut [0]).is_ok())
+        };
+        let mut serve = |real: &[(&str, u16)]| {
+            // Keeps conntrack active while the UDP service has no real server.
+            let other = server("10.0.0.1:80", Protocol::Tcp, &[("10.1.0.1:80", 1)]);
+            put(&mut balancer, &table(vec![other, server(&vip, Protocol::Udp, real)]))
+        };
+        serve(&[]);
+        assert!(arrives_at(&vip));
+        serve(&[(&first, 1)]);
+        assert!(arrives_at(&first), "a flow from before the first real server");
+        serve(&[(&first, 0), (&second, 1)]);
+        assert!(!arrives_at(&second), "a drained server keeps its flows");
+        serve(&[(&second, 1)]);
+        assert!(arrives_at(&second));
+    }
 }
 
 /// A mock `nft` refuses any ruleset that contains one particular real server, as a kernel might.

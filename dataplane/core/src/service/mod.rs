@@ -9,6 +9,7 @@ mod drain;
 mod nft;
 mod returning;
 mod sync;
+mod udp_flow;
 
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ pub use drain::{Drains, Load, Traffic};
 pub use nft::{Unservable, refused, ruleset, unservable};
 pub use returning::{Returning, returning};
 pub use sync::{Sync, sync};
+pub use udp_flow::UdpFlow;
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
