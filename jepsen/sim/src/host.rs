@@ -161,10 +161,6 @@ impl Host {
         self.site.ledger().runs.insert(self.life(), node);
         let is_stopping = watch::Sender::default();
         let again = self.incarnation > 1;
-        // A sole voter waits for a leader only as long as a real connection can hang.
-        if self.site.tests_members {
-            self.site.network.reset_calls_to(self.index);
-        }
         (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
         let (errands, queue) = mpsc::channel(REQUESTS_MAX);

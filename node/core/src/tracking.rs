@@ -42,7 +42,7 @@ pub struct Facts {
     pub scripts: BTreeMap<String, ItemState>,
     /// By endpoint name.
     pub endpoints: BTreeMap<String, ItemState>,
-    /// The HTTP endpoints that give no response at all, and so say nothing about a role.
+    /// The endpoints whose failure says nothing about a role, such as a dead HTTP server.
     pub silent_endpoints: BTreeSet<String>,
     /// By process name. A process without an entry has not been counted yet.
     pub processes: BTreeMap<String, ItemState>,

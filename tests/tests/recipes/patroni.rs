@@ -30,13 +30,18 @@ watchdog: {{mode: 'off'}}
 bootstrap: {{dcs: {{ttl: 20, loop_wait: 1, retry_timeout: 8}}, initdb: [no-sync]}}
 "
     );
-    let program = Program::new(&name, "setpriv").args([
-        "--reuid=postgres",
-        "--regid=postgres",
-        "--clear-groups",
-        "--reset-env",
-        "patroni",
-    ]);
+    // PostgreSQL detaches itself, but dies with its PID namespace.
+    let program = Program::new(&name, "unshare")
+        .args(["--pid", "--ipc", "--kill-child", "--mount-proc"])
+        .args([
+            "setpriv",
+            "--pdeathsig=keep",
+            "--reuid=postgres",
+            "--regid=postgres",
+            "--clear-groups",
+            "--reset-env",
+            "patroni",
+        ]);
     program
         .arg(recipe.write(&format!("{name}.yml"), &text))
         .directory(&*recipe.folder)
@@ -86,5 +91,6 @@ fn the_vip_follows_the_primary() -> Result<()> {
 
     second.kill_tree()?;
     follow(&recipe, 0, || true)?;
+    recipe.wait_for_verdict("DEGRADED")?;
     recipe.assert_one_answerer()
 }

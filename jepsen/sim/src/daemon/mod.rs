@@ -108,6 +108,10 @@ async fn serve(
     let socket = Socket { parts: parts.clone(), received };
     let (to_voters, voter) =
         ToVoters::new(raft.clone(), wires.clone(), socket, watch::Sender::default());
+    // A sole voter waits for a leader only as long as a real connection can hang.
+    if parts.tests_members {
+        parts.network.reset_calls_to(parts.host());
+    }
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         node: raft.clone(),
         raft: raft.raft_service(Some(Arc::new(calling_node))),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::health::{CheckError, Prober};
+use leasehold_dataplane::health::{CheckError, HttpError, HttpFault, Prober};
 use leasehold_model::{Config, SecretUrl, TrackEndpoint, Tracking};
 use leasehold_node_core::tracking::{ItemState, Streak};
 use tokio::sync::mpsc;
@@ -43,7 +43,7 @@ pub(super) struct Report {
     name: String,
     task: u64,
     failure: Option<String>,
-    /// An HTTP probe got no response.
+    /// The probe failed locally, or got no HTTP response.
     is_silent: bool,
 }
 
@@ -150,9 +150,10 @@ async fn repeat(
         let (failure, is_silent) = match &prober {
             Some(prober) => match prober.probe().await {
                 Ok(()) => (None, false),
-                Err(error) => {
-                    (Some(error.to_string()), is_http && !matches!(error, CheckError::Http(_)))
-                }
+                Err(error) => (
+                    Some(error.to_string()),
+                    if is_http { !has_response(&error) } else { !error.is_verdict() },
+                ),
             },
             None => (Some("its URL is invalid".to_owned()), true),
         };
@@ -161,4 +162,9 @@ async fn repeat(
             .await
             .ok()?;
     }
+}
+
+fn has_response(error: &CheckError) -> bool {
+    use HttpFault::{Match, NoMatch, Status};
+    matches!(error, CheckError::Http(HttpError { fault: Status(_) | Match | NoMatch, .. }))
 }

@@ -77,6 +77,7 @@ virtual_server 10.0.0.1 80 {
 
 global_defs {
     router_id left
+    enable_script_security
 }
 
 vrrp_instance VI_1 {";
@@ -85,7 +86,7 @@ vrrp_instance VI_1 {";
     for line in ["interface ens3", "priority 100", "10.0.0.1/24 label ens3:1"] {
         assert!(second.contains(line), "{line}: {second}");
     }
-    assert!(!second.contains("global_defs") && !second.contains("mcast_src_ip"), "{second}");
+    assert!(!second.contains("router_id left") && !second.contains("mcast_src_ip"), "{second}");
 }
 
 #[test]
