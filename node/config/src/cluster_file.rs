@@ -63,9 +63,13 @@ fn with_port(host: &str) -> String {
 #[must_use]
 pub fn split(text: &str) -> (String, String) {
     let (mut section, mut document, mut is_in_section) = (String::new(), String::new(), false);
+    let mut has_seen_header = false;
     for line in text.split_inclusive('\n') {
-        if let Some(header) = line.trim_start().strip_prefix('[') {
-            is_in_section = header.split([']', '.']).next().map(str::trim) == Some("cluster");
+        let header = line.trim_start().strip_prefix('[');
+        has_seen_header |= header.is_some();
+        // Before the first header, each line has its whole key, as in `cluster.profile = ...`.
+        if let Some(key) = header.or((!has_seen_header).then_some(line)) {
+            is_in_section = key.split([']', '.', '=']).next().map(str::trim) == Some("cluster");
         }
         let (own, other) = match is_in_section {
             true => (&mut section, &mut document),
@@ -125,6 +129,13 @@ mod tests {
         let all = ["192.0.2.1:7400", "[2001:db8::1]:7400", "[2001:db8::2]:7400", "w:7401"];
         assert_eq!(read(text), Ok(all.map(str::to_owned).to_vec()));
         assert_eq!(split(text).1, "\n\n[instance.x]\n\n\n\n");
+    }
+
+    #[test]
+    fn dotted_keys_need_no_header() {
+        let text = "cluster.directors.a = 'h'\nglobal.x = 1\n[script]\ncluster.weight = 1";
+        assert_eq!(read(text), Ok(vec!["h:7400".to_owned()]));
+        assert_eq!(split(text).1, "\nglobal.x = 1\n[script]\ncluster.weight = 1");
     }
 
     #[test]

@@ -107,8 +107,8 @@ fn operate(site: &mut Site) -> Result<()> {
 /// because a host recognises itself in the file by its address.
 fn cluster_file(site: &mut Site) -> Result<()> {
     let file = format!(
-        "cluster.profile = \"wan\"\\ncluster.directors.ds3 = \"10.9.0.1\"\\n\
-         cluster.witnesses.web1 = \"10.9.0.2\"\\n[instance.VI_1]\\nvirtual_router_id = 88\\n\
+        "[cluster]\\nprofile = \"wan\"\\ndirectors.ds3 = \"10.9.0.1\"\\n\
+         witnesses.web1 = \"10.9.0.2\"\\n[instance.VI_1]\\nvirtual_router_id = 88\\n\
          interface = \"eth0\"\\nvirtual_ipaddress = [\"{VIP}/24\"]"
     );
     site.guest.run(
