@@ -14,7 +14,7 @@ use leasehold_jepsen::history::{Folder, FolderError};
 use leasehold_jepsen::report;
 use leasehold_jepsen::run::Row;
 use leasehold_lab::sweep;
-use leasehold_lab::vm::Job;
+use leasehold_lab::vm::{Job, Kernel};
 use leasehold_model_checker::{self as model, Limits, Scope};
 
 #[derive(Parser)]
@@ -49,6 +49,9 @@ enum Case {
     Run(chaos::Chaos),
     /// Run a local program in a virtual machine with Debian's kernel, which has IPVS
     Vm {
+        /// Use QEMU and the kernel of `sh .ci/kernel`, which has IPVS and nftables together
+        #[arg(long)]
+        emulated: bool,
         #[arg(long, default_value_t = 3072, value_name = "MIB")]
         memory: u32,
         /// Stop the virtual machine after this many seconds
@@ -79,9 +82,10 @@ enum Case {
 
 fn main() -> ExitCode {
     let kept = match Cli::parse().case {
-        Case::Vm { memory, limit, argv } => {
+        Case::Vm { emulated, memory, limit, argv } => {
             let limit = Duration::from_secs(limit);
-            let job = Job { memory_mib: memory, limit, ..Job::new(argv) };
+            let kernel = if emulated { Kernel::Emulated } else { Kernel::UserMode };
+            let job = Job { kernel, memory_mib: memory, limit, ..Job::new(argv) };
             match job.run() {
                 Ok(ended) => return ExitCode::from(u8::try_from(ended.status).unwrap_or(255)),
                 Err(error) => Err(error),

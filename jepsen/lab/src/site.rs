@@ -63,11 +63,15 @@ fn prepare(host: &Host, vip: &str, mode: Mode) -> Result<()> {
     made.map(drop)
 }
 
-/// A plan for three directors on this subnet. In the virtual machine, all three share one slow CPU,
-/// so they get longer leases. Otherwise the VIP would move in the middle of a test.
+/// The timing of tests. In the virtual machine, all members share one slow CPU, so they get longer
+/// leases. Otherwise the VIP would move in the middle of a test.
+pub fn profile() -> &'static str {
+    if inside() { "wan" } else { "relaxed" }
+}
+
+/// A plan for three directors on this subnet.
 pub fn plan(subnet: &'static str, interface: &'static str) -> Result<Plan> {
-    let profile = if inside() { "wan" } else { "relaxed" };
-    Ok(Plan { subnet, interface, profile, ..Plan::new(find_binary()?) })
+    Ok(Plan { subnet, interface, profile: profile(), ..Plan::new(find_binary()?) })
 }
 
 /// Sends an HTTP request from `client` to the VIP. Returns the name of the real server that

@@ -63,6 +63,11 @@ impl Keepalived {
         Self::begin(host, config, "--vrrp")
     }
 
+    /// Starts VRRP and the checker. The kernel must have IPVS.
+    pub fn balance(host: &Host, config: &str) -> Result<Keepalived> {
+        Self::begin(host, config, "--all")
+    }
+
     /// Starts only keepalived's checker. If this kernel has no IPVS, a stub replaces IPVS. The
     /// checks then run as usual, but changes to IPVS are only logged.
     pub fn check(host: &Host, config: &str) -> Result<Keepalived> {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -13,9 +13,6 @@ use crate::{LabError, Result, until};
 /// The timeout for the VM to boot: about a hundred times the usual boot time.
 const UP_WITHIN: Duration = Duration::from_secs(120);
 
-const KERNEL: &str = "linux.uml";
-const MODULES: &str = "/usr/lib/uml/modules";
-
 /// How many lines of the kernel's console an error message includes.
 const CONSOLE_LINES: usize = 30;
 
@@ -23,45 +20,18 @@ const CONSOLE_LINES: usize = 30;
 const OUTPUT_LINES: usize = 100;
 const OUTPUT_BYTES: usize = 256 << 10;
 
-fn missing() -> LabError {
-    let install = "apt-get install user-mode-linux".to_owned();
-    LabError::Missing { program: KERNEL.to_owned(), install }
-}
-
-/// The module directory of the installed User Mode Linux kernel.
-pub(super) fn modules() -> Result<PathBuf> {
-    let releases = fs::read_dir(MODULES).map_err(|_| missing())?;
-    releases.flatten().map(|entry| entry.path()).max().ok_or_else(missing)
-}
-
 /// Runs the machine until it powers off, and returns the program's last output.
-pub(super) fn boot(job: &Job, shared: &Path) -> Result<String> {
+pub(super) fn boot(mut command: Command, job: &Job, shared: &Path) -> Result<String> {
     let console = shared.join("console");
     let console =
         File::create(&console).map_err(LabError::system("creating the VM's console log"))?;
-    // The VM's memory is a file in TMPDIR, which may be small or on disk, so mount a tmpfs there.
-    // Guest processes are also host processes. The PID namespace kills them all when its init
-    // exits.
-    let prepare = "mount -t tmpfs -o size=100% memory \"$TMPDIR\" && exec \"$@\"";
-    // The VM has one CPU, and each system call in it switches between two host processes. Pinning
-    // both to one host CPU makes these switches faster and more predictable.
-    let processor = nix::sched::sched_getcpu().unwrap_or(0).to_string();
-    let mut command = Command::new("taskset");
     command
-        .args(["--cpu-list", &processor, "unshare"])
-        .args(["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", prepare, "sh", KERNEL])
-        .arg(format!("mem={}M", job.memory_mib))
-        .args(["root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro", "noreboot", "panic=-1"])
-        .arg(format!("init={}", shared.join("first").display()))
-        .arg(format!("uml_dir={}", shared.display()))
-        .args(["console=ttyS0", "con=null", "con0=null,fd:1", "ssl=null", "ssl0=null,fd:2"])
-        .env("TMPDIR", shared.join("memory"))
         // Lets a sweep kill the VM if this process could not.
         .env(COOKIE, format!("{}-{}.", Owner::this().tag(), next_number()))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(console);
-    let mut child = command.spawn().map_err(LabError::system("starting taskset"))?;
+    let mut child = command.spawn().map_err(LabError::system("starting the VM"))?;
     let output = child.stdout.take().expect("stdout is piped");
     let output = std::thread::spawn(move || pass_on(output));
     let mut machine = Machine(child);
@@ -123,10 +93,10 @@ impl Machine {
             Ok(None) => enough().then_some(Ok(None)),
             Err(error) => Some(Err(error)),
         })?;
-        match status.map_err(LabError::system(KERNEL))? {
+        match status.map_err(LabError::system("waiting for the VM"))? {
             None => Ok(false),
             Some(status) if status.success() => Ok(true),
-            Some(status) => Err(LabError::Argument(format!("{KERNEL} failed: {status}"))),
+            Some(status) => Err(LabError::Argument(format!("the VM failed: {status}"))),
         }
     }
 }

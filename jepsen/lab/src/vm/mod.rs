@@ -1,10 +1,11 @@
-//! A virtual machine that runs Debian's 6.1 kernel as a process (User Mode Linux).
+//! A virtual machine that runs Debian's 6.1 kernel.
 //!
 //! Tests use the VM for features that the host's kernel lacks (IPVS, tunnels, netem), and to run on
 //! an older kernel. Its root file system is the host's, read-only under a temporary overlay, so the
 //! host's programs run unchanged. The VM has one CPU. System calls and process creation take about
 //! ten times longer, and timeouts must allow for that.
 
+mod kernel;
 mod machine;
 
 use std::fs::{self, Permissions};
@@ -16,12 +17,15 @@ use crate::owner::{Owner, next_number};
 use crate::wait::INSIDE;
 use crate::{LabError, Result};
 
+pub use kernel::Kernel;
+
 /// A program to run in the VM, with its memory and time limits.
 #[derive(Clone, Debug)]
 pub struct Job {
     pub argv: Vec<String>,
     /// Variables to set in addition to this process's environment.
     pub env: Vec<(String, String)>,
+    pub kernel: Kernel,
     pub memory_mib: u32,
     /// The time limit for the job, counted from the end of the boot.
     pub limit: Duration,
@@ -43,6 +47,7 @@ impl Job {
         Job {
             argv: argv.into_iter().map(Into::into).collect(),
             env: Vec::new(),
+            kernel: Kernel::UserMode,
             memory_mib: 3072,
             limit: Duration::from_secs(1800),
         }
@@ -51,12 +56,10 @@ impl Job {
     /// Boots the VM, runs the program in the current directory, and powers the VM off. The
     /// program's output is copied to this process's stdout.
     pub fn run(&self) -> Result<Ended> {
-        let modules = machine::modules()?;
         let shared = Shared::new()?;
-        shared.write("first", &FIRST.replace("MODULES", &modules.display().to_string()))?;
         shared.write("init", INIT)?;
         shared.write("job", &self.script()?)?;
-        let said = machine::boot(self, &shared.0)?;
+        let said = machine::boot(kernel::command(self, &shared)?, self, &shared.0)?;
         let status = fs::read_to_string(shared.0.join("status")).unwrap_or_default();
         match status.trim().parse() {
             Ok(status) => Ok(Ended { status, output: said }),
@@ -90,6 +93,15 @@ impl Job {
 /// Runs `body` if this kernel has `module`; otherwise runs the calling test again in the virtual
 /// machine.
 pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()> {
+    with_module_in(Kernel::UserMode, module, body)
+}
+
+/// Like [`with_module`], with a choice of the virtual machine's kernel.
+pub fn with_module_in(
+    kernel: Kernel,
+    module: &str,
+    body: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     if has_module(module) {
         return body();
     }
@@ -101,7 +113,8 @@ pub fn with_module(module: &str, body: impl FnOnce() -> Result<()>) -> Result<()
     let program = std::env::current_exe().map_err(LabError::system("locating the test binary"))?;
     let program = program.display().to_string();
     let test = crate::test_name();
-    let ended = Job::new([program.as_str(), "--exact", &test, "--nocapture"]).run()?;
+    let ended =
+        Job { kernel, ..Job::new([program.as_str(), "--exact", &test, "--nocapture"]) }.run()?;
     // Check the count, because a name that matches no test also exits with 0.
     if ended.status == 0 && ended.output.contains(" 1 passed;") {
         return Ok(());
@@ -154,23 +167,6 @@ impl Drop for Shared {
     }
 }
 
-/// The VM's first program, which mounts an overlay on the host's root. The VM runs unattended, so
-/// it powers off on any error.
-const FIRST: &str = r#"#!/bin/sh
-export PATH=/usr/sbin:/usr/bin:/sbin:/bin
-shared=${0%/*}
-layer() {
-    mount -t tmpfs over /mnt && mkdir /mnt/upper /mnt/work /mnt/root &&
-        insmod MODULES/kernel/fs/overlayfs/overlay.ko &&
-        mount -t overlay -o lowerdir=/,upperdir=/mnt/upper,workdir=/mnt/work over /mnt/root &&
-        cd /mnt/root && mount -t tmpfs run run && mkdir -p run/vm "lib/modules/$(uname -r)" &&
-        mount -t hostfs -o "$shared" shared run/vm &&
-        mount --bind MODULES "lib/modules/$(uname -r)"
-}
-layer && exec chroot . /bin/sh /run/vm/init
-/bin/busybox poweroff -f
-"#;
-
 /// The VM's second program, which runs inside the overlay.
 const INIT: &str = r#"
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
@@ -187,7 +183,7 @@ hostname vm
 modprobe ipv6
 ip link set lo up
 echo up >/run/vm/up
-out=/dev/tty0; stty -F $out raw -echo
+out=${OUTPUT:-/dev/tty0}; stty -F $out raw -echo
 sh /run/vm/job >"$out" 2>&1 </dev/null
 sync
 /bin/busybox poweroff -f
