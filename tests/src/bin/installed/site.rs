@@ -67,12 +67,13 @@ impl Site {
     }
 
     /// Starts an observer that probes less often than in other tests, because each reply costs the
-    /// emulator time.
+    /// emulator time. A sender address recurs only after more than a ttl: the backlog of a stalled
+    /// emulator would otherwise look like two replies to one probe.
     fn observe(&self) -> Result<Observer> {
         let own = [VIP, guest::ADDRESS.parse()?];
         let settings = Settings {
-            interval: Duration::from_millis(20),
-            senders: self.peers.lan.unused(64, &own),
+            interval: Duration::from_millis(40),
+            senders: self.peers.lan.unused(200, &own),
             ..Settings::new("eth0", &[VIP])
         };
         Ok(Observer::start(&self.peers.client, settings)?)
@@ -106,10 +107,8 @@ impl Site {
             outage.as_millis(),
             duplicates.len()
         );
-        ensure!(
-            duplicates.is_empty() && outage <= limit,
-            "{what}: {limit:?} of silence are allowed"
-        );
+        ensure!(duplicates.is_empty(), "{what}: {duplicates:?}");
+        ensure!(outage <= limit, "{what}: {limit:?} of silence are allowed");
         Ok(seen)
     }
 }
