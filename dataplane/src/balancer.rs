@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_dataplane_core::service::{Drains, Existing, Key, Op, Sync, Table};
+use leasehold_dataplane_core::service::{Drains, Key, Loads, Op, Sync, Table};
 use leasehold_ipvs as kernel;
 use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
 use crate::ipvs::Ipvs;
 use crate::nftables::{NftError, Nftables};
-use crate::{ServiceRecord, returning, sloppy};
+use crate::{IpvsSysctl, Owned, RuleTable, ServiceRecord, returning};
 
 /// Why services can't be programmed.
 #[derive(Debug, thiserror::Error)]
@@ -55,8 +55,7 @@ pub struct PassResult {
     pub failures: Failures,
     /// Why connection synchronisation could not be set up, if it failed.
     pub sync_error: Option<String>,
-    /// The actual state of the table's services before the pass.
-    pub before: BTreeMap<Key, Existing>,
+    pub loads: Loads,
     /// The kernel has persistent services that are not ours.
     pub others_persist: bool,
 }
@@ -72,7 +71,7 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     }
     let (left, unstopped) = match Ipvs::open() {
         Ok(mut ipvs) => {
-            let stopped = if record.has_sync() { ipvs.stop_sync() } else { Ok(()) };
+            let stopped = if record.has(Owned::SyncDaemon) { ipvs.stop_sync() } else { Ok(()) };
             (ipvs.remove_stale(&Table::new(), record.keys())?, stopped.err())
         }
         Err(kernel::Error::NoIpvs) => (Failures::new(), None),
@@ -86,9 +85,10 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
         tracing::warn!(%error, "cannot stop the IPVS sync daemon");
     }
     returning::reconcile(&Table::new(), false, &mut record);
-    sloppy::restore(&mut record);
+    IpvsSysctl::restore(&[], &mut record);
+    RuleTable::clear(&mut record);
     let noted = record.write(left.into_keys().collect());
-    let noted = noted.and_then(|()| record.note_sync(unstopped.is_some()));
+    let noted = noted.and_then(|()| record.note(Owned::SyncDaemon, unstopped.is_some()));
     if let Err(error) = noted {
         tracing::warn!(%error, "cannot update the record of programmed services");
     }

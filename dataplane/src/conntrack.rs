@@ -1,14 +1,17 @@
-//! Deletes the conntrack entries of [stale UDP flows](UdpFlow::is_stale). A thread of its own does
-//! that, because a large table takes seconds to read, and a takeover must not wait for it.
+//! Reads the conntrack table for the nftables backend: counts each real server's connections, and
+//! deletes [stale flows](Flow::is_stale). A thread of its own does that, because a large table takes
+//! seconds to read, and a takeover must not wait for it.
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Key, Table, UdpFlow, unservable};
+use leasehold_dataplane_core::service::{Flow, Key, Loads, Table, unservable};
+use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_netfilter::conntrack::{
-    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Protocol, Tuple,
+    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Tuple,
 };
 use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
@@ -17,51 +20,79 @@ use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use tokio::sync::watch;
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
+/// Periodic searches use at most `1 / SEARCH_SHARE` of a processor.
+const SEARCH_SHARE: u32 = 100;
 
-/// The thread starts with the first UDP service, and ends when this is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct UdpFlowCleaner(Option<watch::Sender<Table>>);
+/// `TCP_CONNTRACK_ESTABLISHED`.
+const ESTABLISHED: ProtoInfoTCP = ProtoInfoTCP::State(3);
 
-impl UdpFlowCleaner {
+/// The thread ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Conntrack {
+    table: watch::Sender<Table>,
+    search_now: mpsc::SyncSender<()>,
+    loads: watch::Receiver<Loads>,
+}
+
+impl Conntrack {
+    pub(crate) fn spawn() -> io::Result<Self> {
+        let ((table, tables), (found, loads)) =
+            (watch::channel(Table::new()), watch::channel(Loads::default()));
+        let (search_now, requests) = mpsc::sync_channel(1);
+        std::thread::Builder::new()
+            .name("conntrack".to_owned())
+            .spawn(move || run(&tables, &requests, &found))?;
+        Ok(Self { table, search_now, loads })
+    }
+
     /// Call this after the kernel has got `table`.
-    pub(crate) fn clean(&mut self, table: &Table) {
-        let served = table.iter().filter(|(key, service)| {
-            matches!(key, Key::Address { protocol: leasehold_model::Protocol::Udp, .. })
-                && unservable(key, service).is_none()
-        });
-        let served: Table = served.map(|(key, service)| (*key, service.clone())).collect();
-        if self.0.is_none() && !served.is_empty() {
-            self.0 = spawn().inspect_err(warn).ok();
+    pub(crate) fn handle_table(&self, mut table: Table) {
+        table.retain(|key, service| unservable(key, service).is_none());
+        let has_udp = |table: &Table| {
+            table.keys().any(|key| !matches!(key, Key::Address { protocol: Protocol::Tcp, .. }))
+        };
+        let before = self.table.send_replace(table);
+        if has_udp(&before) || has_udp(&self.table.borrow()) {
+            // If the channel is full, a search is due anyway.
+            let _ = self.search_now.try_send(());
         }
-        if let Some(thread) = &self.0 {
-            thread.send_replace(served);
-        }
+    }
+
+    /// The open connections at the last search.
+    pub(crate) fn loads(&self) -> Loads {
+        self.loads.borrow().clone()
     }
 }
 
-fn spawn() -> io::Result<watch::Sender<Table>> {
-    let (sender, mut table) = watch::channel(Table::new());
-    std::thread::Builder::new().name("conntrack".to_owned()).spawn(move || {
-        while futures::executor::block_on(table.changed()).is_ok() {
-            let mut result = delete_stale(&table).inspect_err(warn);
-            while result.is_err() && table.has_changed().is_ok() {
-                std::thread::sleep(RETRY_INTERVAL);
-                result = delete_stale(&table);
+fn run(
+    table: &watch::Receiver<Table>,
+    requests: &mpsc::Receiver<()>,
+    found: &watch::Sender<Loads>,
+) {
+    let (mut before, mut pause, mut is_logged) = (Table::new(), SEARCH_INTERVAL, false);
+    while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
+        let (begun, current) = (Instant::now(), table.borrow().clone());
+        match search(table, &before) {
+            Ok(loads) => {
+                found.send_replace(loads);
+                (before, is_logged) = (current, false);
+            }
+            Err(_) if is_logged => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot search the conntrack table, so UDP clients may stay with a dead real server");
+                is_logged = true;
             }
         }
-    })?;
-    Ok(sender)
-}
-
-fn warn(error: &io::Error) {
-    tracing::warn!(%error, "cannot delete conntrack entries, so UDP clients may stay with a dead real server");
+        pause = SEARCH_INTERVAL.max(begun.elapsed() * SEARCH_SHARE);
+    }
 }
 
 /// Judges each flow by the newest table, because a real server may come up meanwhile.
-fn delete_stale(table: &watch::Receiver<Table>) -> io::Result<()> {
-    if table.borrow().is_empty() {
-        return Ok(());
+fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
+    let mut loads = Loads::default();
+    if table.borrow().is_empty() && before.is_empty() {
+        return Ok(loads);
     }
     let (reader, writer) = (Socket::new(NETLINK_NETFILTER)?, Socket::new(NETLINK_NETFILTER)?);
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
@@ -70,7 +101,16 @@ fn delete_stale(table: &watch::Receiver<Table>) -> io::Result<()> {
         let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner else {
             return Ok(());
         };
-        if !udp_flow(&entry).is_some_and(|flow| flow.is_stale(&table.borrow())) {
+        let Some(flow) = flow(&entry) else { return Ok(()) };
+        if let Some(server) = flow.real_server(&table.borrow()) {
+            let load = loads.by_server.entry(server).or_default();
+            if entry.iter().any(is_established) {
+                load.active += 1;
+            } else {
+                load.inactive += 1;
+            }
+        }
+        if !flow.is_stale(&table.borrow(), before) {
             return Ok(());
         }
         // The whole entry includes its zone and its id, which a newer flow does not match.
@@ -79,27 +119,41 @@ fn delete_stale(table: &watch::Receiver<Table>) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         }
-    })
+    })?;
+    Ok(loads)
 }
 
-fn udp_flow(entry: &[ConntrackAttribute]) -> Option<UdpFlow> {
+fn is_established(attribute: &ConntrackAttribute) -> bool {
+    let ConntrackAttribute::CtaProtoInfo(info) = attribute else { return false };
+    matches!(&info[..], [ProtoInfo::TCP(tcp)] if tcp.contains(&ESTABLISHED))
+}
+
+fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
     use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
     let [CtaTupleOrig(original), CtaTupleReply(reply), ..] = entry else { return None };
-    Some(UdpFlow { destination: udp_addresses(original)?.1, translated: udp_addresses(reply)?.0 })
+    let ((protocol, _, destination), (_, translated, _)) = (parse(original)?, parse(reply)?);
+    Some(Flow { protocol, destination, translated })
 }
 
-/// Source and destination. The patterns have the order in which the kernel writes the attributes.
-fn udp_addresses(tuple: &[Tuple]) -> Option<(SocketAddr, SocketAddr)> {
+/// Protocol, source and destination. The patterns have the order in which the kernel writes the
+/// attributes.
+fn parse(tuple: &[Tuple]) -> Option<(Protocol, SocketAddr, SocketAddr)> {
     use IPTuple::{DestinationAddress, SourceAddress};
     use ProtoTuple::{DestinationPort, SourcePort};
     let [Tuple::Ip(addresses), Tuple::Proto(ports), ..] = tuple else { return None };
     let [SourceAddress(from), DestinationAddress(to), ..] = addresses[..] else { return None };
-    let [ProtoTuple::Protocol(Protocol::Udp), SourcePort(from_port), DestinationPort(to_port), ..] =
+    let [ProtoTuple::Protocol(protocol), SourcePort(from_port), DestinationPort(to_port), ..] =
         ports[..]
     else {
         return None;
     };
-    Some(((from, from_port).into(), (to, to_port).into()))
+    let protocol = match i32::from(u8::from(protocol)) {
+        libc::IPPROTO_TCP => Protocol::Tcp,
+        libc::IPPROTO_UDP => Protocol::Udp,
+        libc::IPPROTO_SCTP => Protocol::Sctp,
+        _ => return None,
+    };
+    Some((protocol, (from, from_port).into(), (to, to_port).into()))
 }
 
 /// Sends `message`, and passes each reply to `handle` until the kernel is done.

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use leasehold_dataplane_core::service::{Existing, ExistingServer, Key};
 use leasehold_ipvs::{Connection, Kind, SyncSender, SyncState, Synced, TcpState};
-use leasehold_model::{BootNanos, Family, Forward, Protocol, SyncDaemon};
+use leasehold_model::{BootNanos, Family, Forward, PortSet, Protocol, SyncDaemon};
 
 use crate::fence::boot_now;
 use crate::ipvs::{self, Ipvs};
@@ -36,6 +36,8 @@ pub struct Leaving {
     /// The connection table shows no firewall marks, so any connection to one of these VIPs may
     /// belong to a fwmark service.
     pub vips: BTreeSet<IpAddr>,
+    /// The packets that get each generated mark.
+    pub port_sets: BTreeMap<u32, PortSet>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +74,7 @@ pub fn send(
     }
     services.retain(|key, _| leaving.services.contains(key));
     let fin_wait_s = ipvs.client().timeouts()?.tcp_fin.unwrap_or(FIN_WAIT_S);
-    let choice = Selector { services, vips: &leaving.vips, fin_wait_s };
+    let choice = Selector { services, leaving, fin_wait_s };
     let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
     let mut sent = 0;
     let in_time = || if boot_now() < until { Ok(()) } else { Err(HandoverError::Late) };
@@ -94,7 +96,7 @@ pub fn send(
 /// Decides which entries are sent. The table also has copies of other holders' connections.
 struct Selector<'a> {
     services: BTreeMap<Key, Existing>,
-    vips: &'a BTreeSet<IpAddr>,
+    leaving: &'a Leaving,
     fin_wait_s: u32,
 }
 
@@ -146,10 +148,20 @@ impl Selector<'_> {
             }
         };
         let named = keys.into_iter().flatten().filter_map(|key| self.services.get_key_value(&key));
-        let by_mark = by_mark && self.vips.contains(&address);
+        let by_mark = by_mark && self.leaving.vips.contains(&address);
         // Fwmark services sort last.
         let marked = self.services.iter().rev().take_while(|(key, _)| is_mark(key));
-        named.chain(marked.filter(move |(key, _)| by_mark && key.family() == family))
+        let protocol = if connection.kind == Kind::Udp { Protocol::Udp } else { Protocol::Tcp };
+        let may_match = move |key: &Key| {
+            let Key::Fwmark { mark, .. } = key else { return false };
+            self.leaving
+                .port_sets
+                .get(mark)
+                .is_none_or(|set| set.contains(protocol, connection.service))
+        };
+        named.chain(
+            marked.filter(move |(key, _)| by_mark && key.family() == family && may_match(key)),
+        )
     }
 }
 
@@ -202,8 +214,14 @@ mod tests {
         };
         let service = Existing { settings, servers: vec![server] };
         let services = services.iter().map(|key| (key.parse().unwrap(), service.clone())).collect();
+        let port_sets = [(9, PortSet::of_service(Protocol::Tcp, [10, 0, 0, 1].into(), 25))].into();
         let vips = BTreeSet::from([IpAddr::from([10, 0, 0, 1])]);
-        Selector { services, vips: &vips, fin_wait_s: 30 }.of(Connection::parse(line).unwrap())
+        Selector {
+            services,
+            leaving: &Leaving { vips, port_sets, ..Leaving::default() },
+            fin_wait_s: 30,
+        }
+        .of(Connection::parse(line).unwrap())
     }
 
     fn tcp(to: &str, state: &str) -> String {
@@ -220,8 +238,10 @@ mod tests {
 
     #[test]
     fn a_connection_gets_a_mark_only_if_no_service_has_its_port() {
-        let mark = |to| sent(&["-t 10.0.0.1:80", "-f 7"], &tcp(to, "ESTABLISHED 9")).unwrap().mark;
+        let mark =
+            |to| sent(&["-t 10.0.0.1:80", "-f 7", "-f 9"], &tcp(to, "ESTABLISHED 9")).unwrap().mark;
         assert_eq!((mark("0A000001 0050"), mark("0A000001 01BB")), (0, 7));
+        assert_eq!(mark("0A000001 0019"), 9, "the port set");
     }
 
     #[test]

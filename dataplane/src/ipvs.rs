@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use leasehold_dataplane_core::service::{
-    Drains, Existing, ExistingServer, Key, Load, Op, Put, Server, Settings, Stickiness, Sync,
-    Table, Traffic, diff,
+    Drains, Existing, ExistingServer, Key, Load, Loads, Op, Put, Server, Settings, Stickiness,
+    Sync, Table, Traffic, diff,
 };
 use leasehold_ipvs::{
     Checksum, Client, Destination, DestinationStatus, Encapsulation, Error, Flags, Persistence,
@@ -80,7 +80,11 @@ impl Ipvs {
         // runs.
         let unsynced = self.set_sync(desired.sync, desired.end_sync).err();
         let unsynced = unsynced.map(|error| error.to_string());
-        Ok(PassResult { failures, sync_error: unsynced, before, others_persist })
+        let by_server = before.iter().flat_map(|(key, service)| {
+            service.servers.iter().map(|server| ((*key, server.address), server.load))
+        });
+        let loads = Loads { by_server: by_server.collect(), has_traffic: true };
+        Ok(PassResult { failures, sync_error: unsynced, loads, others_persist })
     }
 
     /// Removes unwanted services: see [`crate::Balancer::remove_stale`].

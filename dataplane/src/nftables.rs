@@ -3,13 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Key, Service, Table, refused, ruleset, unservable};
+use leasehold_dataplane_core::service::{
+    Key, Loads, Service, Table, refused, ruleset, split_counters, unservable,
+};
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
-use crate::conntrack::UdpFlowCleaner;
+use crate::conntrack::Conntrack;
 use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
@@ -38,14 +41,20 @@ const REFUSED_FOR: Duration = Duration::from_secs(60);
 const TRIES: usize = 40;
 
 /// The nftables backend of this network namespace.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Nftables {
     /// The services last applied, and the output of `nft list` right after that.
     applied: Option<(Table, String)>,
     /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
-    udp_flows: UdpFlowCleaner,
+    conntrack: Conntrack,
+    /// Each real server's connections, over all tables that it was in.
+    connections: Counters,
+    /// The counters of the kernel's table that `connections` includes.
+    counted: Counters,
 }
+
+type Counters = BTreeMap<(Key, SocketAddr), u64>;
 
 #[derive(Debug)]
 struct Refused {
@@ -59,7 +68,13 @@ impl Nftables {
     /// If `nft` is missing, or the kernel has no nftables.
     pub fn open() -> Result<Self, NftError> {
         nft(&["list", "tables"], "")?;
-        Ok(Self::default())
+        Ok(Self {
+            applied: None,
+            refused: BTreeMap::new(),
+            conntrack: Conntrack::spawn().map_err(NftError::Run)?,
+            connections: Counters::new(),
+            counted: Counters::new(),
+        })
     }
 
     /// Creates and updates services. Unwanted services stay until [`Nftables::remove_stale`].
@@ -75,14 +90,26 @@ impl Nftables {
                 failures.insert(*key, refused.why.clone());
             }
         }
-        // nftables tracks connections by address, not by real server, so there are no counts.
         let unsynced = desired.sync.map(|_| "nftables does not support connection sync".to_owned());
         Ok(PassResult {
             failures,
             sync_error: unsynced,
-            before: BTreeMap::new(),
+            loads: self.loads(desired.table),
             others_persist: false,
         })
+    }
+
+    fn loads(&mut self, table: &Table) -> Loads {
+        let (open, mut loads) = (self.conntrack.loads(), Loads::default());
+        for (key, service) in table {
+            for server in service.servers.iter().map(|server| (*key, server.address)) {
+                let mut load = open.by_server.get(&server).copied().unwrap_or_default();
+                load.traffic.connections = self.connections.get(&server).copied().unwrap_or(0);
+                loads.by_server.insert(server, load);
+            }
+        }
+        self.connections.retain(|server, _| loads.by_server.contains_key(server));
+        loads
     }
 
     /// Removes all services that are not in `table`.
@@ -96,7 +123,7 @@ impl Nftables {
     /// If `nft` fails.
     pub fn clear(&mut self) -> Result<(), NftError> {
         self.applied = None;
-        if list()?.is_empty() {
+        if list(TABLE)?.is_empty() {
             return Ok(());
         }
         nft(&["-f", "-"], &ruleset(TABLE, &Table::new())).map(drop)
@@ -135,27 +162,41 @@ impl Nftables {
 
     /// Replaces the kernel's table with `table`, unless they are already equal.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
-        match &self.applied {
-            Some((is, listed)) if is == table => {
-                if *listed == list()? {
-                    return Ok(());
-                }
+        // At a takeover there is nothing to compare or to count, and no time to lose.
+        let is_takeover =
+            !table.is_empty() && self.applied.as_ref().is_none_or(|(is, _)| is.is_empty());
+        if !is_takeover {
+            let actual = self.read()?;
+            let is_done = match &self.applied {
+                Some((is, listed)) => is == table && *listed == actual,
+                None => actual.is_empty(),
+            };
+            if is_done {
+                return Ok(());
             }
-            // No table is wanted, and none exists.
-            None if table.is_empty() && list()?.is_empty() => return Ok(()),
-            Some(_) | None => {}
         }
         nft(&["-f", "-"], &ruleset(TABLE, table))?;
-        self.udp_flows.clean(table);
+        self.counted.clear();
+        self.conntrack.handle_table(table.clone());
         // List the table now, before another program can change it.
-        self.applied = Some((table.clone(), list()?));
+        self.applied = Some((table.clone(), self.read()?));
         Ok(())
+    }
+
+    /// Adds up the counters, and returns the kernel's table without them.
+    fn read(&mut self) -> Result<String, NftError> {
+        let (text, counters) = split_counters(&list(TABLE)?);
+        for (server, count) in counters {
+            let before = self.counted.insert(server, count).unwrap_or(0);
+            *self.connections.entry(server).or_default() += count.saturating_sub(before);
+        }
+        Ok(text)
     }
 }
 
-/// Lists the kernel's table without its counters. Empty if the table does not exist.
-fn list() -> Result<String, NftError> {
-    match nft(&["--stateless", "list", "table", "inet", TABLE], "") {
+/// Lists a table of the kernel. Empty if the table does not exist.
+pub(crate) fn list(table: &str) -> Result<String, NftError> {
+    match nft(&["list", "table", "inet", table], "") {
         Ok(text) => Ok(text),
         Err(NftError::Refused(why)) if why.contains("No such file") => Ok(String::new()),
         Err(error) => Err(error),
@@ -163,7 +204,7 @@ fn list() -> Result<String, NftError> {
 }
 
 /// Runs `nft`, and returns its output.
-fn nft(arguments: &[&str], input: &str) -> Result<String, NftError> {
+pub(crate) fn nft(arguments: &[&str], input: &str) -> Result<String, NftError> {
     let output = run(Command::new(PROGRAM).args(arguments), input, LIMIT).map_err(|error| {
         let missing = error.kind() == io::ErrorKind::NotFound;
         if missing { NftError::Missing } else { NftError::Run(error) }

@@ -8,10 +8,10 @@ use std::io;
 
 use leasehold_dataplane_core::service::{Returning, Table, returning};
 
-use crate::ServiceRecord;
 use crate::sysctl::IpvsSwitch;
+use crate::{Owned, ServiceRecord};
 
-const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
+const SETTING: IpvsSwitch = IpvsSwitch(Owned::ExpireTemplates.name());
 
 /// Sets the sysctl to the value that the services of `table` need, unless the change would affect
 /// another program. `others` is true if another program has persistent services. Returns a warning
@@ -19,22 +19,22 @@ const SETTING: IpvsSwitch = IpvsSwitch("expire_quiescent_template");
 pub fn reconcile(table: &Table, others: bool, record: &mut ServiceRecord) -> Option<String> {
     // Without IPVS the sysctl does not exist.
     let is_on = SETTING.is_on().ok()?;
-    let done = match returning(table, others, is_on, record.expires_templates()) {
+    let done = match returning(table, others, is_on, record.has(Owned::ExpireTemplates)) {
         Returning::Leave => return None,
         Returning::Shared => {
             Err(io::Error::other("another program also has persistent IPVS services"))
         }
         Returning::SwitchOn => {
             // Record the change first: an unrecorded change would never be undone.
-            let done = record.note_expiring_templates(true).and_then(|()| SETTING.set(true));
+            let done = record.note(Owned::ExpireTemplates, true).and_then(|()| SETTING.set(true));
             if done.is_err() {
                 // If this write fails, the next pass reports it.
-                let _ = record.note_expiring_templates(false);
+                let _ = record.note(Owned::ExpireTemplates, false);
             }
             done
         }
         Returning::Restore => {
-            SETTING.set(false).and_then(|()| record.note_expiring_templates(false))
+            SETTING.set(false).and_then(|()| record.note(Owned::ExpireTemplates, false))
         }
     };
     let why = done.err()?;

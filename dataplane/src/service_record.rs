@@ -19,9 +19,7 @@ pub struct ServiceRecord {
     path: PathBuf,
     scope: String,
     keys: BTreeSet<Key>,
-    has_sync: bool,
-    expires_templates: bool,
-    is_sloppy: bool,
+    owned: BTreeSet<Owned>,
     /// The file differs from the state in memory.
     dirty: bool,
 }
@@ -32,14 +30,36 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// A record is valid only in the network namespace that wrote it.
 const NAMESPACE: &str = "/proc/self/ns/net";
 
-/// The line that records that we started the sync daemon.
-const SYNC: &str = "sync daemon";
+/// What we may have started, created or switched on, apart from services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owned {
+    SyncDaemon,
+    ExpireTemplates,
+    SloppyTcp,
+    Conntrack,
+    RuleTable,
+}
 
-/// The line that records that we changed `expire_quiescent_template`: see [`crate::returning`].
-const EXPIRE_TEMPLATES: &str = "expire_quiescent_template";
+impl Owned {
+    const ALL: [Self; 5] = [
+        Self::SyncDaemon,
+        Self::ExpireTemplates,
+        Self::SloppyTcp,
+        Self::Conntrack,
+        Self::RuleTable,
+    ];
 
-/// The line that records the sysctl of [`crate::sloppy`].
-const SLOPPY: &str = "sloppy_tcp";
+    /// The line in the file. A sysctl has its name in `net.ipv4.vs`.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::SyncDaemon => "sync daemon",
+            Self::ExpireTemplates => "expire_quiescent_template",
+            Self::SloppyTcp => "sloppy_tcp",
+            Self::Conntrack => "conntrack",
+            Self::RuleTable => "rule table",
+        }
+    }
+}
 
 impl ServiceRecord {
     /// Reads the record at `path`. The record is empty if the file is missing, or is from an
@@ -54,9 +74,7 @@ impl ServiceRecord {
             path: path.to_owned(),
             scope,
             keys: BTreeSet::new(),
-            has_sync: false,
-            expires_templates: false,
-            is_sloppy: false,
+            owned: BTreeSet::new(),
             dirty: false,
         };
         let name = path.display();
@@ -89,12 +107,12 @@ impl ServiceRecord {
         }
         let mut sensible = true;
         for line in rest.lines() {
-            match line.parse() {
-                Ok(key) => drop(self.keys.insert(key)),
-                Err(()) if line == SYNC => self.has_sync = true,
-                Err(()) if line == EXPIRE_TEMPLATES => self.expires_templates = true,
-                Err(()) if line == SLOPPY => self.is_sloppy = true,
-                Err(()) => sensible = false,
+            if let Ok(key) = line.parse() {
+                self.keys.insert(key);
+            } else if let Some(owned) = Owned::ALL.into_iter().find(|owned| owned.name() == line) {
+                self.owned.insert(owned);
+            } else {
+                sensible = false;
             }
         }
         sensible
@@ -105,10 +123,9 @@ impl ServiceRecord {
         &self.keys
     }
 
-    /// Whether we started this kernel's sync daemon.
     #[must_use]
-    pub fn has_sync(&self) -> bool {
-        self.has_sync
+    pub fn has(&self, owned: Owned) -> bool {
+        self.owned.contains(&owned)
     }
 
     /// Replaces the set of services, in memory and in the file, before returning.
@@ -121,47 +138,24 @@ impl ServiceRecord {
         self.save()
     }
 
-    /// Records whether the sync daemon is ours, as [`ServiceRecord::write`] does for services.
+    /// Records whether `owned` is ours, as [`ServiceRecord::write`] does for services.
     ///
     /// # Errors
     /// If the file cannot be written. The next call retries.
-    pub fn note_sync(&mut self, ours: bool) -> io::Result<()> {
-        self.dirty |= ours != self.has_sync;
-        self.has_sync = ours;
+    pub fn note(&mut self, owned: Owned, is_ours: bool) -> io::Result<()> {
+        self.dirty |= if is_ours { self.owned.insert(owned) } else { self.owned.remove(&owned) };
         self.save()
     }
 
-    /// Whether we switched `expire_quiescent_template` on for our services.
-    #[must_use]
-    pub fn expires_templates(&self) -> bool {
-        self.expires_templates
+    /// Like [`note`](Self::note), for changes that a full disk must not prevent.
+    pub(crate) fn note_or_warn(&mut self, owned: Owned, is_ours: bool) {
+        if let Err(error) = self.note(owned, is_ours) {
+            tracing::warn!(%error, "cannot record the change of {}; a crash would not undo it", owned.name());
+        }
     }
 
-    /// Records whether we switched `expire_quiescent_template` on, as [`ServiceRecord::write`] does
-    /// for services.
-    ///
-    /// # Errors
-    /// If the file cannot be written. The next call retries.
-    pub fn note_expiring_templates(&mut self, ours: bool) -> io::Result<()> {
-        self.dirty |= ours != self.expires_templates;
-        self.expires_templates = ours;
-        self.save()
-    }
-
-    /// Whether we switched `sloppy_tcp` on for our services.
-    pub(crate) fn is_sloppy(&self) -> bool {
-        self.is_sloppy
-    }
-
-    pub(crate) fn note_sloppy(&mut self, ours: bool) -> io::Result<()> {
-        self.dirty |= ours != self.is_sloppy;
-        self.is_sloppy = ours;
-        self.save()
-    }
-
-    /// Whether no service, sync daemon or sysctl is recorded.
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && !self.has_sync && !self.expires_templates && !self.is_sloppy
+        self.keys.is_empty() && self.owned.is_empty()
     }
 
     fn save(&mut self) -> io::Result<()> {
@@ -170,13 +164,8 @@ impl ServiceRecord {
         }
         self.dirty = true;
         let mut text = format!("{}\n", self.scope);
-        let notes = [
-            (self.has_sync, SYNC),
-            (self.expires_templates, EXPIRE_TEMPLATES),
-            (self.is_sloppy, SLOPPY),
-        ];
-        for (_, line) in notes.into_iter().filter(|(is_ours, _)| *is_ours) {
-            text.push_str(line);
+        for owned in &self.owned {
+            text.push_str(owned.name());
             text.push('\n');
         }
         for key in &self.keys {
@@ -232,16 +221,16 @@ mod tests {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("services");
         let mut record = reopened(&path);
-        record.note_sync(true).expect("a disk");
+        record.note(Owned::SyncDaemon, true).expect("a disk");
         record.write(keys(&["-t 10.0.0.1:80"])).expect("a disk");
         let mut again = reopened(&path);
-        assert_eq!((again.has_sync(), again.keys().len()), (true, 1));
-        again.note_sync(false).expect("a disk");
-        assert!(!reopened(&path).has_sync());
-        again.note_expiring_templates(true).expect("a disk");
+        assert_eq!((again.has(Owned::SyncDaemon), again.keys().len()), (true, 1));
+        again.note(Owned::SyncDaemon, false).expect("a disk");
+        assert!(!reopened(&path).has(Owned::SyncDaemon));
+        again.note(Owned::ExpireTemplates, true).expect("a disk");
         let again = reopened(&path);
         assert_eq!(
-            (again.has_sync(), again.expires_templates(), again.keys().len()),
+            (again.has(Owned::SyncDaemon), again.has(Owned::ExpireTemplates), again.keys().len()),
             (false, true, 1)
         );
     }

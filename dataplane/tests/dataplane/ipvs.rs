@@ -13,7 +13,9 @@ use leasehold_dataplane::ipvs::{Ipvs, key};
 use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
-use leasehold_dataplane::{Balancer, DesiredServices, PassResult, ServiceRecord, clear, returning};
+use leasehold_dataplane::{
+    Balancer, DesiredServices, Owned, PassResult, ServiceRecord, clear, returning,
+};
 use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
@@ -77,7 +79,8 @@ fn table(names: &[&str]) -> Table {
     let address = "10.9.0.1:80".parse().expect("an address");
     let server = Server { address, forward: Forward::Nat, weight: 1, upper: 0, lower: 0 };
     let servers = vec![server];
-    let service = Service { group: GroupId(1), settings, servers, failed: Vec::new() };
+    let service =
+        Service { group: GroupId(1), port_set: None, settings, servers, failed: Vec::new() };
     names.iter().map(|name| (named(name), service.clone())).collect()
 }
 
@@ -240,10 +243,10 @@ fn a_dead_daemons_recorded_services_and_sync_daemon_are_cleared() -> Result<()> 
         assert_eq!(listed()?, BTreeSet::from([named("-f 9")]), "nobody noted this one");
         assert_eq!(sync_threads().len(), 2, "nobody noted these");
         let mut record = ServiceRecord::open(&path).map_err(any)?;
-        record.note_sync(true).map_err(any)?;
+        record.note(Owned::SyncDaemon, true).map_err(any)?;
         clear(&path).map_err(any)?;
         assert_eq!(sync_threads(), Vec::<String>::new());
-        assert!(!ServiceRecord::open(&path).map_err(any)?.has_sync());
+        assert!(!ServiceRecord::open(&path).map_err(any)?.has(Owned::SyncDaemon));
         Ok(())
     })
 }

@@ -197,6 +197,9 @@ fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Resu
     // Warnings were shown when the configuration was applied.
     let errors: Vec<_> = diagnostics.into_iter().filter(Diagnostic::is_error).collect();
     let config = accept(config, &errors, &[(&name, &toml)])?;
+    if args.from.is_some() && config == Config::default() {
+        bail!("{name}: error: nothing is configured, so there is nothing to export");
+    }
     let named = directors(&config);
     if !named.is_empty() && !named.contains(node) {
         let named: Vec<&str> = named.into_iter().collect();

@@ -38,7 +38,8 @@ use crate::director::guard::pipe::GuardPipe;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
 use crate::director::{
-    connectivity, guard, handover, health, kernel, lease, notify, services, tracking, vrrp,
+    connectivity, guard, handover, health, kernel, lease, notify, own_real_servers, services,
+    tracking, vrrp,
 };
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
@@ -82,6 +83,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
+    tokio::spawn(own_real_servers::record(raft.clone(), report.subscribe()));
     let daemon = Daemon {
         governor: governor::spawn(raft.clone(), channels.liveness.reader()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),

@@ -4,18 +4,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use leasehold_dataplane::links;
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::vrrp::wire::{
-    self, Advert, Audience, Expected, GROUP4, GROUP6, Settings, TTL,
+    self, Advert, Audience, Authenticator, Expected, GROUP4, GROUP6, Settings, TTL,
 };
 use leasehold_dataplane::vrrp::{SendOptions, source_of};
 use leasehold_model::{
-    Auth, AuthType, Config, Family, ForeignMaster, Global, Instance, VrrpVersion,
+    Auth, AuthHmac, AuthType, Config, Family, ForeignMaster, Global, Instance, VrrpVersion,
 };
 use leasehold_node_core::placement;
 use serde::{Deserialize, Serialize};
+
+use super::hmac_keys::HmacKeys;
 
 /// The lowest priority that a director advertises, even if it is a spare. Priority 0 is reserved:
 /// it means that the master has stopped (RFC 9568, 5.2.4).
@@ -43,6 +46,7 @@ pub(crate) struct AdvertParams {
     interval_ms: u32,
     addresses: Vec<IpAddr>,
     auth: Option<Auth>,
+    pub(super) hmac: Option<HmacKeys>,
     priority: u8,
     peers: BTreeSet<IpAddr>,
     policy: ForeignMaster,
@@ -113,6 +117,8 @@ impl AdvertParams {
         let rest = peers.iter().copied().filter(|peer| Some(*peer) != source);
         let to = group.map_or_else(|| rest.collect(), |group| vec![group]);
         let version = instance.version(global);
+        let known_keys = known.and_then(|known| known.hmac.as_ref());
+        let hmac = instance.adverts.auth_hmac.as_ref().map(|auth| HmacKeys::load(auth, known_keys));
         let base = instance.use_vmac.as_ref().is_none_or(|vmac| vmac.xmit_base);
         let macvlan = Macvlan::of(instance, director).filter(|_| !base);
         let leaves_by = macvlan.map_or_else(|| interface.clone(), |macvlan| macvlan.name);
@@ -136,7 +142,11 @@ impl AdvertParams {
             version,
             interval_ms: instance.advert_int_ms,
             addresses: listed(instance.virtual_ipaddress.iter().map(|vip| vip.address)),
-            auth: instance.authentication.clone().filter(|_| version == VrrpVersion::V2),
+            auth: instance
+                .authentication
+                .clone()
+                .filter(|_| version == VrrpVersion::V2 && hmac.is_none()),
+            hmac,
             priority: placement::effective(instance.priority_of(director), delta).max(MIN_PRIORITY),
             peers,
             policy: instance.adverts.foreign_master,
@@ -145,9 +155,17 @@ impl AdvertParams {
         }
     }
 
-    /// Whether adverts can't be sent because the interface has no source address yet.
-    pub(crate) fn lacks_source(&self) -> bool {
-        self.has_neighbours && self.source.is_none()
+    /// Whether adverts can't be sent yet, for lack of a source address or a key file.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.has_neighbours && (self.source.is_none() || self.key_error().is_some())
+    }
+
+    pub(crate) fn key_error(&self) -> Option<&String> {
+        self.hmac.as_ref()?.loaded.as_ref().err()
+    }
+
+    pub(crate) fn authenticator(&self) -> Option<Authenticator> {
+        Some(Authenticator::new(self.hmac.clone()?.loaded.ok()?, self.interval_ms))
     }
 
     /// Whether the instance advertises any of `addresses`.
@@ -206,6 +224,7 @@ impl AdvertParams {
             interval_ms: self.interval_ms,
             addresses: self.addresses.clone(),
             auth: self.auth.clone(),
+            auth_hmac: self.hmac.clone().and_then(|keys| keys.loaded.ok()),
             sequence,
             ttl: self.send_options.ttl,
             checksum_as_v2: self.send_options.checksum_as_v2,
@@ -225,6 +244,7 @@ pub(crate) struct Farewell {
     interval_ms: u32,
     addresses: Vec<IpAddr>,
     auth: Option<Auth>,
+    auth_hmac: Option<AuthHmac>,
     /// The authentication sequence number of the last known advert.
     sequence: u32,
     ttl: u8,
@@ -240,19 +260,23 @@ impl Farewell {
         *self == Self { sequence, ..farewell.clone() }
     }
 
-    pub(crate) fn advert(&self, unix_seconds: u64) -> Advert {
+    pub(crate) fn advert(&self, unix: Duration) -> Advert {
         let mut sequence = wire::Sequence::default();
         sequence.observe(self.sequence);
         // The sequence number must exceed every number that the daemon may have sent in this
         // second.
-        let next = sequence.next(unix_seconds.saturating_add(1)).unwrap_or(u32::MAX);
+        let next = sequence.next(unix.as_secs().saturating_add(1)).unwrap_or(u32::MAX);
+        let signature = self
+            .auth_hmac
+            .clone()
+            .and_then(|auth| Authenticator::new(auth, self.interval_ms).sign(unix));
         Advert {
             version: self.version,
             vrid: self.vrid,
             priority: 0,
             interval_ms: self.interval_ms,
             addresses: self.addresses.clone(),
-            auth: wire_auth(self.auth.as_ref(), next),
+            auth: signature.map_or(wire_auth(self.auth.as_ref(), next), wire::Auth::Signed),
         }
     }
 

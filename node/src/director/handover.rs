@@ -48,7 +48,8 @@ fn leaving(state: &State, groups: &BTreeMap<GroupId, BootNanos>) -> Leaving {
     let homes = config.vip_index();
     for server in config.virtual_servers.iter() {
         let own = homes.of_server(server).into_iter().filter(|(_, name)| name.is_some_and(leaves));
-        leaving.services.extend(own.map(|(entrance, _)| Key::new(entrance, server.protocol)));
+        leaving.services.extend(own.map(|(entrance, _)| Key::new(entrance, server)));
+        leaving.port_sets.extend(server.port_set_mark().zip(server.port_set()));
     }
     leaving
 }

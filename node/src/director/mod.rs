@@ -8,8 +8,10 @@ pub(crate) mod lease;
 
 pub(crate) mod guard;
 pub(crate) mod handover;
+mod hmac_keys;
 pub(crate) mod kernel;
 pub(crate) mod notify;
+pub(crate) mod own_real_servers;
 pub(crate) mod services;
 pub(crate) mod tracking;
 pub(crate) mod vrrp;

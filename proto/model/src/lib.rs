@@ -2,6 +2,7 @@
 //!
 //! Nothing here does I/O, reads a clock or depends on a wire format.
 
+mod auth_hmac;
 mod backoff;
 mod cause;
 mod change;
@@ -10,12 +11,15 @@ mod condition;
 mod config;
 mod connectivity;
 mod endpoint;
+mod fnv;
 mod id;
 mod load;
 mod member;
 mod notify;
 mod overriding;
+mod own_real_servers;
 pub mod pairs;
+mod port_set;
 mod report_format;
 mod route;
 mod secret;
@@ -27,6 +31,7 @@ mod virtual_server;
 mod vrrp;
 mod zoned;
 
+pub use auth_hmac::{AntiReplay, AuthHmac, HmacKey, HmacMode};
 pub use backoff::Backoff;
 pub use cause::Cause;
 pub use change::Change;
@@ -38,11 +43,13 @@ pub use condition::{Code, Condition, Conditions, Severity, Since};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
 pub use endpoint::TrackEndpoint;
+pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, Eligibility, ForeignRouter, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
+pub use port_set::{PortRange, PortSet};
 pub use route::{Network, Route, RouteKind, Rule};
 pub use secret::SecretUrl;
 pub use service_match::{ServiceMatch, VipIndex};

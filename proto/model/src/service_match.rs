@@ -13,6 +13,16 @@ pub enum ServiceMatch {
     Fwmark { mark: u32, family: Family },
 }
 
+impl ServiceMatch {
+    #[must_use]
+    pub fn family(&self) -> Family {
+        match self {
+            Self::Address { address, .. } => Family::of(*address),
+            Self::Fwmark { family, .. } => *family,
+        }
+    }
+}
+
 /// An index from each VIP to its instance.
 #[derive(Clone, Debug)]
 pub struct VipIndex<'a> {

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
+use crate::port_set::PortRange;
 use crate::sorted::Keyed;
 
 /// Identifies a virtual server; see [`VirtualServer::key`].
@@ -19,6 +20,11 @@ pub struct VirtualServer {
     /// Ignored for firewall marks, including those in a group.
     #[serde(default)]
     pub protocol: Protocol,
+    /// See [`Self::port_set`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_ports: Vec<PortRange>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_protocols: Vec<Protocol>,
     /// The instance whose holder serves this virtual server. Default: the instance that has the
     /// address, or the only instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,6 +34,9 @@ pub struct VirtualServer {
     /// The default forwarding method of the real servers.
     #[serde(default)]
     pub lb_kind: Forward,
+    /// With NAT, real servers see the holder's address in place of the client's.
+    #[serde(default, skip_serializing_if = "is_not")]
+    pub source_nat: bool,
     #[serde(default, skip_serializing_if = "SchedulerFlags::is_none")]
     pub flags: SchedulerFlags,
     /// One-packet scheduling: each datagram is scheduled separately. UDP only.
@@ -259,6 +268,8 @@ pub struct RealServer {
     /// The forwarding method. Default: that of the virtual server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
+    #[serde(default, skip_serializing_if = "is_not")]
+    pub source_nat: bool,
     /// Above this number of connections the server gets no new ones; 0: no limit.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub uthreshold: u32,
@@ -359,6 +370,7 @@ impl RealServer {
             address,
             weight: 1,
             lb_kind: None,
+            source_nat: false,
             uthreshold: 0,
             lthreshold: 0,
             inhibit_on_failure: false,
@@ -379,9 +391,12 @@ impl VirtualServer {
         Self {
             service,
             protocol,
+            extra_ports: Vec::new(),
+            extra_protocols: Vec::new(),
             instance: None,
             lb_algo: Scheduler::default(),
             lb_kind: Forward::default(),
+            source_nat: false,
             flags: SchedulerFlags::default(),
             ops: false,
             persistence: None,

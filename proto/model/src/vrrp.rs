@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::AuthHmac;
+
 /// The priority of an address owner (RFC 9568, 5.2.4). Tracking does not change it.
 pub const OWNER: u8 = 255;
 
@@ -38,6 +40,8 @@ pub struct Adverts {
     pub v3_checksum_as_v2: bool,
     #[serde(skip_serializing_if = "ForeignMaster::is_warn")]
     pub foreign_master: ForeignMaster,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth_hmac: Option<AuthHmac>,
 }
 
 /// The reaction to a VRRP router outside the cluster that uses the instance's VRID.

@@ -39,10 +39,7 @@ fn is_link_local(address: IpAddr) -> bool {
 /// The number of an interface's zone: FNV-1a of its name, and never 0.
 #[must_use]
 pub fn zone_of(interface: &str) -> u32 {
-    let hash = interface
-        .bytes()
-        .fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    hash.max(1)
+    crate::fnv1a(interface).max(1)
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]

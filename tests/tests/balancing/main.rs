@@ -6,6 +6,7 @@ mod ipvsadm;
 mod methods;
 mod nat;
 mod new_real_server;
+mod one_network;
 mod overrides;
 mod realserver;
 mod server_notifications;

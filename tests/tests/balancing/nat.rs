@@ -164,8 +164,8 @@ fn features_that_nftables_lacks_are_refused() -> Result<()> {
         let config = format!("[global]\ndataplane = \"nftables\"\n{config}");
         site.cluster.apply("toml", &config).expect_err("nftables can't do it").to_string()
     };
-    let why = refused("wlc", "");
-    let expected = "not supported with nftables: the scheduler wlc needs connection counts";
+    let why = refused("lc", "");
+    let expected = "not supported with nftables: the scheduler lc needs connection counts";
     assert!(why.contains(expected), "{why}");
     let why = refused("rr", "lb_kind = \"DR\"");
     let expected = "not supported with nftables: DR forwarding (only NAT is available)";

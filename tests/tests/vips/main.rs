@@ -18,6 +18,7 @@ mod renewals;
 mod routed;
 mod routes;
 mod shared;
+mod signed_adverts;
 mod sync_group;
 mod tracking;
 mod vmac;

@@ -33,8 +33,7 @@ pub struct Hello {
 /// Hashes a cluster's ID to 32 bits (FNV-1a).
 #[must_use]
 pub fn mark_of(cluster: &str) -> u32 {
-    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-    cluster.as_bytes().iter().fold(0x811c_9dc5, mix)
+    leasehold_model::fnv1a(cluster)
 }
 
 impl Hello {

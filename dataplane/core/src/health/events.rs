@@ -308,8 +308,8 @@ fn format_virtual_server((service, protocol): &Name) -> String {
     match service {
         Service::Address(at) => format_endpoint(*at, protocol.name()),
         Service::Fwmark(fwmark) => format!("FWM {}", fwmark.mark),
-        // A virtual server group has no port of its own.
-        Service::Group(name) => format!("[{name}]:0"),
+        // A virtual server group has no port of its own. Readers split the line at spaces.
+        Service::Group(name) => format!("[{}]:0", name.replace(char::is_whitespace, "_")),
     }
 }
 

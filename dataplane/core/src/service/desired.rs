@@ -29,20 +29,24 @@ pub fn desired(
     }
     let homes = config.vip_index();
     for server in &config.virtual_servers {
-        let servers = servers(server, health, overrides);
+        let mut servers = servers(server, health, overrides);
         let serving: BTreeSet<_> = servers.iter().map(|entry| entry.address).collect();
         // An unproven server is not failed: it may still have connections from earlier.
         let failed = server.real_servers.iter().filter(|real| {
             !serving.contains(&real.address)
                 && health.effective(server, real, overrides).state != RealServerState::Unproven
         });
-        let failed: Vec<_> = failed.map(|real| real.address).collect();
+        let failed: Vec<_> = failed.map(|real| server.destination(real.address)).collect();
+        for entry in &mut servers {
+            entry.address = server.destination(entry.address);
+        }
         for (service_match, instance) in homes.of_server(server) {
             let group = instance.and_then(|name| groups.get(name));
             let Some(group) = group.copied().filter(|group| open.contains(group)) else { continue };
-            let key = Key::new(service_match, server.protocol);
+            let key = Key::new(service_match, server);
             let service = Service {
                 group,
+                port_set: server.port_set(),
                 settings: settings(server, key.family()),
                 servers: servers.clone(),
                 failed: failed.clone(),

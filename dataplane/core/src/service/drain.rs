@@ -8,6 +8,14 @@ use leasehold_model::{BootNanos, Protocol};
 
 use super::Key;
 
+/// The loads of a kernel's real servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Loads {
+    pub by_server: BTreeMap<(Key, SocketAddr), Load>,
+    /// Whether packets and bytes are counted, as well as connections.
+    pub has_traffic: bool,
+}
+
 /// Connections to one real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {

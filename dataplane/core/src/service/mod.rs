@@ -6,10 +6,11 @@
 mod desired;
 mod diff;
 mod drain;
+mod flow;
 mod nft;
+mod packet_rules;
 mod returning;
 mod sync;
-mod udp_flow;
 
 #[cfg(test)]
 mod tests;
@@ -17,16 +18,19 @@ mod tests;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use leasehold_model::{Family, Forward, GroupId, Protocol, SchedulerFlags, ServiceMatch};
+use leasehold_model::{
+    Family, Forward, GroupId, PortSet, Protocol, SchedulerFlags, ServiceMatch, VirtualServer,
+};
 
 pub use crate::health::{Finding, Findings, Health, Name, Verdict};
 pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
-pub use drain::{Drains, Load, Traffic};
-pub use nft::{Unservable, refused, ruleset, unservable};
+pub use drain::{Drains, Load, Loads, Traffic};
+pub use flow::Flow;
+pub use nft::{Unservable, refused, ruleset, split_counters, unservable};
+pub use packet_rules::PacketRules;
 pub use returning::{Returning, returning};
 pub use sync::{Sync, sync};
-pub use udp_flow::UdpFlow;
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +74,8 @@ pub struct Server {
 pub struct Service {
     /// The group whose lease covers this service.
     pub group: GroupId,
+    /// The packets of a service whose key is a generated firewall mark.
+    pub port_set: Option<PortSet>,
     pub settings: Settings,
     /// The real servers, in configuration order.
     pub servers: Vec<Server>,
@@ -98,9 +104,12 @@ pub struct ExistingServer {
 
 impl Key {
     #[must_use]
-    pub fn new(at: ServiceMatch, protocol: Protocol) -> Self {
+    pub fn new(at: ServiceMatch, server: &VirtualServer) -> Self {
         match at {
-            ServiceMatch::Address { address, port } => Self::Address { protocol, address, port },
+            ServiceMatch::Address { address, port } => match server.port_set_mark() {
+                Some(mark) => Self::Fwmark { mark, family: Family::of(address) },
+                None => Self::Address { protocol: server.protocol, address, port },
+            },
             ServiceMatch::Fwmark { mark, family } => Self::Fwmark { mark, family },
         }
     }

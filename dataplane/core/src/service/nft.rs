@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 
-use leasehold_model::{Forward, Protocol};
+use leasehold_model::{Family, Forward, PortSet, Protocol};
 
 use super::{Key, Server, Service, Settings, Table};
 
@@ -35,9 +35,9 @@ pub enum Unservable {
 pub fn unservable(key: &Key, service: &Service) -> Option<Unservable> {
     let Settings { scheduler, flags, one_packet, persistence } = &service.settings;
     let servers = &service.servers;
-    if matches!(key, Key::Fwmark { .. }) {
+    if matches!(key, Key::Fwmark { .. }) && service.port_set.is_none() {
         Some(Unservable::Fwmark)
-    } else if !["rr", "wrr", "sh"].contains(&scheduler.as_str()) {
+    } else if !["rr", "wrr", "wlc", "sh"].contains(&scheduler.as_str()) {
         Some(Unservable::Scheduler)
     } else if !flags.is_none() {
         Some(Unservable::Flags)
@@ -109,21 +109,24 @@ pub fn ruleset(name: &str, table: &Table) -> String {
         return text;
     }
     let mut verdict_maps = VerdictMaps::default();
-    let mut chains = String::new();
+    let (mut chains, mut port_sets) = (String::new(), String::new());
     for (index, (key, service)) in served().enumerate() {
-        let Key::Address { protocol, address, port } = *key else { continue };
         let open: Vec<&Server> =
             service.servers.iter().filter(|server| server.weight > 0).collect();
         // Without a map entry, this machine itself refuses the connection.
         if open.is_empty() {
             continue;
         }
-        verdict_maps.add(protocol, address, port, index);
+        if let Key::Address { protocol, address, port } = *key {
+            verdict_maps.add(protocol, address, port, index);
+        } else if let Some(ports) = &service.port_set {
+            line(&mut port_sets, &format!("\t\t{} goto s{index}", matching(ports)));
+        }
         for (nth, server) in open.iter().enumerate() {
-            let to = translation(protocol, server.address);
+            let to = translation(*key, server.address);
             line(&mut chains, &format!("\tchain s{index}-{nth} {{\n\t\t{to}\n\t}}"));
         }
-        let choice = choice(&service.settings, address, index, &open);
+        let choice = choice(&service.settings, key.family(), index, &open);
         line(&mut chains, &format!("\tchain s{index} {{\n\t\t{choice}\n\t}}"));
     }
     line(&mut text, &format!("table inet {name} {{"));
@@ -134,7 +137,7 @@ pub fn ruleset(name: &str, table: &Table) -> String {
         // For connections that this machine itself opens.
         ("output", "type nat hook output priority -100; policy accept;"),
     ] {
-        line(&mut text, &format!("\tchain {chain} {{\n\t\t{hook}\n{LOOKUPS}\t}}"));
+        line(&mut text, &format!("\tchain {chain} {{\n\t\t{hook}\n{port_sets}{LOOKUPS}\t}}"));
     }
     line(&mut text, "}");
     text
@@ -151,29 +154,78 @@ fn line(text: &mut String, line: &str) {
     let _ = writeln!(text, "{line}");
 }
 
-fn translation(protocol: Protocol, to: SocketAddr) -> String {
-    let (family, ip) = match to.ip() {
-        IpAddr::V4(ip) => ("ip", ip.to_string()),
-        IpAddr::V6(ip) => ("ip6", format!("[{ip}]")),
+/// The name of the network header.
+pub(super) fn header(family: Family) -> &'static str {
+    match family {
+        Family::Inet => "ip",
+        Family::Inet6 => "ip6",
+    }
+}
+
+pub(super) fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("{{ {} }}", items.join(", "))
+}
+
+pub(super) fn matching(PortSet { address, protocols, ports }: &PortSet) -> String {
+    let protocols = set(protocols.iter().map(|protocol| protocol.name()));
+    format!(
+        "{} daddr {address} meta l4proto {protocols} th dport {}",
+        header(Family::of(*address)),
+        set(ports)
+    )
+}
+
+/// The rule of a real server. Its comment is for [`split_counters`].
+fn translation(key: Key, to: SocketAddr) -> String {
+    let protocol = match key {
+        Key::Address { protocol, .. } => format!("meta l4proto {} ", protocol.name()),
+        Key::Fwmark { .. } => String::new(),
     };
-    let to = match to.port() {
-        // Port 0 keeps the port that the client connected to.
-        0 => to.ip().to_string(),
-        port => format!("{ip}:{port}"),
+    // Port 0 keeps the port that the client connected to.
+    let target = if to.port() == 0 { to.ip().to_string() } else { to.to_string() };
+    format!(
+        "{protocol}counter dnat {} to {target} comment \"{key} -r {to}\"",
+        header(Family::of(to.ip()))
+    )
+}
+
+/// Splits the output of `nft list` into the text without counters, and each real server's number of
+/// connections. A NAT rule sees only a connection's first packet.
+#[must_use]
+pub fn split_counters(listed: &str) -> (String, BTreeMap<(Key, SocketAddr), u64>) {
+    let parse = |rule: &str| {
+        let (before, rest) = rule.split_once("counter packets ")?;
+        let (count, rest) = rest.split_once(" bytes ")?;
+        let (_, after) = rest.split_once(' ')?;
+        let (key, to) = after.split('"').nth(1)?.split_once(" -r ")?;
+        Some((
+            format!("{before}{after}"),
+            (key.parse().ok()?, to.parse().ok()?),
+            count.parse().ok()?,
+        ))
     };
-    format!("meta l4proto {} counter dnat {family} to {to}", protocol.name())
+    let (mut text, mut counts) = (String::new(), BTreeMap::new());
+    for rule in listed.lines() {
+        if let Some((rule, server, count)) = parse(rule) {
+            line(&mut text, &rule);
+            counts.insert(server, count);
+        } else {
+            line(&mut text, rule);
+        }
+    }
+    (text, counts)
 }
 
 /// The statement that picks a real server for a connection. `open` are the servers with a weight
 /// above 0.
-fn choice(settings: &Settings, vip: IpAddr, index: usize, open: &[&Server]) -> String {
+fn choice(settings: &Settings, family: Family, index: usize, open: &[&Server]) -> String {
     let weighted = settings.scheduler != "rr";
     let weights = reduced(open, weighted);
     let sum: u32 = weights.iter().sum();
     let hashed = settings.scheduler == "sh" || settings.persistence.is_some();
     let number = if hashed {
-        let source = if vip.is_ipv4() { "ip saddr" } else { "ip6 saddr" };
-        format!("jhash {source} mod {sum} seed {SEED}")
+        format!("jhash {} saddr mod {sum} seed {SEED}", header(family))
     } else if sum <= MAX_INTERLEAVED {
         format!("numgen inc mod {sum}")
     } else {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::checksum::Sum;
+use super::signature::{SCHEME, TRAILER};
 use super::{Advert, Auth, PROTOCOL, PROTOCOL_AH, TTL, VrrpVersion, ah};
 
 /// The length of the fixed VRRP header.
@@ -10,9 +11,6 @@ const FIXED: usize = 8;
 /// The length of the authentication data. Every version 2 advert ends with this field, even if it
 /// uses no authentication.
 const AUTH_DATA: usize = 8;
-/// The length and the first byte of the trailer that keepalived 2.4 appends with `auth_hmac`.
-const HMAC_TRAILER: usize = 28;
-const HMAC_SCHEME: u8 = 1;
 
 /// A received packet, not validated yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +23,8 @@ pub struct Received {
     /// The offset of the VRRP packet, or of the authentication header before it.
     start: usize,
     authenticated: bool,
+    /// Whether the receiving instance has `auth_hmac`.
+    may_be_signed: bool,
 }
 
 impl Received {
@@ -61,6 +61,7 @@ impl Received {
             ttl: ip[8],
             start,
             authenticated,
+            may_be_signed: false,
             bytes,
         })
     }
@@ -75,6 +76,7 @@ impl Received {
             bytes,
             start: 0,
             authenticated: false,
+            may_be_signed: false,
         }
     }
 
@@ -98,6 +100,21 @@ impl Received {
         &self.bytes
     }
 
+    /// This packet, for an instance whose [`Authenticator`](super::Authenticator) has accepted it.
+    #[must_use]
+    pub fn with_signature_accepted(&self) -> Self {
+        Self { may_be_signed: true, ..self.clone() }
+    }
+
+    /// The VRRP packet and the trailer of `auth_hmac`, if there is such a trailer.
+    pub(super) fn split_trailer(&self) -> Option<(&[u8], &[u8; TRAILER])> {
+        let (advert, trailer) = self.bytes.get(self.start..)?.split_last_chunk::<TRAILER>()?;
+        let [first, _, _, count] = *advert.first_chunk()?;
+        let version = if first >> 4 == 2 { VrrpVersion::V2 } else { VrrpVersion::V3 };
+        let is_whole = check_length(advert, version, self.source.is_ipv4(), count).is_ok();
+        (is_whole && trailer[0] == SCHEME && !self.authenticated).then_some((advert, trailer))
+    }
+
     /// The packet's VRID, not validated yet. It selects the instance that handles the packet.
     #[must_use]
     pub fn vrid(&self) -> Option<u8> {
@@ -113,7 +130,7 @@ pub enum Malformed {
     TooShort { need: usize, have: usize },
     #[error("the packet is longer than its header specifies (extra bytes: {0})")]
     TrailingBytes(usize),
-    #[error("keepalived's auth_hmac is not supported; remove auth_hmac from the sender")]
+    #[error("the advert is signed, but the instance has no auth_hmac")]
     HmacTrailer,
     #[error("the IPv4 header is malformed")]
     BadIpHeader,
@@ -208,6 +225,11 @@ pub fn parse(received: &Received, checksum_as_v2: bool) -> Result<Parsed<'_>, Ma
     let (header, payload) = if received.authenticated {
         let short = Malformed::TooShort { need: ah::HEADER + FIXED, have: rest.len() };
         rest.split_at_checked(ah::HEADER).ok_or(short)?
+    } else if let Some((advert, _)) = received.split_trailer() {
+        if !received.may_be_signed {
+            return Err(Malformed::HmacTrailer);
+        }
+        (&[][..], advert)
     } else {
         (&[][..], rest)
     };
@@ -228,7 +250,7 @@ pub fn parse(received: &Received, checksum_as_v2: bool) -> Result<Parsed<'_>, Ma
         return Err(Malformed::BadType(first & 0xf));
     }
     check_length(payload, version, v4, count)?;
-    check_sum(received, payload, version, checksum_as_v2)?;
+    check_sum(received, if v4 { payload } else { rest }, version, checksum_as_v2)?;
     if vrid == 0 {
         return Err(Malformed::BadVrid);
     }
@@ -261,9 +283,6 @@ fn check_length(
         // because keepalived sends such an advert if all its addresses are excluded.
         Some(0) if count == 0 && version == VrrpVersion::V3 => Err(Malformed::BadCount),
         Some(0) => Ok(()),
-        Some(HMAC_TRAILER) if payload.get(need) == Some(&HMAC_SCHEME) => {
-            Err(Malformed::HmacTrailer)
-        }
         Some(more) => Err(Malformed::TrailingBytes(more)),
     }
 }

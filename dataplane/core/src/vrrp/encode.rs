@@ -77,7 +77,7 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError>
     }
     match version {
         VrrpVersion::V2 if !v4 => return Err(EncodeError::Ipv6InV2),
-        VrrpVersion::V3 if advert.auth != Auth::None => return Err(EncodeError::AuthInV3),
+        VrrpVersion::V3 if advert.auth.number() != 0 => return Err(EncodeError::AuthInV3),
         VrrpVersion::V3 if advert.addresses.is_empty() => return Err(EncodeError::NoAddress),
         VrrpVersion::V2 | VrrpVersion::V3 => {}
     }
@@ -99,16 +99,21 @@ fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError>
         bytes.extend(match advert.auth {
             Auth::Pass(password) => password,
             // The eight bytes of authentication data are present even if unused (RFC 3768, 5.3.10).
-            Auth::None | Auth::Ah { .. } => [0; 8],
+            Auth::None | Auth::Ah { .. } | Auth::Signed(_) => [0; 8],
         });
     }
+    let unsigned = bytes.len();
+    if let Auth::Signed(signature) = advert.auth {
+        bytes.extend(signature.trailer(envelope.source, &bytes));
+    }
+    let summed = if v4 { &bytes[..unsigned] } else { &bytes };
     let plain = version == VrrpVersion::V2 || (v4 && envelope.checksum_as_v2);
     let start = if plain {
         Sum::default()
     } else {
-        Sum::pseudo_header(envelope.source, envelope.destination, bytes.len())
+        Sum::pseudo_header(envelope.source, envelope.destination, summed.len())
     };
-    let checksum = start.add(&bytes).finish();
+    let checksum = start.add(summed).finish();
     bytes[6..8].copy_from_slice(&checksum.to_be_bytes());
     Ok(bytes)
 }
@@ -145,7 +150,7 @@ fn datagram(
 ) -> Vec<u8> {
     let protected = match auth {
         Auth::Ah { key, sequence } => Some((key, ah::header(source, sequence))),
-        Auth::None | Auth::Pass(_) => None,
+        Auth::None | Auth::Pass(_) | Auth::Signed(_) => None,
     };
     let (protocol, extra, id) = match protected {
         // The kernel would replace an ID of 0, which would invalidate the HMAC.

@@ -9,6 +9,7 @@ pub(crate) mod checksum;
 mod decode;
 mod encode;
 mod router;
+mod signature;
 #[cfg(test)]
 mod tests;
 mod timer;
@@ -18,6 +19,7 @@ pub use ah::Sequence;
 pub use decode::{AhFault, DecodeOptions, Malformed, Parsed, Received, decode, parse};
 pub use encode::{EncodeError, Envelope, encode};
 pub use router::{Command, Counters, Foreign, LeaseState, Router, Settings};
+pub use signature::{Authenticator, Signature};
 pub use timer::{DOWN_ADVERTS, master_down, master_down_after, skew};
 pub use validate::{Audience, Expected, Reason, Validation, validate};
 
@@ -35,7 +37,7 @@ pub const TTL: u8 = 255;
 pub const GROUP4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 pub const GROUP6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
 /// The length of the longest VRRP packet, which has 255 IPv6 addresses.
-pub const LONGEST: usize = 8 + 255 * 16;
+pub const LONGEST: usize = 8 + 255 * 16 + signature::TRAILER;
 
 /// One advertisement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +53,7 @@ pub struct Advert {
     pub auth: Auth,
 }
 
-/// The authentication of a version 2 advert. Version 3 has no authentication.
+/// The authentication of an advert. Version 3 has neither `Pass` nor `Ah`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Auth {
     None,
@@ -63,6 +65,8 @@ pub enum Auth {
         /// The advert's sequence number. In [`Expected`], the highest number received so far.
         sequence: u32,
     },
+    /// `auth_hmac`, for sending. An [`Authenticator`] judges received adverts before they are parsed.
+    Signed(Signature),
 }
 
 impl Auth {
@@ -79,7 +83,7 @@ impl Auth {
     /// The authentication type's number in the VRRP header (RFC 2338, 5.3.6).
     const fn number(self) -> u8 {
         match self {
-            Self::None => 0,
+            Self::None | Self::Signed(_) => 0,
             Self::Pass(_) => 1,
             Self::Ah { .. } => 2,
         }
@@ -91,6 +95,7 @@ impl std::fmt::Debug for Auth {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::None => f.write_str("None"),
+            Self::Signed(_) => f.write_str("Signed"),
             Self::Pass(_) => f.write_str("Pass"),
             Self::Ah { sequence, .. } => write!(f, "Ah({sequence})"),
         }

@@ -324,7 +324,7 @@ impl Router {
     pub fn highest_sequence(&self) -> u32 {
         match self.settings.expected.auth {
             super::Auth::Ah { sequence, .. } => sequence,
-            super::Auth::None | super::Auth::Pass(_) => 0,
+            super::Auth::None | super::Auth::Pass(_) | super::Auth::Signed(_) => 0,
         }
     }
 
@@ -369,7 +369,8 @@ impl Router {
         }
     }
 
-    fn count(&mut self, reason: Reason) {
+    /// Counts a packet that was dropped, or accepted with a mismatch.
+    pub fn count(&mut self, reason: Reason) {
         *self.counters.dropped.entry(reason).or_default() += 1;
     }
 }

@@ -47,7 +47,7 @@ pub enum Reason {
     Truncated,
     /// The packet is longer than its length fields specify.
     TrailingBytes,
-    /// The packet carries the trailer of keepalived's `auth_hmac`.
+    /// The signature of `auth_hmac` is missing, unexpected, wrong, or replayed.
     AuthHmac,
     /// The IP header is malformed.
     IpHeader,
@@ -181,7 +181,9 @@ fn accept(expected: &Expected, received: &Received) -> Result<(Advert, Option<Re
             }
             key
         }
-        (Auth::None | Auth::Pass(_) | Auth::Ah { .. }, _) => return Err(Reason::AuthType),
+        (Auth::None | Auth::Pass(_) | Auth::Ah { .. } | Auth::Signed(_), _) => {
+            return Err(Reason::AuthType);
+        }
     };
     let advert = opened.advert(key);
     // Version 3 adopts the sender's interval (RFC 9568, 6.4.2), but version 2 requires equal

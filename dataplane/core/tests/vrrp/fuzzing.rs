@@ -67,7 +67,7 @@ fn seed(instance: Expected, ahead: u32) -> Vec<u8> {
     let source: IpAddr = if v6 { SOURCE6.into() } else { "192.0.2.1".parse().expect("an address") };
     let auth = match instance.auth {
         Auth::Ah { key, sequence } => Auth::Ah { key, sequence: sequence + ahead },
-        other @ (Auth::None | Auth::Pass(_)) => other,
+        other @ (Auth::None | Auth::Pass(_) | Auth::Signed(_)) => other,
     };
     let advert = Advert {
         version: instance.version,

@@ -71,7 +71,7 @@ fn fields(kind: &Kind) -> String {
     let (seconds, hundredths) = (advert.interval_ms / 1000, advert.interval_ms / 10);
     let (auth, password, sequence) = match advert.auth {
         Auth::None if !v2 => (none(), none(), none()),
-        Auth::None => ("0".to_owned(), none(), none()),
+        Auth::None | Auth::Signed(_) => ("0".to_owned(), none(), none()),
         Auth::Pass(_) => ("1".to_owned(), "secret".to_owned(), none()),
         Auth::Ah { sequence, .. } => ("2".to_owned(), none(), sequence.to_string()),
     };

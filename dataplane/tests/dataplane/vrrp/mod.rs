@@ -106,7 +106,7 @@ impl Kind {
         };
         let auth = match self.advert.auth {
             Auth::Ah { key, .. } => Auth::Ah { key, sequence: 0 },
-            other @ (Auth::None | Auth::Pass(_)) => other,
+            other @ (Auth::None | Auth::Pass(_) | Auth::Signed(_)) => other,
         };
         Expected {
             version: self.advert.version,

@@ -28,7 +28,7 @@ fn config(kind: &Kind) -> String {
         )
     };
     let authentication = match advert.auth {
-        Auth::None => String::new(),
+        Auth::None | Auth::Signed(_) => String::new(),
         Auth::Pass(_) => auth("PASS"),
         Auth::Ah { .. } => auth("AH"),
     };
@@ -75,7 +75,7 @@ impl<'a> Director<'a> {
                 let now = now.expect("after 1970").as_secs();
                 Auth::Ah { key, sequence: self.sequence.next(now).expect("a number") }
             }
-            other @ (Auth::None | Auth::Pass(_)) => other,
+            other @ (Auth::None | Auth::Pass(_) | Auth::Signed(_)) => other,
         };
         let advert = Advert { priority, auth, ..advert.clone() };
         self.transmitter.send("eth0", *source, &[*to], &advert, *options).expect("sent");

@@ -72,7 +72,7 @@ fn scripts_run_as_keepalived_script_on_a_machine_that_has_it() {
 
 #[test]
 fn nftables_hints_use_keepalived_syntax() {
-    let text = "virtual_server 10.0.0.1 80 {\nlb_kind DR\n}\n";
+    let text = "virtual_server 10.0.0.1 80 {\nlb_algo lc\nlb_kind DR\n}\n";
     let source = Source { node: None, file: "a", text };
     let errors = keepalived::nftables_errors(&[source], &keepalived::NoIncludes);
     let hints: Vec<&str> = errors.iter().filter_map(|error| error.hint.as_deref()).collect();

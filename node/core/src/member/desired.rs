@@ -98,7 +98,9 @@ impl Desired {
 
     /// Whether `state` has the same virtual servers: the same revision and operator overrides.
     pub(super) fn has_same_services(&self, state: &State) -> bool {
-        self.state.revision == state.revision && self.state.overrides == state.overrides
+        self.state.revision == state.revision
+            && self.state.overrides == state.overrides
+            && self.state.own_real_servers == state.own_real_servers
     }
 }
 

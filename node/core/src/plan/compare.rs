@@ -224,6 +224,10 @@ fn show(value: &Value) -> String {
         Value::Table(table) if table.contains_key("address") && table.contains_key("prefix") => {
             address(table)
         }
+        // A key of `auth_hmac`.
+        Value::Table(table) if table.contains_key("id") && table.contains_key("value") => {
+            format!("key {}", show(&table["id"]))
+        }
         Value::Table(table) => {
             let items = table.iter().map(|(key, value)| format!("{key} = {}", show(value)));
             format!("{{ {} }}", items.collect::<Vec<_>>().join(", "))

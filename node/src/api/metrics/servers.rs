@@ -1,5 +1,5 @@
 //! Metrics of virtual and real servers. Connections and traffic come from the services thread's
-//! last reading of IPVS, so a scrape does not query the kernel.
+//! last reading of the kernel, so a scrape does not query it.
 
 use leasehold_dataplane::checker::Effective;
 use leasehold_dataplane::service::{Key, Load};
@@ -13,7 +13,7 @@ struct Real<'a> {
     virtual_server: &'a str,
     address: String,
     effective: Effective,
-    /// `None` if the real server is not in this node's IPVS table.
+    /// `None` if the real server is not in this node's table.
     load: Option<Load>,
 }
 
@@ -27,8 +27,8 @@ const CONNECTIONS: [Figure; 2] = [
     }),
 ];
 
-const TRAFFIC: [Figure; 5] = [
-    ("connections_total", "Connections that IPVS scheduled.", |load| load.traffic.connections),
+/// Only IPVS counts these.
+const TRAFFIC: [Figure; 4] = [
     ("in_packets_total", "Packets from clients.", |load| load.traffic.in_packets),
     ("out_packets_total", "Packets to clients; only with NAT.", |load| load.traffic.out_packets),
     ("in_bytes_total", "Bytes from clients.", |load| load.traffic.in_bytes),
@@ -63,12 +63,12 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     );
     for (virtual_server, server) in &servers {
         let entrances = homes.of_server(server).into_iter();
-        let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server.protocol)).collect();
+        let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server)).collect();
         reals.extend(server.real_servers.iter().map(|real| Real {
             virtual_server,
             address: real.address.to_string(),
             effective: health.effective(server, real, &state.overrides),
-            load: load(&keys, real, &loads),
+            load: load(&keys, server.destination(real.address), &loads),
         }));
     }
     out.gauges(
@@ -87,8 +87,15 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     for (name, help, of) in CONNECTIONS {
         out.gauges(&format!("leasehold_real_server_{name}"), help, samples(of));
     }
-    for (name, help, of) in TRAFFIC {
-        out.counters(&format!("leasehold_real_server_{name}"), help, samples(of));
+    out.counters(
+        "leasehold_real_server_connections_total",
+        "Connections that were scheduled.",
+        samples(|load| load.traffic.connections),
+    );
+    if loads.has_traffic {
+        for (name, help, of) in TRAFFIC {
+            out.counters(&format!("leasehold_real_server_{name}"), help, samples(of));
+        }
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value
 }
 
 /// The pairs of VIP and real server, for all TCP virtual servers that use NAT. Skips fwmark
-/// services.
+/// services, and source NAT, whose replies always return.
 fn pairs(config: &Config) -> BTreeSet<Pair> {
     let mut pairs = BTreeSet::new();
     for server in
@@ -54,7 +54,7 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
             .real_servers
             .iter()
             .filter(|backend| backend.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat);
-        for real in nat {
+        for real in nat.filter(|real| !server.source_nat && !real.source_nat) {
             let same = vips.iter().filter(|vip| vip.is_ipv4() == real.address.is_ipv4());
             pairs.extend(same.map(|vip| (*vip, real.address)));
         }

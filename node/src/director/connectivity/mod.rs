@@ -269,7 +269,10 @@ impl ConnectivityThread {
         self.connectivity.lacks.extend(self.route_faults.iter().cloned());
         self.connectivity.lacks.extend(client_routes::link_down_faults(&self.needs, links));
         self.connectivity.lacks.extend(self.gateways.faults(&self.config, &self.inputs.name));
-        self.connectivity.lacks.extend(forwarding::filtered(&self.config, &self.inputs.name));
+        let state = self.inputs.state.borrow().clone();
+        self.connectivity
+            .lacks
+            .extend(forwarding::filtered(&state.balanced_config(), &self.inputs.name));
         for fault in &mut self.connectivity.lacks {
             fault.since = reported
                 .iter()

@@ -237,7 +237,7 @@ fn finish(
 
 /// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
 fn send_farewells(farewells: &[Farewell]) {
-    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // If the socket can't be opened, the VRRP routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
     for farewell in farewells {

@@ -49,7 +49,7 @@ impl Forwarding {
         let homes = state.config.vip_index();
         for server in state.config.virtual_servers.iter().filter(|server| translates(server)) {
             for (entrance, name) in homes.of_server(server) {
-                let key = Key::new(entrance, server.protocol);
+                let key = Key::new(entrance, server);
                 let obstacle = self.obstacles.get(&key.family());
                 let group = name.and_then(|name| state.groups.get(name));
                 if let (Some(obstacle), Some(group)) = (obstacle, group) {

@@ -5,17 +5,20 @@
 //! time.
 
 pub(crate) mod forwarding;
+mod packet_rules;
 mod service_probe;
 mod virtual_servers;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::service::Health;
-use leasehold_model::GroupId;
+use leasehold_model::{Config, GroupId};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
+use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -44,6 +47,7 @@ pub(crate) struct Inputs {
 pub(crate) async fn run(inputs: Inputs) {
     let mut thread = Services {
         applied: Facts::default(),
+        balanced: Default::default(),
         retired: true,
         health_at: Instant::now(),
         probes: ServiceProbes::default(),
@@ -58,6 +62,8 @@ struct Services {
     probes: ServiceProbes,
     /// The desired state and health from which the services were last programmed.
     applied: Facts,
+    /// A state, and its [`State::balanced_config`].
+    balanced: (Arc<State>, Arc<Config>),
     /// Whether stale services have been deleted since the last full reconcile.
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
@@ -92,18 +98,24 @@ impl Services {
     /// Reconciles the services, then lets the kernel thread bind their addresses.
     fn reconcile(&mut self) {
         let begun = Instant::now();
-        let desired = self.inputs.desired.borrow_and_update().clone();
+        let mut desired = self.inputs.desired.borrow_and_update().clone();
+        self.use_balanced_config(&mut desired.state);
         let health = self.inputs.health.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.applied, (desired, health));
         let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
-        let is_full =
-            !servers.amend(&self.applied, &before) || begun.into_std() >= servers.reconcile_at();
+        let is_periodic = begun.into_std() >= servers.reconcile_at();
+        let is_full = servers.put_rules(desired, false)
+            || !servers.amend(&self.applied, &before)
+            || is_periodic;
         if is_full {
             servers.put(desired, health);
             self.retired = false;
         }
         self.inputs.services_ready.send_replace(desired.serial);
+        if is_periodic {
+            servers.put_rules(desired, true);
+        }
         if is_full {
             self.probes.handle_state(&desired.state);
             self.report_impaired(desired);
@@ -111,6 +123,19 @@ impl Services {
         self.retire();
         self.health_at =
             Instant::now() + MIN_RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_PAUSE_FACTOR);
+    }
+
+    /// The result is kept, because a configuration counts as changed if its pointer differs.
+    fn use_balanced_config(&mut self, state: &mut Arc<State>) {
+        let (from, balanced) = &mut self.balanced;
+        if !Arc::ptr_eq(&from.config, &state.config)
+            || from.own_real_servers != state.own_real_servers
+        {
+            (*from, *balanced) = (state.clone(), state.balanced_config());
+        }
+        if !Arc::ptr_eq(balanced, &state.config) {
+            Arc::make_mut(state).config = balanced.clone();
+        }
     }
 
     /// Removes obsolete services, once the kernel thread has unbound their addresses.

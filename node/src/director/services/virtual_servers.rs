@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{self, Drains, Existing, Health, Key, Table};
+use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
 use leasehold_dataplane::{
-    Balancer, BalancerError, DesiredServices, Failures, PassResult, ServiceRecord, returning,
-    sloppy,
+    Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult, RuleTable,
+    ServiceRecord, returning,
 };
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
@@ -18,9 +18,10 @@ use leasehold_node_core::report::ServiceFailures;
 use tokio::sync::watch;
 
 use super::forwarding::Forwarding;
+use super::packet_rules::Rules;
 
-/// The services that the kernel had when it was last read, with their counters.
-pub(crate) type Loads = Arc<BTreeMap<Key, Existing>>;
+/// The loads of the real servers when the kernel was last read.
+pub(crate) type Loads = Arc<service::Loads>;
 
 /// The inputs from which the services are computed.
 pub(super) type Facts = (Desired, Health);
@@ -46,8 +47,9 @@ pub(crate) struct VirtualServers {
     logged_failures: BTreeMap<Key, String>,
     logged_global_error: Option<String>,
     logged_sysctl_error: Option<String>,
-    /// The table has services of a shared instance.
-    is_shared: bool,
+    /// The sysctls that the services in `table` need.
+    sysctls: Vec<IpvsSysctl>,
+    rules: Rules,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
@@ -66,7 +68,8 @@ impl VirtualServers {
             logged_failures: BTreeMap::new(),
             logged_global_error: None,
             logged_sysctl_error: None,
-            is_shared: false,
+            sysctls: Vec::new(),
+            rules: Rules::default(),
             journal: ServiceRecord::open(path)?,
             balancer: None,
             drains: Drains::default(),
@@ -80,6 +83,12 @@ impl VirtualServers {
     /// When the next periodic reconcile is due.
     pub(crate) fn reconcile_at(&self) -> Instant {
         self.reconcile_at
+    }
+
+    /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether
+    /// they have changed.
+    pub(crate) fn put_rules(&mut self, desired: &Desired, is_periodic: bool) -> bool {
+        self.rules.reconcile(&desired.state, is_periodic, &mut self.journal)
     }
 
     /// The fast path: if only real servers have changed since `before`, programs just these
@@ -130,12 +139,10 @@ impl VirtualServers {
         let tried = self.failures.due(&served, boot_now());
         served.extend(&tried);
         self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
-        let shared = shared(&self.table, desired);
-        self.is_shared = !shared.is_empty();
         let idle = self.table.is_empty() && self.journal.keys().is_empty();
         let failures = if idle
             && config.global.lvs_sync_daemon.is_none()
-            && !self.journal.has_sync()
+            && !self.journal.has(Owned::SyncDaemon)
         {
             self.logged_failures.clear();
             self.logged_global_error = None;
@@ -147,7 +154,7 @@ impl VirtualServers {
             let all = self.journal.keys().iter().chain(self.table.keys()).copied().collect();
             let noted = self.journal.write(all).and_then(|()| {
                 let wanted = config.global.lvs_sync_daemon.is_some();
-                if wanted { self.journal.note_sync(true) } else { Ok(()) }
+                if wanted { self.journal.note(Owned::SyncDaemon, true) } else { Ok(()) }
             });
             if let Err(error) = noted {
                 tracing::warn!(
@@ -156,7 +163,7 @@ impl VirtualServers {
                      kernel"
                 );
             }
-            self.program(desired, &shared)
+            self.program(desired)
         };
         self.record_failures(desired, &served, failures);
         self.table.retain(|_, service| !tried.contains(&service.group));
@@ -165,7 +172,7 @@ impl VirtualServers {
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
-    fn program(&mut self, desired: &Desired, shared: &[Key]) -> BTreeMap<GroupId, String> {
+    fn program(&mut self, desired: &Desired) -> BTreeMap<GroupId, String> {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
         // Sync only while this node is a member: otherwise it has no services (see `served_here`).
@@ -175,7 +182,7 @@ impl VirtualServers {
             table: &self.table,
             owned: self.journal.keys(),
             sync: sync.as_ref(),
-            end_sync: self.journal.has_sync() && sync.is_none(),
+            end_sync: self.journal.has(Owned::SyncDaemon) && sync.is_none(),
             timeouts: config.global.lvs_timeouts,
             drain_for: drain_for(config),
         };
@@ -184,21 +191,13 @@ impl VirtualServers {
             // Retry once with a new balancer: the old netlink socket may have lost a reply.
             .or_else(|_| put(&mut self.balancer, choice, &services, &mut self.drains));
         match put {
-            Ok(PassResult { mut failures, sync_error: unsynced, before, others_persist }) => {
-                if let Some(Err(error)) =
-                    self.is_shared.then(|| sloppy::switch_on(&mut self.journal))
-                {
-                    for key in shared {
-                        failures
-                            .entry(*key)
-                            .or_insert_with(|| format!("net.ipv4.vs.sloppy_tcp: {error}"));
-                    }
-                }
-                self.loads.send_replace(Arc::new(before));
+            Ok(PassResult { mut failures, sync_error: unsynced, loads, others_persist }) => {
+                self.switch_sysctls_on(desired, &mut failures);
+                self.loads.send_replace(Arc::new(loads));
                 self.reconcile_persistence_sysctl(others_persist);
                 // A sync daemon that could not be stopped stays in the journal.
                 if unsynced.is_none() && sync.is_none() {
-                    drop(self.journal.note_sync(false));
+                    drop(self.journal.note(Owned::SyncDaemon, false));
                 }
                 self.log_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
                 self.log_failures(failures)
@@ -208,6 +207,30 @@ impl VirtualServers {
                     self.table.values().map(|service| service.group).collect();
                 self.log_global_error(Some(format!("virtual servers: {error}")));
                 groups.into_iter().map(|group| (group, error.to_string())).collect()
+            }
+        }
+    }
+
+    /// A service fails if a sysctl that its group needs can't be set.
+    fn switch_sysctls_on(&mut self, Desired { state, .. }: &Desired, failures: &mut Failures) {
+        let shares: BTreeSet<_> =
+            state.shares.values().flat_map(BTreeMap::values).copied().collect();
+        let is_ipvs = matches!(self.balancer, Some((_, Balancer::Ipvs(_))));
+        let source_nat = self.rules.source_nat_groups(state).filter(|_| is_ipvs).collect();
+        self.sysctls.clear();
+        for (sysctl, groups) in
+            [(IpvsSysctl::SLOPPY_TCP, shares), (IpvsSysctl::CONNTRACK, source_nat)]
+        {
+            let mut services =
+                self.table.iter().filter(|(_, service)| groups.contains(&service.group)).peekable();
+            if services.peek().is_none() {
+                continue;
+            }
+            self.sysctls.push(sysctl);
+            if let Err(error) = sysctl.switch_on(&mut self.journal) {
+                for (key, _) in services {
+                    failures.entry(*key).or_insert_with(|| error.to_string());
+                }
             }
         }
     }
@@ -277,10 +300,9 @@ impl VirtualServers {
         };
         if self.table.is_empty() {
             self.reconcile_persistence_sysctl(false);
+            self.sysctls.clear();
         }
-        if self.table.is_empty() || !self.is_shared {
-            sloppy::restore(&mut self.journal);
-        }
+        IpvsSysctl::restore(&self.sysctls, &mut self.journal);
         let noted = self.table.keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
             tracing::debug!(%error, "can't update the list of virtual servers on disk");
@@ -289,21 +311,22 @@ impl VirtualServers {
 
     /// Ends connection sync and removes all of this node's services, as the daemon stops.
     pub(crate) fn end(&mut self) {
-        if self.journal.has_sync()
+        if self.journal.has(Owned::SyncDaemon)
             && let Some((_, Balancer::Ipvs(ipvs))) = &mut self.balancer
         {
             match ipvs.stop_sync() {
-                Ok(()) => drop(self.journal.note_sync(false)),
+                Ok(()) => drop(self.journal.note(Owned::SyncDaemon, false)),
                 Err(error) => tracing::warn!(%error, "can't stop the IPVS connection sync daemon"),
             }
         }
         self.table.clear();
         self.retire();
+        RuleTable::clear(&mut self.journal);
     }
 
     /// Groups that can't be served in full, and why.
     pub(crate) fn impaired(&self) -> impl Iterator<Item = (GroupId, &str)> {
-        self.failures.list().chain(self.forwarding.groups())
+        self.failures.list().chain(self.forwarding.groups()).chain(self.rules.failures())
     }
 }
 
@@ -339,16 +362,6 @@ fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
         return state.groups.values().copied().collect();
     }
     desired.open.keys().copied().collect()
-}
-
-/// The services of shared instances.
-fn shared(table: &Table, desired: &Desired) -> Vec<Key> {
-    let shares: BTreeSet<_> = desired.state.shares.values().flat_map(BTreeMap::values).collect();
-    table
-        .iter()
-        .filter(|(_, service)| shares.contains(&service.group))
-        .map(|(key, _)| *key)
-        .collect()
 }
 
 fn drain_for(config: &Config) -> Duration {

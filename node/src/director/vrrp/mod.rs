@@ -177,7 +177,7 @@ impl VrrpThread {
                 },
                 _ = show.tick() => {
                     self.listen_again();
-                    if self.lacks_source() {
+                    if self.is_incomplete() {
                         self.reconcile();
                     }
                     self.show();
@@ -205,7 +205,7 @@ impl VrrpThread {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.reported.borrow_and_update().clone();
         let known = self.built_from.as_ref().is_some_and(|followed| followed.is(&state, &report));
-        if !known || self.lacks_source() {
+        if !known || self.is_incomplete() {
             let followed = BuiltFrom {
                 config: state.config.clone(),
                 groups: state.groups.clone(),
@@ -218,10 +218,10 @@ impl VrrpThread {
         self.handle_leases();
     }
 
-    /// Whether any instance has no source address. This is polled, because no event signals a new
-    /// address.
-    fn lacks_source(&self) -> bool {
-        self.routers.all().iter().any(|instance| instance.adverts.lacks_source())
+    /// Whether any instance lacks a source address or a key file. This is polled, because no event
+    /// signals either.
+    fn is_incomplete(&self) -> bool {
+        self.routers.all().iter().any(|instance| instance.adverts.is_incomplete())
     }
 
     fn compose(&mut self, state: &State, followed: &BuiltFrom) {
@@ -242,10 +242,7 @@ impl VrrpThread {
             all.push(match before.remove(name) {
                 Some(mut existing) => {
                     existing.group = group;
-                    existing
-                        .router
-                        .handle_settings(adverts.settings(existing.sequence.highest()), now);
-                    existing.adverts = adverts;
+                    existing.set_adverts(adverts, now);
                     existing
                 }
                 None => Instance::new(name.to_owned(), group, adverts, now),
@@ -451,7 +448,7 @@ impl VrrpThread {
                 sent: instance.sent,
                 heard: instance.router.counters.received,
                 dropped: instance.router.counters.dropped.clone(),
-                unsent: instance.unsent.clone(),
+                unsent: instance.adverts.key_error().or(instance.unsent.as_ref()).cloned(),
                 foreign: instance
                     .router
                     .foreign_master(now)

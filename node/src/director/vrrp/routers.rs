@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold_dataplane::vrrp::wire::{LeaseState, Received, Router, Sequence};
+use leasehold_dataplane::vrrp::wire::{
+    Auth, Authenticator, LeaseState, Reason, Received, Router, Sequence,
+};
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
 
@@ -17,6 +19,7 @@ pub(super) struct Instance {
     pub(super) adverts: AdvertParams,
     pub(super) router: Router,
     pub(super) sequence: Sequence,
+    authenticator: Option<Authenticator>,
     pub(super) sent: u64,
     pub(super) unsent: Option<String>,
     /// The epoch of the last lease that was open on this director.
@@ -118,10 +121,7 @@ impl Routers {
         else {
             return false;
         };
-        self.change(index, |instance| {
-            instance.router.handle_packet(packet, now);
-            instance.sequence.observe(instance.router.highest_sequence());
-        });
+        self.change(index, |instance| instance.handle_packet(packet, now));
         true
     }
 
@@ -155,6 +155,7 @@ impl Instance {
         Self {
             name,
             group,
+            authenticator: adverts.authenticator(),
             adverts,
             router,
             sequence: Sequence::default(),
@@ -167,6 +168,29 @@ impl Instance {
         }
     }
 
+    pub(super) fn set_adverts(&mut self, adverts: AdvertParams, now: BootNanos) {
+        let settings = adverts.settings(self.sequence.highest());
+        if adverts.hmac != self.adverts.hmac || settings.expected != self.router.settings().expected
+        {
+            self.authenticator = adverts.authenticator();
+        }
+        self.router.handle_settings(settings, now);
+        self.adverts = adverts;
+    }
+
+    fn handle_packet(&mut self, packet: &Received, now: BootNanos) {
+        // While a key file is missing, every signature is accepted. To overlook a foreign master
+        // would make two answer.
+        if self.adverts.hmac.is_none() {
+            self.router.handle_packet(packet, now);
+        } else if self.authenticator.as_mut().is_none_or(|auth| auth.accepts(packet, unix_time())) {
+            self.router.handle_packet(&packet.with_signature_accepted(), now);
+        } else {
+            self.router.count(Reason::AuthHmac);
+        }
+        self.sequence.observe(self.router.highest_sequence());
+    }
+
     pub(super) fn advertise(&mut self, transmitter: &mut Transmitter, priority: u8) {
         if self.adverts.is_disabled() {
             self.unsent = None;
@@ -176,13 +200,19 @@ impl Instance {
             return self
                 .fail(format!("{} has no address to send adverts from", self.adverts.interface));
         };
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        if let Some(why) = self.adverts.key_error() {
+            return self.fail(why.clone());
+        }
+        let unix = unix_time();
         let Some(sequence) = self.sequence.next(unix.as_secs()) else {
             return self.fail(
                 "the authentication sequence numbers are exhausted; change auth_pass".to_owned(),
             );
         };
-        let advert = self.adverts.advert(priority, sequence);
+        let mut advert = self.adverts.advert(priority, sequence);
+        if let Some(signature) = self.authenticator.as_mut().and_then(|auth| auth.sign(unix)) {
+            advert.auth = Auth::Signed(signature);
+        }
         let AdvertParams { interface, send_interface: leaves_by, to, send_options: manner, .. } =
             &self.adverts;
         let sent = match transmitter.send(leaves_by, source, to, &advert, *manner) {
@@ -212,4 +242,8 @@ impl Instance {
         }
         self.unsent = Some(why);
     }
+}
+
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

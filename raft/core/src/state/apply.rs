@@ -7,8 +7,8 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 
 use super::shares::{self, Shares};
 use super::{
-    CREDENTIALS, Cause, Command, Entry, Lease, Member, Note, Outcome, Retiring, RevisionView,
-    State, Token,
+    CREDENTIALS, Cause, Command, Entry, JournalRecord, Lease, Member, Note, Outcome, Retiring,
+    RevisionView, State, Token,
 };
 
 impl State {
@@ -75,16 +75,15 @@ impl State {
             }
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
+            Command::OwnRealServers { node, addresses } => {
+                self.set_own_real_servers(*node, addresses)
+            }
             Command::SpareAddresses { node, addresses } => {
                 self.set_spare_addresses(*node, addresses)
             }
             Command::Remove { node } => self.remove(index, at, *node),
             Command::Asked { command, .. } => self.change(index, at, command),
-            Command::Record { news } => {
-                let journal = Arc::make_mut(&mut self.journal);
-                news.iter().for_each(|record| journal.record(record));
-                Outcome::Done
-            }
+            Command::Record { news } => self.add_to_journal(news),
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
             Command::Shortened { index } => self.shorten(*index),
             Command::RenewWithVoters => self.renew_with_voters(index),
@@ -93,6 +92,12 @@ impl State {
                 Outcome::Done
             }
         }
+    }
+
+    fn add_to_journal(&mut self, records: &[JournalRecord]) -> Outcome {
+        let journal = Arc::make_mut(&mut self.journal);
+        records.iter().for_each(|record| journal.record(record));
+        Outcome::Done
     }
 
     /// Advances the applied index past an entry that has no command.

@@ -1,5 +1,6 @@
 //! Log entries: the commands that can be proposed, and their outcomes.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role};
@@ -160,6 +161,11 @@ pub enum Command {
     },
     /// From now on the voters confirm renewals, instead of the leader. Since format 6.
     RenewWithVoters,
+    /// Set the DR and TUN real servers that are this director itself. Since format 8.
+    OwnRealServers {
+        node: NodeId,
+        addresses: Vec<IpAddr>,
+    },
     /// Set the addresses at which a member is reached if its first address fails. Since format 6.
     SpareAddresses {
         node: NodeId,

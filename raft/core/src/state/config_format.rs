@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Change, CheckKind, Config, Instance, RealServer, ServiceMatch, SyncGroup, Vip,
+    Change, CheckKind, Config, Instance, RealServer, ServiceMatch, SyncGroup, Vip, VirtualServer,
 };
 
 use super::format::{CHANGES, FIRST, SHARED};
 
-/// The first format with endpoints, roles, tracking per director, client certificates for checks, and
-/// `retry_notify_master`.
+/// The first format with endpoints, roles, tracking per director, client certificates for checks,
+/// `retry_notify_master`, `auth_hmac`, `source_nat` and port sets.
 const ENDPOINTS: u8 = 8;
 
 pub(super) fn format_of_change(change: &Change) -> u8 {
@@ -17,8 +17,10 @@ pub(super) fn format_of_change(change: &Change) -> u8 {
         Change::Endpoint(..) => ENDPOINTS,
         Change::Instance(_, Some(instance)) if instance_needs_format_8(instance) => ENDPOINTS,
         Change::SyncGroup(_, Some(group)) if group_needs_format_8(group) => ENDPOINTS,
-        Change::Server(server) if has_client_certificate(&server.real_servers) => ENDPOINTS,
-        Change::RealServers { insert, .. } if has_client_certificate(insert) => ENDPOINTS,
+        Change::Server(server) if server_needs_format_8(server) => ENDPOINTS,
+        Change::RealServers { insert, .. } if insert.iter().any(real_server_needs_format_8) => {
+            ENDPOINTS
+        }
         Change::Instance(_, Some(instance)) if instance.shared => SHARED,
         Change::Global(_)
         | Change::Instance(..)
@@ -44,13 +46,14 @@ pub(super) fn need_format_8(documents: &[&Config]) -> bool {
         !config.endpoints.is_empty()
             || config.instances.values().any(instance_needs_format_8)
             || config.sync_groups.values().any(group_needs_format_8)
-            || servers.any(|server| has_client_certificate(&server.real_servers))
+            || servers.any(server_needs_format_8)
     })
 }
 
 fn instance_needs_format_8(instance: &Instance) -> bool {
     instance.follow_role
         || instance.retry_notify_master
+        || instance.adverts.auth_hmac.is_some()
         || !instance.tracking.endpoints.is_empty()
         || instance.directors.values().any(|own| !own.tracking.is_empty())
 }
@@ -59,11 +62,18 @@ fn group_needs_format_8(group: &SyncGroup) -> bool {
     !group.tracking.endpoints.is_empty() || !group.directors.is_empty()
 }
 
-fn has_client_certificate(real_servers: &[RealServer]) -> bool {
-    real_servers.iter().flat_map(|real| &real.checks).any(|check| {
-        let CheckKind::Http(http) = &check.kind else { return false };
-        http.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some())
-    })
+fn server_needs_format_8(server: &VirtualServer) -> bool {
+    server.source_nat
+        || server.has_port_set()
+        || server.real_servers.iter().any(real_server_needs_format_8)
+}
+
+fn real_server_needs_format_8(real: &RealServer) -> bool {
+    real.source_nat
+        || real.checks.iter().any(|check| {
+            let CheckKind::Http(http) = &check.kind else { return false };
+            http.tls.as_ref().is_some_and(|tls| tls.client_certificate.is_some())
+        })
 }
 
 /// The earliest format that supports every setting in `config`.

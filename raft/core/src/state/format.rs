@@ -21,8 +21,8 @@ use crate::lease::Timing;
 /// 6. [`Command::SpareAddresses`] and [`Command::RenewWithVoters`]. After the latter: events about paths, and a ttl that is shorter than an
 ///    election;
 /// 7. [`Command::DynamicQuorum`] and [`Command::Stopping`];
-/// 8. [`Command::Credentials`], [`Command::Enrol`], signed entries for witnesses, and the settings
-///    in `config_format.rs`.
+/// 8. [`Command::Credentials`], [`Command::Enrol`], [`Command::OwnRealServers`], signed entries for
+///    witnesses, and the settings in `config_format.rs`.
 pub const FORMAT: u8 = 8;
 
 /// The first format with revocable credentials and restricted witnesses.
@@ -64,7 +64,7 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
-            Self::Credentials(_) | Self::Enrol { .. } => CREDENTIALS,
+            Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,
             Self::Asked { command, .. } if let Self::DynamicQuorum(_) = &**command => {
@@ -143,7 +143,8 @@ impl State {
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let documents: Vec<_> =
             self.history.documents().chain(draft).chain([&*self.config]).collect();
-        if self.clients.is_some() || need_format_8(&documents) {
+        if self.clients.is_some() || !self.own_real_servers.is_empty() || need_format_8(&documents)
+        {
             return CREDENTIALS;
         }
         if self.dynamic_quorum || !self.stopped.is_empty() {

@@ -294,6 +294,7 @@ impl State {
             | Command::Shortened { .. }
             | Command::RenewWithVoters
             | Command::SpareAddresses { .. }
+            | Command::OwnRealServers { .. }
             | Command::Stopping { .. }
             | Command::Record { .. } => return None,
         })

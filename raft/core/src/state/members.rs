@@ -118,6 +118,7 @@ impl State {
         }
         self.drop_tokens_of(node);
         self.spare_addresses.remove(&node);
+        self.own_real_servers.remove(&node);
         self.stopped.remove(&node);
         self.pins.retain(|_, pinned| *pinned != node);
         for lease in self.leases.values_mut() {

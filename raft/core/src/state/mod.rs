@@ -15,6 +15,7 @@ mod history;
 mod journal;
 mod lease;
 mod members;
+mod own_real_servers;
 mod packed;
 mod recover;
 mod revocations;
@@ -27,6 +28,7 @@ mod witness;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs};
@@ -106,6 +108,9 @@ pub struct State {
     /// The further addresses of members that have several.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub spare_addresses: BTreeMap<NodeId, Vec<String>>,
+    /// The DR and TUN real servers that are directors.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub own_real_servers: BTreeMap<NodeId, Vec<IpAddr>>,
     /// `None` while the leader still confirms renewals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocations: Option<Revocations>,

@@ -56,6 +56,7 @@ impl State {
         self.retiring.clear();
         self.stopped.clear();
         self.spare_addresses.clear();
+        self.own_real_servers.clear();
         self.draft = None;
         self.pins.clear();
         self.tokens.clear();

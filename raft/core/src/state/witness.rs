@@ -38,6 +38,7 @@ impl Command {
             | Self::Enrol { .. }
             | Self::Remove { .. }
             | Self::Override { .. }
+            | Self::OwnRealServers { .. }
             | Self::Asked { .. }
             | Self::Silence(_)
             | Self::Retime { .. }

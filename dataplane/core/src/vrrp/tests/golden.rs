@@ -16,7 +16,7 @@ fn check(name: &str, advert: &Advert, envelope: &Envelope, hex: &str) {
     assert_eq!(encode(advert, envelope).unwrap(), golden, "{name}");
     let key = match advert.auth {
         Auth::Ah { key, .. } => Some(key),
-        Auth::None | Auth::Pass(_) => None,
+        Auth::None | Auth::Pass(_) | Auth::Signed(_) => None,
     };
     let reading = DecodeOptions { key, checksum_as_v2: envelope.checksum_as_v2 };
     let read = decode(&super::arrived(golden, envelope), reading);

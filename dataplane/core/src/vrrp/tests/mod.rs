@@ -3,6 +3,7 @@
 mod golden;
 mod property;
 mod router;
+mod signature;
 mod timing;
 mod validation;
 
@@ -53,7 +54,7 @@ fn expected(advert: &Advert, envelope: &Envelope) -> Expected {
     };
     let auth = match advert.auth {
         Auth::Ah { key, sequence } => Auth::Ah { key, sequence: sequence.saturating_sub(1) },
-        other @ (Auth::None | Auth::Pass(_)) => other,
+        other @ (Auth::None | Auth::Pass(_) | Auth::Signed(_)) => other,
     };
     Expected {
         version: advert.version,

@@ -81,7 +81,7 @@ fn any_advert() -> impl Strategy<Value = (Advert, Envelope)> {
 fn reading(advert: &Advert, envelope: &Envelope) -> DecodeOptions {
     let key = match advert.auth {
         Auth::Ah { key, .. } => Some(key),
-        Auth::None | Auth::Pass(_) => None,
+        Auth::None | Auth::Pass(_) | Auth::Signed(_) => None,
     };
     DecodeOptions { key, checksum_as_v2: envelope.checksum_as_v2 }
 }

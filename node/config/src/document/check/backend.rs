@@ -60,7 +60,7 @@ impl Check {
         let hint = self.by_syntax(
             "set dataplane = \"ipvs\" and use a kernel with IPVS on every director",
             match setting {
-                "lb_algo" => "set lb_algo wrr (the default is wlc), or load the ip_vs module",
+                "lb_algo" => "set lb_algo wrr, or load the ip_vs module",
                 _ => "load the ip_vs module on every director",
             },
         );
@@ -81,29 +81,7 @@ impl Check {
                 "a firewall mark (NAT needs an address to translate)".to_owned(),
             );
         }
-        let scheduler = server.lb_algo.name();
-        match server.lb_algo {
-            Scheduler::Rr | Scheduler::Wrr | Scheduler::Sh => {}
-            Scheduler::Lc | Scheduler::Wlc | Scheduler::Sed | Scheduler::Nq => self.refuse(
-                "lb_algo",
-                format!(
-                    "the scheduler {scheduler} needs connection counts (only rr, wrr and sh are \
-                     available)"
-                ),
-            ),
-            Scheduler::Lblc
-            | Scheduler::Lblcr
-            | Scheduler::Mh
-            | Scheduler::Dh
-            | Scheduler::Fo
-            | Scheduler::Ovf
-            | Scheduler::Twos => {
-                self.refuse(
-                    "lb_algo",
-                    format!("the scheduler {scheduler} (only rr, wrr and sh are available)"),
-                );
-            }
-        }
+        self.nftables_scheduler(server);
         if !server.flags.is_none() {
             let what = "scheduler flags (sh always hashes only the client's address)".to_owned();
             self.refuse("flags", what);
@@ -134,6 +112,38 @@ impl Check {
                     }
                 }
             });
+        }
+    }
+
+    fn nftables_scheduler(&mut self, server: &VirtualServer) {
+        let scheduler = server.lb_algo.name();
+        match server.lb_algo {
+            Scheduler::Rr | Scheduler::Wrr | Scheduler::Sh => {}
+            Scheduler::Wlc => self.at("lb_algo", |check| {
+                check.warn(
+                    "with nftables the default scheduler, wlc, works as wrr",
+                    "set lb_algo to wrr, or use a kernel with IPVS",
+                );
+            }),
+            Scheduler::Lc | Scheduler::Sed | Scheduler::Nq => self.refuse(
+                "lb_algo",
+                format!(
+                    "the scheduler {scheduler} needs connection counts (only rr, wrr and sh are \
+                     available)"
+                ),
+            ),
+            Scheduler::Lblc
+            | Scheduler::Lblcr
+            | Scheduler::Mh
+            | Scheduler::Dh
+            | Scheduler::Fo
+            | Scheduler::Ovf
+            | Scheduler::Twos => {
+                self.refuse(
+                    "lb_algo",
+                    format!("the scheduler {scheduler} (only rr, wrr and sh are available)"),
+                );
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Semantic validation of a configuration. One run reports all errors.
 
+mod auth_hmac;
 mod backend;
 mod checker;
 mod command;
@@ -7,6 +8,7 @@ mod endpoint;
 mod global;
 mod instance;
 mod notify;
+mod port_set;
 mod real_server;
 mod routing;
 mod service;

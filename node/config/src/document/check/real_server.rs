@@ -21,6 +21,11 @@ impl Check {
                 "the virtual server has no real server and no sorry_server, so clients are refused";
             self.at("real_server", |check| check.warn(message, "add at least one real_server"));
         }
+        let is_nat = |real: &RealServer| real.lb_kind == Some(Forward::Nat);
+        self.source_nat(
+            server.source_nat,
+            server.lb_kind == Forward::Nat || server.real_servers.iter().any(is_nat),
+        );
         let mut seen: BTreeMap<SocketAddr, usize> = BTreeMap::new();
         for (index, real) in server.real_servers.iter().enumerate() {
             self.at_path(&["real_server", &index.to_string()], |check| {
@@ -36,6 +41,7 @@ impl Check {
                     }
                     check.target(config, server, matches, real.address, kind);
                 });
+                check.source_nat(real.source_nat, kind == Forward::Nat);
                 check.thresholds(real);
                 if let Some(host) = &real.virtualhost {
                     check.at("virtualhost", |check| check.host(host));
@@ -107,11 +113,7 @@ impl Check {
                 "give the real server a routable address, for example in fd00::/8",
             );
         }
-        let family = |service: &ServiceMatch| match service {
-            ServiceMatch::Address { address, .. } => Family::of(*address),
-            ServiceMatch::Fwmark { family, .. } => *family,
-        };
-        let is_mixed = matches.iter().any(|service| family(service) != Family::of(ip));
+        let is_mixed = matches.iter().any(|service| service.family() != Family::of(ip));
         if is_mixed && matches!(kind, Forward::Nat | Forward::Dr) {
             self.error(
                 format!("{ip} has a different address family than the virtual server"),
@@ -137,6 +139,15 @@ impl Check {
         address: SocketAddr,
         kind: Forward,
     ) {
+        if let Service::Address(first) = server.service
+            && server.has_port_set()
+            && address.port() != first.port()
+        {
+            return self.error(
+                format!("port {} differs from the virtual server's port {}", address.port(), first.port()),
+                "with extra_ports or extra_protocols each packet keeps its port; to change a port, give it a virtual server of its own",
+            );
+        }
         let name = match kind {
             Forward::Nat => return,
             Forward::Dr => "DR",
@@ -168,6 +179,17 @@ impl Check {
                 format!("port {} differs from the virtual server's port {port}", address.port()),
                 &format!("{name} can't change the port; only NAT can"),
             );
+        }
+    }
+
+    fn source_nat(&mut self, is_set: bool, has_nat: bool) {
+        if is_set && !has_nat {
+            self.at("source_nat", |check| {
+                check.warn(
+                    "source_nat has no effect with DR or TUN",
+                    "remove it, or set lb_kind = \"NAT\"",
+                )
+            });
         }
     }
 

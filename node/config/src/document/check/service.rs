@@ -39,6 +39,7 @@ impl Check {
                 return;
             }
             check.missing_instance(config);
+            check.port_sets(config);
             let vip_index = config.vip_index();
             let mut seen = BTreeMap::new();
             for (index, server) in config.virtual_servers.iter().enumerate() {

@@ -1,8 +1,6 @@
 //! Validates the settings of a single virtual server.
 
-use leasehold_model::{
-    Config, Damping, Family, Protocol, Scheduler, Script, ServiceMatch, VirtualServer,
-};
+use leasehold_model::{Config, Damping, Protocol, Scheduler, Script, ServiceMatch, VirtualServer};
 
 use super::Check;
 use super::notify::can_mail;
@@ -66,6 +64,16 @@ impl Check {
     }
 
     fn one_packet(&mut self, server: &VirtualServer, matches: &[ServiceMatch]) {
+        if server.ops
+            && (server.source_nat || server.real_servers.iter().any(|real| real.source_nat))
+        {
+            self.at("ops", |check| {
+                check.error(
+                    "ops can't be used with source_nat, which needs a connection for the replies",
+                    "remove one of them",
+                )
+            });
+        }
         if server.ops && server.protocol != Protocol::Udp && has_address(matches) {
             let message =
                 format!("ops requires UDP, but the protocol is {}", server.protocol.name());
@@ -80,11 +88,7 @@ impl Check {
             let hint = format!("expected 1 to {MAX_LVS_TIMEOUT_S} seconds (24 days)");
             self.at("persistence_timeout", |check| check.error(message, &hint));
         }
-        let families = matches.iter().map(|service| match service {
-            ServiceMatch::Address { address, .. } => Family::of(*address),
-            ServiceMatch::Fwmark { family, .. } => *family,
-        });
-        let most = families.map(longest).min().unwrap_or(128);
+        let most = matches.iter().map(ServiceMatch::family).map(longest).min().unwrap_or(128);
         if let Some(prefix) = persistence.granularity
             && !(1..=most).contains(&prefix)
         {

@@ -21,6 +21,7 @@ impl Check {
         self.version(instance);
         self.at("advert_int_ms", |check| check.advert_int(instance, version));
         self.authentication(instance, version);
+        self.at("auth_hmac", |check| check.auth_hmac(instance));
         let v4 = instance.family() == Family::Inet;
         if instance.adverts.v3_checksum_as_v2 && (version == VrrpVersion::V2 || !v4) {
             self.at("v3_checksum_as_v2", |check| {

@@ -35,7 +35,7 @@ compared! {
     fn vrrp_settings(Instance) = instance::instance(),
         except ["virtual_router_id", "interface", "priority", "advert_int_ms", "authentication"],
         except ["preempt", "preempt_delay_ms", "virtual_ipaddress", "virtual_ipaddress_excluded"],
-        except notify::notify().names(), except track::tracking().names();
+        except ["auth_hmac"], except notify::notify().names(), except track::tracking().names();
     fn sync_group_settings(SyncGroup) = instance::sync_group(),
         except notify::notify().names(), except track::tracking().names();
     fn script_settings(TrackScript) = track::script(), except ["script"];

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, Auth, AuthType, Candidate, Family, ForeignMaster, Garp, Instance, Scope, SyncGroup,
-    SyncGroupDirector, Vip, Vmac, VrrpVersion,
+    Adverts, AntiReplay, Auth, AuthHmac, AuthType, Candidate, Family, ForeignMaster, Garp, HmacKey,
+    HmacMode, Instance, Scope, SyncGroup, SyncGroupDirector, Vip, Vmac, VrrpVersion,
 };
 
 use super::notify::notify;
@@ -117,6 +117,8 @@ fn adverts() -> Settings<Adverts> {
         /// What to do about a VRRP router outside the cluster that has the same VRID. `"yield"`
         /// gives up the VIPs while that router sends adverts with a higher priority.
         foreign_master: choice([("warn", ForeignMaster::Warn), ("yield", ForeignMaster::Yield)]),
+        /// Signs adverts as keepalived 2.4.2 and later do.
+        auth_hmac: auth_hmac().optional(),
     }
 }
 
@@ -136,6 +138,29 @@ fn authentication() -> Codec<Auth> {
         auth_pass: text().essential().alias("auth_pass"),
     }
     .table("authentication")
+}
+
+fn auth_hmac() -> Codec<AuthHmac> {
+    let key = settings! { HmacKey::default();
+        /// The number by which adverts name the key.
+        id: number(1..=255).essential(),
+        /// 32 to 64 bytes, as text or as `hex:DIGITS`. `file:PATH` reads either from a file on each
+        /// director.
+        value: text().essential(),
+    };
+    settings! { AuthHmac::default();
+        /// The keys that are accepted.
+        keys: list(key.table("a key")).essential(),
+        /// The id of the key that signs.
+        active_key: number(1..=255).essential(),
+        /// `"permissive"` accepts unsigned adverts too. `"receive-only"` also sends them.
+        mode: choice(HmacMode::NAMED),
+        /// `"monotonic"` does not compare an advert's time with the receiver's clock.
+        anti_replay: choice(AntiReplay::NAMED),
+        /// By how many seconds these may differ.
+        time_window_s: number(1..=300).or("three advert intervals, at least 5"),
+    }
+    .table("auth_hmac")
 }
 
 /// keepalived's keywords for these settings begin with `prefix`.

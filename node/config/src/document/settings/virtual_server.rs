@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
-    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
-    SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind, VirtualServer,
-    VirtualServerGroup,
+    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, PortRange, Protocol, RealServer,
+    Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
+    VirtualServer, VirtualServerGroup,
 };
 
 use super::checker::check;
@@ -21,13 +21,20 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
     settings! { VirtualServer::new(Service::Address(UNREAD), Protocol::default());
         service: service(),
         /// The transport protocol. It does not apply to a firewall mark.
-        protocol: choice(Protocol::ALL.map(|protocol| (protocol.name(), protocol))),
+        protocol: protocol(),
+        /// Further ports of `address`, such as `[443, "30000-30100"]`. Each packet keeps its port.
+        extra_ports: list(port_range()),
+        /// Further protocols, for all ports.
+        extra_protocols: list(protocol()),
         /// The instance whose holder serves this virtual server.
         instance: text().or("the instance that has the address"),
         /// The IPVS scheduler.
         lb_algo: choice(Scheduler::ALL.map(|algo| (algo.name(), algo))).alias("lvs_sched"),
         /// The forwarding method. `"TUN"` is an IPIP tunnel.
         lb_kind: forward().alias("lvs_method"),
+        /// With NAT, real servers see the holder's address in place of the client's, so they can
+        /// have any gateway.
+        source_nat: boolean(),
         /// The scheduler's flags: `sh-port`, `sh-fallback`, `mh-port`, `mh-fallback`, or `flag-1`
         /// to `flag-3`.
         flags: Dependent(|server: &VirtualServer| flags(server.lb_algo)),
@@ -82,6 +89,8 @@ pub(super) fn real_server() -> Settings<RealServer> {
         weight: number(0..=65535),
         /// The forwarding method.
         lb_kind: forward().or(INHERITED).alias("lvs_method"),
+        /// With NAT, the real server sees the holder's address in place of the client's.
+        source_nat: boolean().default_means(INHERITED),
         /// Above this many connections the real server gets no new connections; 0 for no limit.
         uthreshold: number(0..=u32::MAX),
         /// Below this many connections the real server gets new connections again. 0 means three
@@ -181,6 +190,21 @@ fn names_one_service(at: &At<'_>) -> bool {
         }
     }
     false
+}
+
+fn protocol() -> Codec<Protocol> {
+    choice(Protocol::ALL.map(|protocol| (protocol.name(), protocol)))
+}
+
+fn port_range() -> Codec<PortRange> {
+    let parse = |text: &str| {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some(PortRange { first: first.parse().ok()?, last: last.parse().ok()? })
+    };
+    let range = formatted("port range", "for example \"30000-30100\"", parse, |range| {
+        Some(range.to_string())
+    });
+    either(number(1..=65535).short_for(PortRange::from, |range| range.first), range)
 }
 
 fn forward() -> Codec<Forward> {

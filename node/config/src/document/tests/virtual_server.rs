@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
     Damping, Dataplane, Family, Forward, Fwmark, Global, GroupEntry, LvsTimeouts, Persistence,
-    Protocol, RealServer, Scheduler, SchedulerFlags, Script, Service, SorryServer, SyncDaemon,
-    Tunnel, TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
+    PortRange, Protocol, RealServer, Scheduler, SchedulerFlags, Script, Service, SorryServer,
+    SyncDaemon, Tunnel, TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -53,6 +53,7 @@ fn any_real() -> impl Strategy<Value = RealServer> {
         |(address, lb_kind, numbers, texts, checks)| RealServer {
             address,
             weight: numbers.0,
+            source_nat: numbers.0 % 2 == 0,
             lb_kind,
             uthreshold: numbers.1,
             lthreshold: numbers.2,
@@ -73,7 +74,18 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
         any_mark().prop_map(Service::Fwmark),
         ".{0,5}".prop_map(Service::Group),
     ];
-    let first = (service, select(Protocol::ALL.to_vec()), of(".{0,5}"));
+    let ports = prop::collection::vec(
+        (1..4u16, 1..4u16).prop_map(|(first, last)| PortRange { first, last }),
+        0..3,
+    );
+    let first = (
+        service,
+        select(Protocol::ALL.to_vec()),
+        of(".{0,5}"),
+        ports,
+        of(select(Protocol::ALL.to_vec())),
+        any::<bool>(),
+    );
     let flags = (any::<bool>(), any::<bool>(), any::<bool>())
         .prop_map(|(flag_1, flag_2, flag_3)| SchedulerFlags { flag_1, flag_2, flag_3 });
     let persistence = (1..=2_147_483u32, of(1..=128u8), of(select(vec!["sip", "x"])));
@@ -98,6 +110,9 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
                 service: first.0,
                 protocol: first.1,
                 instance: first.2,
+                extra_ports: first.3,
+                extra_protocols: Vec::from_iter(first.4),
+                source_nat: first.5,
                 lb_algo: second.0,
                 lb_kind: second.1,
                 flags: second.2,

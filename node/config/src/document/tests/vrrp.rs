@@ -30,6 +30,7 @@ fn any_adverts() -> impl Strategy<Value = Adverts> {
             unicast_ttl,
             v3_checksum_as_v2,
             foreign_master,
+            auth_hmac: None,
         },
     )
 }

@@ -109,11 +109,7 @@ const INSTANCE: &[Row] = &[
     ),
     ("use_vmac_addr", NotYet, "a VIP on another interface uses the MAC address of that interface"),
     ("use_ipvlan", NotYet, "VIPs have the MAC address of the holder's interface"),
-    (
-        "auth_hmac",
-        NotYet,
-        "Leasehold does not sign adverts, because they do not decide which director holds the VIP",
-    ),
+    ("auth_hmac", Supported, "adverts are signed as by keepalived 2.4.2 and later"),
     (
         "skip_check_adv_addr lower_prio_no_advert higher_prio_send_advert owner_ignore_adverts",
         NotApplicable,
@@ -196,11 +192,8 @@ const AUTHENTICATION: &[Row] = &[
     ("auth_pass", Supported, "only the first 8 bytes are used"),
 ];
 
-const AUTH_HMAC: &[Row] = &[(
-    "key active_key time_window anti_replay mode",
-    NotYet,
-    "Leasehold does not sign adverts, because they do not decide which director holds the VIP",
-)];
+const AUTH_HMAC: &[Row] =
+    &[("key active_key time_window anti_replay mode", Supported, "must be the same on every node")];
 
 const VIRTUAL_ADDRESS: &[Row] = &[
     ("brd dev label scope", Supported, "as in `ip address add`"),

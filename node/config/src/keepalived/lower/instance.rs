@@ -149,6 +149,7 @@ impl Lower<'_> {
         self.garp_line(line, &mut value.garp, places);
         let adverts = &mut value.adverts;
         match line.name() {
+            "auth_hmac" => adverts.auth_hmac = self.auth_hmac(line),
             "mcast_dst_ip" => adverts.mcast_dst_ip = self.value(line, "an IP address", host),
             "unicast_ttl" => adverts.unicast_ttl = self.value(line, "1 to 255", number(1, 255)),
             "v3_checksum_as_v2" => adverts.v3_checksum_as_v2 = self.is_on(line),

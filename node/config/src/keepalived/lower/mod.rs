@@ -3,6 +3,7 @@
 //! Most modules here read one kind of block. `statement` and `value` have shared helpers.
 //! `unsupported` warns about the keywords that no module reads.
 
+mod auth_hmac;
 mod bfd;
 mod check;
 mod check_http;

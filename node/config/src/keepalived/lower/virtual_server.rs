@@ -191,7 +191,12 @@ impl Lower<'_> {
             "lb_algo" | "lvs_sched" => {
                 let read = |text: &str| Scheduler::ALL.into_iter().find(|algo| algo.name() == text);
                 let names = Scheduler::ALL.map(Scheduler::name).join(", ");
-                self.read_into(line, &mut draft.lb_algo, &format!("one of {names}"), read);
+                self.read_into(
+                    line,
+                    &mut draft.lb_algo,
+                    &format!("one of {names} (keepalived would use wlc)"),
+                    read,
+                );
             }
             "lb_kind" | "lvs_method" => {
                 if let Some(value) = self.forward(line) {

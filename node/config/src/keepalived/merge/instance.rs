@@ -118,6 +118,17 @@ impl Merge<'_> {
                 "use the same authentication on every node, or none",
             );
         }
+        if first.settings.value.adverts.auth_hmac != other.settings.value.adverts.auth_hmac {
+            // Point at the block, not at a line with a key.
+            let at =
+                |router: &Router| router.settings.places.find("auth_hmac").unwrap_or(router.at);
+            let message = format!(
+                "auth_hmac of {} differs from the value at {}",
+                first.name,
+                self.report.place(at(first))
+            );
+            self.report.error(at(other), message, "use the same keys and mode on every node");
+        }
         self.compare_settings(first, other);
         let lists = |router: &Router| [router.addresses.clone(), router.excluded.clone()];
         let words = ["virtual_ipaddress", "virtual_ipaddress_excluded"];

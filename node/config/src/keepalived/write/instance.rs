@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, Auth, Family, ForeignMaster, Instance, Network, Notify, OWNER, Route, RouteKind, Rule,
-    Scope, Vip, Vmac, VrrpVersion,
+    Adverts, AntiReplay, Auth, AuthHmac, Family, ForeignMaster, HmacKey, HmacMode, Instance,
+    Network, Notify, OWNER, Route, RouteKind, Rule, Scope, Vip, Vmac, VrrpVersion,
 };
 
 use super::{UNWRITABLE_TEXT, Writer, global, push, words};
@@ -124,7 +124,11 @@ impl Writer<'_> {
             unicast_ttl,
             v3_checksum_as_v2,
             foreign_master,
+            auth_hmac,
         } = &instance.adverts;
+        if let Some(auth) = auth_hmac {
+            self.auth_hmac(auth);
+        }
         let fraction =
             instance.family() == Family::Inet && !instance.advert_int_ms.is_multiple_of(1000);
         let is_v3 = self.config.global.vrrp_version == Some(VrrpVersion::V3);
@@ -221,6 +225,21 @@ impl Writer<'_> {
         self.block("authentication", |writer| {
             writer.line(&format!("auth_type {}", auth_type.word()));
             writer.line(&format!("auth_pass {auth_pass}"));
+        });
+    }
+
+    fn auth_hmac(&mut self, auth: &AuthHmac) {
+        let line = |key: &HmacKey| Some(format!("key {} {}", key.id, words::word(&key.value)?));
+        let Some(keys) = auth.keys.iter().map(line).collect::<Option<Vec<_>>>() else {
+            return self.leave_out("auth_hmac", UNWRITABLE_TEXT);
+        };
+        let mode = HmacMode::NAMED.iter().find(|(_, mode)| *mode == auth.mode);
+        self.block("auth_hmac", |writer| {
+            keys.iter().for_each(|key| writer.line(key));
+            writer.optional("active_key", Some(auth.active_key));
+            writer.optional("mode", mode.map(|(word, _)| word));
+            writer.flag("anti_replay monotonic", auth.anti_replay == AntiReplay::Monotonic);
+            writer.optional("time_window", auth.time_window_s);
         });
     }
 

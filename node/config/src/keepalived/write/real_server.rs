@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use leasehold_model::{Check, CheckKind, RealServer, Source};
 
+use super::virtual_server::NEEDS_FIREWALL_RULES;
 use super::{Writer, words};
 use crate::document::checks::{self, Kind};
 
@@ -14,6 +15,7 @@ impl Writer<'_> {
             address,
             weight,
             lb_kind,
+            source_nat,
             uthreshold,
             lthreshold,
             inhibit_on_failure,
@@ -24,6 +26,9 @@ impl Writer<'_> {
             smtp_alert,
             checks,
         } = real;
+        if *source_nat {
+            self.leave_out("source_nat", NEEDS_FIREWALL_RULES);
+        }
         self.optional("weight", (*weight != 1).then_some(weight));
         if let Some(kind) = lb_kind {
             self.forward("lvs_method", *kind);

@@ -12,6 +12,9 @@ use crate::document::canonical::flag_words;
 use crate::document::checks;
 use crate::keepalived::keywords::values::Spelled;
 
+pub(super) const NEEDS_FIREWALL_RULES: &str =
+    "with keepalived this takes firewall rules of your own";
+
 impl Writer<'_> {
     pub(super) fn groups(&mut self) {
         for (name, group) in &self.config.groups {
@@ -44,6 +47,14 @@ impl Writer<'_> {
                 "keepalived serves a virtual server on every node, not only on the holder of \
                  the VIP",
             );
+        }
+        let by_firewall = [
+            ("extra_ports", !server.extra_ports.is_empty()),
+            ("extra_protocols", !server.extra_protocols.is_empty()),
+            ("source_nat", server.source_nat),
+        ];
+        for (key, _) in by_firewall.into_iter().filter(|(_, is_set)| *is_set) {
+            self.leave_out(key, NEEDS_FIREWALL_RULES);
         }
         if let Service::Fwmark(fwmark) = &server.service {
             self.line(&format!("ip_family {}", fwmark.family.word()));

@@ -5,7 +5,7 @@ use leasehold_node_config::{Diagnostic, document};
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
-use super::checks::{addresses, backends, interfaces};
+use super::checks::{addresses, backends, interfaces, own_real_servers};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::maintenance::overrides;
 
@@ -80,6 +80,7 @@ impl ControlService {
         let report = |node| reports.get(node).map(|report| &report.eligibility);
         warnings.extend(addresses::warn(config, &state, report));
         warnings.extend(interfaces::warn(config, &state, report));
+        warnings.extend(own_real_servers::warn(config, &state, report));
         warnings
     }
 }

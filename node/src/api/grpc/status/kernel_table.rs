@@ -45,7 +45,7 @@ fn owners(config: &Config) -> BTreeMap<Key, &str> {
     for server in &config.virtual_servers {
         for (entrance, instance) in homes.of_server(server) {
             if let Some(instance) = instance {
-                owners.insert(Key::new(entrance, server.protocol), instance);
+                owners.insert(Key::new(entrance, server), instance);
             }
         }
     }

@@ -86,7 +86,7 @@ impl View {
         let reasons = self.reasons.borrow().clone();
         let loads = self.loads.borrow().clone();
         let virtual_servers = virtual_servers::StatusInputs {
-            config: &state.config,
+            config: &state.balanced_config(),
             overrides: &state.overrides,
             health: &health,
             reasons: &reasons,

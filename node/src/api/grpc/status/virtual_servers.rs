@@ -1,5 +1,7 @@
 //! The virtual servers of the status document.
 
+use std::net::SocketAddr;
+
 use leasehold_dataplane::checker::RealServerState;
 use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
@@ -40,10 +42,12 @@ impl Serialize for StatusInputs<'_> {
 
 fn server(facts: &StatusInputs<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Value {
     let entrances = homes.of_server(server);
-    let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server.protocol)).collect();
+    let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server)).collect();
     let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();
     let quorum = facts.health.has_quorum(server);
-    let real = |real: &RealServer| real_server(facts, server, real, load(&keys, real, facts.loads));
+    let real = |real: &RealServer| {
+        real_server(facts, server, real, load(&keys, server.destination(real.address), facts.loads))
+    };
     let protocol = match server.service {
         Service::Fwmark(_) => "fwmark",
         Service::Address(_) | Service::Group(_) => server.protocol.name(),
@@ -60,6 +64,10 @@ fn server(facts: &StatusInputs<'_>, homes: &VipIndex<'_>, server: &VirtualServer
             "address": sorry.address.to_string(), "serves": !quorum,
         })),
     });
+    if let Some(set) = server.port_set() {
+        described["ports"] = set.ports.iter().map(ToString::to_string).collect();
+        described["protocols"] = json!(set.protocols);
+    }
     described["real_servers"] = server.real_servers.iter().map(real).collect();
     described
 }
@@ -127,8 +135,7 @@ fn dedup(mut names: Vec<&str>) -> Vec<&str> {
 
 /// A real server's load, summed over the services `keys`. `None` if this node serves none of these
 /// services.
-pub(crate) fn load(keys: &[Key], real: &RealServer, loads: &Loads) -> Option<Load> {
-    let of = |key| loads.get(key)?.servers.iter().find(|loaded| loaded.address == real.address);
-    let found = keys.iter().filter_map(of).map(|loaded| loaded.load);
+pub(crate) fn load(keys: &[Key], real_server: SocketAddr, loads: &Loads) -> Option<Load> {
+    let found = keys.iter().filter_map(|key| loads.by_server.get(&(*key, real_server)).copied());
     found.reduce(Load::plus)
 }

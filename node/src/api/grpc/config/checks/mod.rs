@@ -4,4 +4,5 @@ pub(crate) mod addresses;
 pub(crate) mod backends;
 pub(super) mod disk_space;
 pub(super) mod interfaces;
+pub(super) mod own_real_servers;
 pub(super) mod results;

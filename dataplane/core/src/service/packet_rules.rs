@@ -1,0 +1,110 @@
+//! The nftables rules beside the balancer: firewall marks for port sets, and source NAT.
+//!
+//! They depend on neither leases nor health, and are harmless without a service. So every director has
+//! them all the time, and a takeover does not wait for `nft`.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use leasehold_model::{Config, Family, Forward, PortSet, ServiceMatch, VirtualServer};
+
+use super::nft::{header, matching, set};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PacketRules {
+    marks: Vec<(PortSet, u32)>,
+    source_nat: Vec<String>,
+    /// The instances that can't be served without these rules.
+    pub instances: BTreeSet<String>,
+}
+
+impl PacketRules {
+    #[must_use]
+    pub fn of(config: &Config) -> Self {
+        let (mut rules, mut vips) = (Self::default(), None);
+        for server in &config.virtual_servers {
+            let targets = source_nat_targets(server);
+            if targets.is_empty() && !server.has_port_set() {
+                continue;
+            }
+            rules.marks.extend(server.port_set().zip(server.port_set_mark()));
+            for (at, instance) in vips.get_or_insert_with(|| config.vip_index()).of_server(server) {
+                rules.instances.extend(instance.map(str::to_owned));
+                let Some(first) = targets.first() else { continue };
+                let action =
+                    format!("{} daddr {} masquerade", header(Family::of(*first)), set(&targets));
+                let matches = connection_matches(server, at).into_iter();
+                rules.source_nat.extend(matches.map(|packets| format!("{packets} {action}")));
+            }
+        }
+        rules
+    }
+
+    #[must_use]
+    pub fn has_source_nat(&self) -> bool {
+        !self.source_nat.is_empty()
+    }
+
+    /// The contents of the nftables table; empty if no table is needed.
+    #[must_use]
+    pub fn chains(&self) -> String {
+        let chain = |name: &str, hook: &str, rules: &[String]| {
+            format!("chain {name} {{\ntype {hook};\n{}\n}}\n", rules.join("\n"))
+        };
+        let mut text = String::new();
+        if !self.marks.is_empty() {
+            // IPVS reads the mark at priority 99 of input and -98 of output. The mark is set just
+            // before and cleared after, because other programs give its bits their own meanings.
+            let mark = |(ports, mark): &(PortSet, u32)| {
+                format!("{} meta mark set {mark}", matching(ports))
+            };
+            let rules: Vec<_> = self.marks.iter().map(mark).collect();
+            let clear = format!(
+                "meta mark {} meta mark set 0",
+                set(self.marks.iter().map(|(_, mark)| mark))
+            );
+            text += &chain("mark-input", "filter hook input priority 97", &rules);
+            text += &chain(
+                "mark-output",
+                "filter hook output priority -101",
+                &[&["meta mark != 0 return".to_owned()], &*rules].concat(),
+            );
+            text += &chain("clear-mark", "filter hook output priority -97", &[clear]);
+        }
+        if self.has_source_nat() {
+            text += &chain("source-nat", "nat hook postrouting priority 99", &self.source_nat);
+        }
+        text
+    }
+}
+
+fn source_nat_targets(server: &VirtualServer) -> BTreeSet<IpAddr> {
+    let real = server.real_servers.iter().filter(|real| server.source_nat || real.source_nat);
+    let sorry = server.sorry_server.iter().filter(|_| server.source_nat);
+    real.map(|real| (real.address, real.lb_kind))
+        .chain(sorry.map(|sorry| (sorry.address, sorry.lb_kind)))
+        .filter(|(_, kind)| kind.unwrap_or(server.lb_kind) == Forward::Nat)
+        .map(|(address, _)| address.ip())
+        .collect()
+}
+
+/// The expressions that match a service's packets after their destination was translated.
+fn connection_matches(server: &VirtualServer, at: ServiceMatch) -> Vec<String> {
+    let PortSet { address, protocols, ports } = match at {
+        ServiceMatch::Fwmark { mark, .. } => return vec![format!("meta mark {mark}")],
+        ServiceMatch::Address { address, port } => {
+            server.port_set().unwrap_or_else(|| PortSet::of_service(server.protocol, address, port))
+        }
+    };
+    let (ip, ports) = (header(Family::of(address)), set(ports));
+    // `nft` knows the type of `proto-dst` only after a single protocol.
+    protocols
+        .iter()
+        .map(|protocol| protocol.name())
+        .map(|name| {
+            format!(
+                "ct original {ip} daddr {address} meta l4proto {name} ct original proto-dst {ports}"
+            )
+        })
+        .collect()
+}

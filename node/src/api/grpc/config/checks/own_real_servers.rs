@@ -1,0 +1,28 @@
+//! Tells the operator which real servers get NAT in place of DR or TUN, because they are directors.
+
+use leasehold_model::{Config, Eligibility, NodeId};
+use leasehold_raft::state::{Command, State};
+
+const WITH_NAT: &str =
+    "it is reached by source NAT, so it sees the holder's address in place of the client's";
+const WITH_SYNC: &str =
+    "; remove lvs_sync_daemon, or its connections hang when it becomes the holder";
+
+pub(crate) fn warn<'a>(
+    config: &Config,
+    state: &State,
+    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+) -> Vec<String> {
+    let members = state.members.iter().filter(|_| state.has_several_directors());
+    let warnings = members.filter_map(|(&node, member)| {
+        let (_, real) = *config.replying_from_vip(&report(node)?.own_addresses).first()?;
+        let effect = match state.unsupported_reason(&Command::OwnRealServers { node, addresses: Vec::new() }) {
+            Some(why) => format!("its clients get no reply while it is a standby: {why}"),
+            None if config.global.lvs_sync_daemon.is_some() => [WITH_NAT, WITH_SYNC].concat(),
+            None => WITH_NAT.to_owned(),
+        };
+        let (address, name) = (real.address, &member.name);
+        Some(format!("real server {address} is the director {name}, and only the holder may send from a VIP; {effect}"))
+    });
+    warnings.collect()
+}

@@ -1,0 +1,43 @@
+//! Records in the log which DR and TUN real servers are this director, so that any holder knows.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_model::Eligibility;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::Command;
+use tokio::sync::watch;
+
+/// The pause between two searches of the configuration, and between attempts to propose.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Runs until the daemon stops.
+pub(crate) async fn record(raft: RaftNode, mut report: watch::Receiver<Eligibility>) -> Option<()> {
+    let (node, mut states) = (raft.node(), raft.state());
+    loop {
+        let own = report
+            .wait_for(|report| !report.own_addresses.is_empty())
+            .await
+            .ok()?
+            .own_addresses
+            .clone();
+        let state = states.borrow_and_update().clone();
+        let mut addresses = BTreeSet::new();
+        if state.has_several_directors() {
+            addresses.extend(
+                state.config.replying_from_vip(&own).iter().map(|(_, real)| real.address.ip()),
+            );
+        }
+        let is_recorded = state.own_real_servers.get(&node).into_iter().flatten().eq(&addresses);
+        let command = Command::OwnRealServers { node, addresses: Vec::from_iter(addresses) };
+        if is_recorded || state.unsupported_reason(&command).is_some() {
+            tokio::select! {
+                changed = states.changed() => changed.ok()?,
+                changed = report.changed() => changed.ok()?,
+            }
+        } else if let Err(error) = raft.propose(command).await {
+            tracing::debug!(%error, "cannot record yet that this director is a real server");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
