@@ -2,6 +2,7 @@
 
 mod folder;
 pub mod http;
+pub mod recipes;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

@@ -1,13 +1,8 @@
 //! Services that run on every director.
 
-use leasehold_lab::peers::nginx::Nginx;
-use leasehold_lab::{Process, Program, Result};
-
-use crate::recipe::Recipe;
-
-fn start_on(recipe: &Recipe, directors: usize, program: &Program) -> Result<Vec<Process>> {
-    recipe.cluster.nodes()[..directors].iter().map(|node| program.start(&node.host)).collect()
-}
+use leasehold_lab::peers::keepalived::Keepalived;
+use leasehold_lab::{Process, Result, site};
+use leasehold_tests::recipes::Recipe;
 
 /// Fails the holder's service, and expects the reply from another director.
 fn fail_over(
@@ -26,13 +21,7 @@ fn fail_over(
 #[test]
 fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
     let recipe = Recipe::start("haproxy", "web")?;
-    let _web = Nginx::start(&recipe.cluster.nodes()[2].host)?;
-    let file = recipe.write("haproxy.cfg", &recipe.blocks("text")[0]);
-    let proxies = start_on(
-        &recipe,
-        2,
-        &Program::new("haproxy", "haproxy").args(["-n", "100", "-f"]).arg(file),
-    )?;
+    let (proxies, _web) = recipe.haproxy()?;
     fail_over(&recipe, &proxies, Process::freeze_tree, "w1")?;
     proxies.iter().for_each(Process::thaw_tree);
     fail_over(&recipe, &proxies, Process::kill_tree, "w1")?;
@@ -42,41 +31,43 @@ fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
 #[test]
 fn the_vip_leaves_a_dead_dnsmasq() -> Result<()> {
     let recipe = Recipe::start("dns", "dns")?;
-    let file = recipe.write("dnsmasq.conf", &recipe.blocks("text")[0]);
-    let program =
-        Program::new("dnsmasq", "dnsmasq").args(["--no-daemon", "--no-resolv", "-C"]).arg(file);
-    fail_over(&recipe, &start_on(&recipe, 2, &program)?, Process::kill_tree, "127.0.0.1")?;
+    fail_over(&recipe, &recipe.dnsmasq()?, Process::kill_tree, "127.0.0.1")?;
     recipe.assert_one_answerer()
 }
 
-/// OpenSSL's test server stands in for the API server.
 #[test]
 fn the_vip_leaves_a_dead_api_server_and_a_check_can_present_a_certificate() -> Result<()> {
     let recipe = Recipe::start("kubernetes", "api")?;
     let folder = recipe.folder.display().to_string();
-    let [certificate, key] = ["crt", "key"].map(|ending| format!("{folder}/api-client.{ending}"));
-    recipe.cluster.client.run(
-        "openssl",
-        &["req", "-x509", "-nodes", "-subj", "/CN=lab", "-out", &certificate, "-keyout", &key],
-    )?;
-    let server = Program::new("api", "openssl").args([
-        "s_server",
-        "-www",
-        "-accept",
-        "6443",
-        "-cert",
-        &certificate,
-        "-key",
-        &key,
-    ]);
-    fail_over(&recipe, &start_on(&recipe, 3, &server)?, Process::kill_tree, "s_server")?;
+    let server = recipe.api_server()?;
+    fail_over(&recipe, &recipe.start_on(3, &server)?, Process::kill_tree, "s_server")?;
 
     recipe.wait_for_verdict("DOWN")?;
-    let strict = start_on(&recipe, 3, &server.args(["-Verify", "1"]))?;
+    let strict = recipe.start_on(3, &server.args(["-Verify", "1"]))?;
     strict[0].wait_for_line("did not return a certificate", leasehold_lab::cluster::SOON)?;
     recipe
         .cluster
         .apply("toml", &recipe.blocks("toml").concat().replace("/etc/leasehold", &folder))?;
     recipe.wait_for_verdict("OK")?;
     recipe.assert_one_answerer()
+}
+
+#[test]
+fn a_keepalived_pair_is_replaced() -> Result<()> {
+    let recipe = Recipe::unconfigured("keepalived-pair", "web", site::profile())?;
+    let (proxies, _web) = recipe.haproxy()?;
+    let (file, commands) = (&recipe.blocks("conf")[0], recipe.blocks("sh"));
+    recipe.write("ds1.conf", file);
+    recipe.write("ds2.conf", &file.replace("priority 101", "priority 100"));
+    let master = Keepalived::start(recipe.host(0), file)?;
+    recipe.cluster.wait_for("a reply from keepalived's VIP", |_| recipe.request().ok())?;
+
+    let options = format!("--data-dir {}", recipe.cluster.nodes()[0].data_dir.display());
+    recipe.run(recipe.host(0), &options, &commands[0])?;
+    // The hosts have no systemd.
+    let stop = format!("systemctl() {{ kill {}; }}\n", master.process().pid());
+    recipe.run(recipe.host(0), &options, &(stop + &commands[1]))?;
+    recipe.wait_for_service(Some(1), "w1")?;
+    proxies[0].kill_tree()?;
+    recipe.wait_for_service(Some(0), "w1").map(drop)
 }
