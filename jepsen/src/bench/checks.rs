@@ -71,8 +71,8 @@ pub struct Row {
     lateness: Lateness,
     seconds: f64,
     cpu_percent: f64,
-    /// The CPU use before any check was configured.
-    idle_percent: Option<f64>,
+    /// The CPU use and the memory before any check was configured.
+    idle: Option<(f64, f64)>,
     rss_mib: f64,
     descriptors: usize,
     /// Real servers marked down at the end, although all are healthy.
@@ -83,7 +83,7 @@ pub struct Row {
 
 impl Row {
     pub const HEAD: &'static str = "| system | checks | probes/s | late by, p50 / p99 / max ms | \
-        missed | retransmitted | never probed | down | CPU % | idle CPU % | CPU us per check | \
+        missed | retransmitted | never probed | down | CPU % | idle CPU % / MiB | CPU us per check | \
         RSS MiB | descriptors | lease thread late, p99 / max ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
@@ -104,7 +104,8 @@ impl std::fmt::Display for Row {
         };
         let rate = *probes as f64 / self.seconds;
         let each_us = self.cpu_percent / 100.0 * 1e6 / rate.max(1.0);
-        let idle = self.idle_percent.map_or_else(|| "-".to_owned(), |idle| format!("{idle:.1}"));
+        let idle =
+            self.idle.map_or_else(|| "-".to_owned(), |(cpu, mib)| format!("{cpu:.1} / {mib:.0}"));
         let lease = format_cell(self.renewals);
         write!(
             f,
@@ -209,7 +210,7 @@ impl Load {
         wait_out(2 * SETTLED)?;
         let meter = Meter::start(cluster.daemon(0)?);
         wait_out(self.span)?;
-        let idle = meter.cpu_percent(cluster.daemon(0)?);
+        let idle = (meter.cpu_percent(cluster.daemon(0)?), tree_rss_mib(cluster.daemon(0)?));
         // No director has the interface `absent0`, so no director holds the instance `web`.
         let others = instance("web", 2, &[OTHER_VIP.into()]).replace("eth0", "absent0");
         let servers = self.leasehold_config(if self.held { "lease" } else { "web" });
@@ -218,7 +219,7 @@ impl Load {
         let before = Histogram::read(&status(&cluster)?)?;
         let mut row = self.measure("leasehold", target, cluster.daemon(0)?)?;
         row.renewals = Histogram::read(&status(&cluster)?)?.since(&before);
-        row.idle_percent = Some(idle);
+        row.idle = Some(idle);
         row.down = down(&cluster)?;
         Ok(row)
     }
@@ -277,7 +278,7 @@ impl Load {
             lateness: Lateness::of(&captured.all, self.checks, span),
             seconds: (until_ns - from_ns) as f64 / 1e9,
             cpu_percent,
-            idle_percent: None,
+            idle: None,
             rss_mib,
             descriptors,
             down: 0,

@@ -1,42 +1,37 @@
-//! Runs each configured health check as a task that probes in a loop and reports changes.
+//! Keeps the scheduled health checks equal to the configured ones, and holds their results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{
-    CheckState, Checker, Effect, Finding, Findings, Name, Verdict, is_alpha,
+    CheckState, Checker, Finding, Findings, Name, Verdict, is_alpha,
 };
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     Alerts, BootNanos, Check, CheckKind, Config, RealName, RealServer, TrackFile, VirtualServer,
 };
-use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::task::AbortHandle;
+use tokio::sync::watch;
 
 use super::method::{self, Method, Outcome};
+use super::scheduler::{Number, Scheduler};
 use crate::director::tracking::Numbers;
-use crate::support::wake;
+use crate::support::sys;
 
 /// Checks that start together are staggered by this much.
 const START_STAGGER: Duration = Duration::from_micros(200);
 
 /// Identifies a check: the virtual server, the real server, and the index among its checks.
-type CheckId = (Name, SocketAddr, usize);
+pub(super) type CheckId = (Name, SocketAddr, usize);
 
-/// A report from a check's task. `number` identifies the task, so that reports from a replaced task
-/// can be ignored.
-pub(super) struct CheckReport {
-    id: CheckId,
-    number: u64,
-    status: CheckState,
-    /// Why the probe failed, or could not be made.
-    pub(super) why: Option<String>,
-}
+/// A change of this many checks leaves megabytes of freed memory behind, within `TRIM_AFTER`.
+const LARGE_CHANGE: usize = 1000;
+const TRIM_AFTER: Duration = Duration::from_secs(2);
 
-/// All settings of a check. If any of them changes, the check's task is replaced.
+/// All settings of a check. If any of them changes, the check is replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CheckSettings {
     pub(super) check: Check,
@@ -46,55 +41,24 @@ pub(super) struct CheckSettings {
     pub(super) alerts: Option<Box<Alerts>>,
     /// For `FILE_CHECK`: the tracked file.
     pub(super) file: Option<Box<TrackFile>>,
-    ha_suspend: bool,
 }
 
 struct Running {
     /// Shared, because the real servers of a pool usually have equal checks.
     settings: Arc<CheckSettings>,
-    number: u64,
+    number: Number,
     status: CheckState,
-    task: AbortHandle,
 }
-
-/// The virtual servers whose checks are paused.
-type Suspended = BTreeSet<Name>;
 
 pub(super) struct Checks {
     running: BTreeMap<CheckId, Running>,
-    /// The number of check tasks started so far.
-    started: u64,
-    suspended: watch::Sender<Suspended>,
-    shared: Shared,
-}
-
-/// What all check tasks share.
-#[derive(Clone)]
-struct Shared {
-    reports: mpsc::Sender<CheckReport>,
-    numbers: watch::Receiver<Numbers>,
+    scheduler: Scheduler,
     sources: Sources,
-    sockets: Arc<Semaphore>,
 }
 
 impl Checks {
-    pub(super) fn new(
-        reports: mpsc::Sender<CheckReport>,
-        numbers: watch::Receiver<Numbers>,
-        sources: Sources,
-        sockets: usize,
-    ) -> Self {
-        Self {
-            running: BTreeMap::new(),
-            started: 0,
-            suspended: watch::Sender::default(),
-            shared: Shared {
-                reports,
-                numbers,
-                sources,
-                sockets: Arc::new(Semaphore::new(sockets)),
-            },
-        }
+    pub(super) fn new(numbers: watch::Receiver<Numbers>, sources: Sources, sockets: usize) -> Self {
+        Self { running: BTreeMap::new(), scheduler: Scheduler::new(numbers, sockets), sources }
     }
 
     /// Reconciles the checks of the virtual servers in `names`. `config` is an excerpt of the
@@ -103,16 +67,14 @@ impl Checks {
         let wanted = wanted(config);
         let mut before: BTreeMap<(Name, SocketAddr), Vec<_>> = BTreeMap::new();
         for name in names {
-            let (first, last) = RealName::all_of(name).into_inner();
-            let places =
-                (name.clone(), first.address, 0)..=(name.clone(), last.address, usize::MAX);
-            let outdated = self.running.extract_if(places, |place, running| {
+            let outdated = self.running.extract_if(checks_of(name), |place, running| {
                 let said = before.entry((name.clone(), place.1)).or_default();
                 said.push((running.settings.clone(), running.status));
                 wanted.get(place) != Some(&running.settings)
             });
-            outdated.for_each(|(_, running)| running.task.abort());
+            outdated.for_each(|(_, running)| self.scheduler.remove(running.number));
         }
+        let kept = self.running.len();
         let mut begin_at = boot_now();
         for (place, wanted) in wanted {
             if self.running.contains_key(&place) {
@@ -122,6 +84,12 @@ impl Checks {
             let verdict = known.and_then(|known| inherited(&wanted, known));
             self.begin(place, wanted, verdict, begin_at);
             begin_at = begin_at.after(START_STAGGER);
+        }
+        if self.running.len() - kept >= LARGE_CHANGE {
+            tokio::spawn(async {
+                tokio::time::sleep(TRIM_AFTER).await;
+                sys::trim();
+            });
         }
     }
 
@@ -138,46 +106,35 @@ impl Checks {
             Some(verdict) => Checker::continuing(&check, alpha, verdict, spread, at),
             None => Checker::new(&check, alpha, spread, at),
         };
-        let said = CheckState::from(&checker);
-        self.started += 1;
-        let number = self.started;
-        let check_task = CheckTask {
-            method: Method::new(&wanted, place.1, &self.shared.sources),
-            log_all: check.log_all_failures,
-            id: place.clone(),
-            number,
-            checker,
-            cannot_probe: false,
-            suspended: wanted.ha_suspend.then(|| self.suspended.subscribe()),
-            shared: self.shared.clone(),
-        };
-        let task = tokio::spawn(Box::new(check_task).run()).abort_handle();
-        self.running.insert(place, Running { settings: wanted, number, status: said, task });
+        let status = CheckState::from(&checker);
+        let method = Method::new(&wanted, place.1, &self.sources);
+        let number = self.scheduler.add(place.clone(), checker, method, check.log_all_failures);
+        self.running.insert(place, Running { settings: wanted, number, status });
     }
 
     /// Pauses the checks of the virtual servers that are in both `names` and `paused`. Resumes the
     /// checks of the other virtual servers in `names`.
-    pub(super) fn suspend(&self, names: &BTreeSet<Name>, paused: &BTreeSet<Name>) {
-        self.suspended.send_if_modified(|known| {
-            let mut differs = false;
-            for name in names {
-                differs |= if paused.contains(name) {
-                    known.insert(name.clone())
-                } else {
-                    known.remove(name)
-                };
+    pub(super) fn suspend(&mut self, names: &BTreeSet<Name>, paused: &BTreeSet<Name>) {
+        for name in names {
+            for (_, running) in self.running.range(checks_of(name)) {
+                self.scheduler.set_suspended(running.number, paused.contains(name));
             }
-            differs
-        });
+        }
     }
 
-    /// Records a report, and returns the real server concerned. `None` if the check was replaced.
-    pub(super) fn handle_report(&mut self, report: CheckReport) -> Option<RealName> {
-        let running =
-            self.running.get_mut(&report.id).filter(|running| running.number == report.number)?;
-        running.status = report.status;
-        let ((service, protocol), address, _) = report.id;
-        Some(RealName { service, protocol, address })
+    /// Probes until a result changes. Returns the real server, and why its probe failed or could not
+    /// be made. Cancelling this loses nothing.
+    pub(super) async fn next_change(&mut self) -> (RealName, Option<String>) {
+        let (check, outcome) = self.scheduler.next_change().await;
+        if let Some(running) = self.running.get_mut(&check.id) {
+            running.status = CheckState::from(&check.checker);
+        }
+        let why = match outcome {
+            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
+            Outcome::Passed(_) => None,
+        };
+        let ((service, protocol), address, _) = check.id.clone();
+        (RealName { service, protocol, address }, why)
     }
 
     pub(super) fn finding(&self, server: &VirtualServer, real: &RealServer) -> Finding {
@@ -194,6 +151,11 @@ impl Checks {
         });
         all.collect()
     }
+}
+
+fn checks_of(name: &Name) -> RangeInclusive<CheckId> {
+    let (first, last) = RealName::all_of(name).into_inner();
+    (name.clone(), first.address, 0)..=(name.clone(), last.address, usize::MAX)
 }
 
 /// The initial verdict of a new check, taken from the real server's previous checks. If a previous
@@ -244,7 +206,6 @@ fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
                     alpha: is_alpha(server, real, check),
                     alerts,
                     file,
-                    ha_suspend: server.ha_suspend,
                 };
                 let equal = previous.remove(&index).filter(|known| **known == settings);
                 let settings = equal.unwrap_or_else(|| Arc::new(settings));
@@ -254,125 +215,4 @@ fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
         }
     }
     wanted
-}
-
-/// The task of one health check. Runs until it is aborted.
-struct CheckTask {
-    method: Method,
-    log_all: bool,
-    id: CheckId,
-    number: u64,
-    checker: Checker,
-    /// The last probe could not run because of a local problem.
-    cannot_probe: bool,
-    /// The set of paused virtual servers. Present only with `ha_suspend`.
-    suspended: Option<watch::Receiver<Suspended>>,
-    shared: Shared,
-}
-
-impl CheckTask {
-    /// Probes in a loop, and reports the first result and every change.
-    async fn run(mut self: Box<Self>) {
-        loop {
-            if self.is_suspended() {
-                self.checker.handle_suspend();
-            } else {
-                self.checker.handle_resume(boot_now());
-            }
-            tokio::select! {
-                () = wake::at_boot(self.checker.poll_timeout()) => {}
-                changed = self.shared.numbers.changed(), if self.method.is_file() => {
-                    if changed.is_err() { return }
-                }
-                () = changed(&mut self.suspended) => continue,
-            }
-            // Boxed, so that a check has the memory for a probe only while it probes.
-            let Some(outcome) = Box::pin(self.probe()).await else { return };
-            let first = !self.checker.has_probed();
-            let changed = self.checker.handle_result(outcome.answer(), boot_now());
-            self.log(&outcome, changed);
-            let hindered = self.note_local_failure(&outcome);
-            if !changed && !hindered && !first {
-                continue;
-            }
-            let said = CheckState::from(&self.checker);
-            let why = match outcome {
-                Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
-                Outcome::Passed(_) => None,
-            };
-            let report =
-                CheckReport { id: self.id.clone(), number: self.number, status: said, why };
-            if Box::pin(self.shared.reports.send(report)).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Logs when probes stop running because of a local problem, and when they run again. Returns
-    /// true for the first probe that could not run. The check keeps its verdict meanwhile.
-    fn note_local_failure(&mut self, outcome: &Outcome) -> bool {
-        let ((service, _), real, _) = &self.id;
-        match (outcome, self.cannot_probe) {
-            (Outcome::Unknown(why), false) => {
-                tracing::warn!("can't run a health check of {real} for {service}: {why}");
-                self.cannot_probe = true;
-                true
-            }
-            (Outcome::Passed(_) | Outcome::Failed(_), true) => {
-                tracing::info!("the health check of {real} for {service} is running again");
-                self.cannot_probe = false;
-                false
-            }
-            (Outcome::Unknown(_), true) | (Outcome::Passed(_) | Outcome::Failed(_), false) => false,
-        }
-    }
-
-    fn is_suspended(&mut self) -> bool {
-        let name = &self.id.0;
-        self.suspended.as_mut().is_some_and(|all| all.borrow_and_update().contains(name))
-    }
-
-    /// Probes once. `None` if the thread is ending.
-    async fn probe(&mut self) -> Option<Outcome> {
-        let socket = match self.method.has_socket() {
-            true => Some(self.shared.sockets.acquire().await.ok()?),
-            false => None,
-        };
-        let numbers = self.shared.numbers.borrow_and_update().clone();
-        let outcome = self.method.probe(&numbers).await;
-        drop(socket);
-        Some(outcome)
-    }
-
-    fn log(&self, outcome: &Outcome, changed: bool) {
-        let ((service, _), real, _) = &self.id;
-        match outcome {
-            Outcome::Passed(Effect::None) if changed => tracing::info!("{real} of {service} is up"),
-            Outcome::Passed(Effect::Set(weight)) if changed => {
-                tracing::info!("{real} of {service} is up, with weight {weight}");
-            }
-            Outcome::Passed(Effect::Add(delta)) if changed => {
-                tracing::info!("{real} of {service} is up, with its weight adjusted by {delta:+}");
-            }
-            Outcome::Failed(why) if changed => {
-                tracing::warn!("{real} of {service} is down: {why}");
-            }
-            Outcome::Failed(why) if self.log_all => {
-                tracing::warn!("a health check of {real} for {service} failed: {why}");
-            }
-            Outcome::Failed(why) | Outcome::Unknown(why) => {
-                tracing::debug!("health check of {real} for {service}: {why}");
-            }
-            Outcome::Passed(_) => {}
-        }
-    }
-}
-
-/// Resolves when the set of suspended virtual servers changes. Never resolves without `ha_suspend`.
-async fn changed(suspended: &mut Option<watch::Receiver<Suspended>>) {
-    match suspended {
-        // An error means that the health thread is ending, which also ends this task.
-        Some(all) => drop(all.changed().await),
-        None => std::future::pending().await,
-    }
 }

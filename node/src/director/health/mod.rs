@@ -8,6 +8,7 @@ mod checks;
 mod file;
 mod method;
 mod misc;
+mod scheduler;
 pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
@@ -24,22 +25,19 @@ use leasehold_model::{
 };
 use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::State;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::director::notify::ServerChangeSender;
 use crate::director::tracking::Numbers;
 use crate::support::paced::Paced;
 use crate::support::wake;
 use change_reporter::{ChangeReporter, HealthSnapshot};
-use checks::{CheckReport, Checks};
+use checks::Checks;
 use summary::Reasons;
 
 /// The maximum number of concurrent probes. Each needs a socket, and the daemon needs sockets for
 /// other work too.
 pub(crate) const MAX_CONCURRENT_PROBES: usize = 4096;
-
-/// The capacity of the result queue. When it is full, checks delay their next probe.
-const REPORT_QUEUE_CAPACITY: usize = 1024;
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
@@ -60,7 +58,6 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let (sender, mut reports) = mpsc::channel(REPORT_QUEUE_CAPACITY);
     let Inputs {
         mut state,
         mut open,
@@ -74,7 +71,7 @@ pub(crate) async fn run(inputs: Inputs) {
     } = inputs;
     let mut thread = Thread {
         node: inputs.node,
-        checks: Checks::new(sender, numbers, sources, sockets),
+        checks: Checks::new(numbers, sources, sockets),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: Arc::default(),
@@ -102,7 +99,7 @@ pub(crate) async fn run(inputs: Inputs) {
                 thread.handle_state(&state);
             }
             () = wake::at_boot(held_until) => thread.handle_hold_down_end(),
-            Some(report) = reports.recv() => thread.handle_report(report),
+            (name, why) = thread.checks.next_change() => thread.handle_result(name, why),
         }
     }
 }
@@ -196,9 +193,7 @@ impl Thread {
         report(&mut self.reporter, snapshot)
     }
 
-    fn handle_report(&mut self, report: CheckReport) {
-        let why = report.why.clone();
-        let Some(name) = self.checks.handle_report(report) else { return };
+    fn handle_result(&mut self, name: RealName, why: Option<String>) {
         let config = self.config.clone();
         let Some((server, real)) = config.real_server(&name) else { return };
         // Publish the reason before the verdict, because a reader of the verdict looks up the
