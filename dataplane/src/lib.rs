@@ -41,6 +41,7 @@ pub use error::DataplaneError;
 pub use ipvs_sysctl::IpvsSysctl;
 pub use kernel::{Kernel, Report, strip};
 pub use leasehold_dataplane_core::{frame, health as checker, plan, realserver as real, service};
+pub use leasehold_fence::{Capability, MissingCapabilities};
 pub use rule_table::RuleTable;
 pub use service_probe::probe_services;
 pub use service_record::{Owned, ServiceRecord};

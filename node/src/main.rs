@@ -18,5 +18,6 @@ mod support;
 
 fn main() -> std::process::ExitCode {
     support::panics::install_hook();
+    support::sys::use_built_in_name_services();
     cli::main()
 }

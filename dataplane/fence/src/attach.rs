@@ -13,14 +13,13 @@ use aya::Ebpf;
 use aya::programs::links::{FdLink, LinkOrder};
 use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
 use aya::programs::{ProgramError, SchedClassifier, tc};
-use nix::sys::utsname::uname;
 
 use crate::error::{AnyError, os_error, pin_error};
 use crate::filters::Filter;
 use crate::interfaces::{self, Interface};
 use crate::layout::{DEADLINES, LINKS};
 use crate::position::{Inspection, Position, Side, position};
-use crate::{FenceError, maps, pins};
+use crate::{FenceError, maps, pins, program_pins, sys};
 
 /// The highest priority: an earlier filter that accepts a packet would bypass the fence.
 const PRIORITY: u16 = 1;
@@ -28,7 +27,7 @@ const PRIORITY: u16 = 1;
 /// How the fence is attached to an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
-    /// `BPF_LINK_TYPE_TCX`, Linux 6.6 and later.
+    /// `BPF_LINK_TYPE_TCX`, Linux 6.6 and later, and some vendors' earlier kernels.
     Tcx,
     /// A `bpf` filter on the clsact qdisc.
     Clsact,
@@ -38,13 +37,8 @@ impl Hook {
     /// The best hook that this kernel supports.
     #[must_use]
     pub fn of_kernel() -> Self {
-        let release = uname().map(|name| name.release().to_string_lossy().into_owned());
-        let mut numbers = release
-            .iter()
-            .flat_map(|release| release.split(|c: char| !c.is_ascii_digit()))
-            .map(|number| number.parse::<u32>().unwrap_or(0));
-        let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        if version >= (6, 6) { Self::Tcx } else { Self::Clsact }
+        const LOOPBACK: u32 = 1;
+        if sys::tcx_programs(LOOPBACK, Side::Ingress).is_ok() { Self::Tcx } else { Self::Clsact }
     }
 }
 
@@ -55,6 +49,7 @@ pub(crate) struct Programs {
     /// The hash of each program's instructions, by its name.
     tags: BTreeMap<String, u64>,
     hook: Hook,
+    layout: PathBuf,
     links: PathBuf,
     /// The kernel's ID of the deadlines map: a program that uses this map belongs to our fence.
     deadlines: u32,
@@ -69,11 +64,18 @@ impl Programs {
             tags.insert(name.to_owned(), program.info().map_err(FenceError::load)?.tag());
         }
         let deadlines = maps::id(&directory.join(DEADLINES))?;
-        Ok(Self { object, tags, hook, links: directory.join(LINKS), deadlines })
+        Ok(Self {
+            object,
+            tags,
+            hook,
+            layout: directory.to_owned(),
+            links: directory.join(LINKS),
+            deadlines,
+        })
     }
 
     pub(crate) fn inspection(&self) -> Inspection {
-        Inspection::new(self.deadlines)
+        Inspection::new(self.deadlines, &self.layout)
     }
 
     /// Finds the position of this version's program among the programs on one side of `interface`.
@@ -99,9 +101,18 @@ impl Programs {
         side: Side,
     ) -> Result<(), FenceError> {
         match self.hook {
-            Hook::Tcx => self.attach_tcx(interface, side),
+            Hook::Tcx => {
+                self.attach_tcx(interface, side)?;
+                // Earlier releases used clsact on any kernel before 6.6.
+                detach_filters(interface, side, &own_filters(inspection, interface, side)?)
+            }
             Hook::Clsact => self.attach_clsact(inspection, interface, side),
         }
+    }
+
+    /// Frees the programs that an inspection of all interfaces has not found.
+    pub(crate) fn unpin_detached(&self, inspection: &Inspection) -> Result<(), FenceError> {
+        program_pins::retain(&self.layout, |program| inspection.has_seen(program))
     }
 
     /// Frees the links of interfaces that were deleted, or moved to another network namespace.
@@ -127,7 +138,7 @@ impl Programs {
         let pin = self.pin(interface, side);
         let next = pin.with_file_name(format!("{}_next", interface.index));
 
-        let program = self.program_mut(interface, side);
+        let program = program_mut(&mut self.object, interface, side);
         let attach = |program: &mut SchedClassifier| -> Result<_, ProgramError> {
             let options = TcAttachOptions::TcxOrder(LinkOrder::first());
             let id = program.attach_with_options(&interface.name, side.attach_type(), options)?;
@@ -144,6 +155,7 @@ impl Programs {
             link => link,
         };
         let link = link.map_err(|error| failed(error.into()))?;
+        program_pins::pin(program, &self.layout)?;
         let link = FdLink::try_from(link).map_err(|error| failed(error.into()))?;
 
         // Pin under a temporary name and then rename, so that the old link is detached only when
@@ -175,7 +187,8 @@ impl Programs {
             Ok(()) | Err(_) => {}
         }
         let older = own_filters(inspection, interface, side)?;
-        let program = self.program_mut(interface, side);
+        let program = program_mut(&mut self.object, interface, side);
+        program_pins::pin(program, &self.layout)?;
         // Of the filters of one priority, the newest runs first.
         let options =
             NlOptions { priority: PRIORITY, handle: TcHandle::AUTO_ASSIGN, classid: None };
@@ -198,13 +211,17 @@ impl Programs {
         };
         self.links.join(format!("{}_{side}", interface.index))
     }
+}
 
-    fn program_mut(&mut self, interface: &Interface, side: Side) -> &mut SchedClassifier {
-        self.object
-            .program_mut(side.program(interface))
-            .and_then(|program| program.try_into().ok())
-            .expect("`load` has loaded this program")
-    }
+fn program_mut<'a>(
+    object: &'a mut Ebpf,
+    interface: &Interface,
+    side: Side,
+) -> &'a mut SchedClassifier {
+    object
+        .program_mut(side.program(interface))
+        .and_then(|program| program.try_into().ok())
+        .expect("`load` has loaded this program")
 }
 
 /// Detaches the programs that use the maps in `directory`. Affects only this network namespace.
@@ -212,7 +229,7 @@ pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     pins::remove(&directory.join(LINKS))?;
     // Without the deadlines map, no filter can be identified as ours.
     let Ok(deadlines) = maps::id(&directory.join(DEADLINES)) else { return Ok(()) };
-    let mut inspection = Inspection::new(deadlines);
+    let mut inspection = Inspection::new(deadlines, directory);
     for interface in interfaces::list()? {
         for side in Side::BOTH {
             detach_filters(&interface, side, &own_filters(&mut inspection, &interface, side)?)?;
@@ -225,7 +242,7 @@ pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
 /// the directory of one layout.
 pub(crate) fn is_attached(directory: &Path) -> Result<bool, FenceError> {
     let Ok(deadlines) = maps::id(&directory.join(DEADLINES)) else { return Ok(false) };
-    let mut inspection = Inspection::new(deadlines);
+    let mut inspection = Inspection::new(deadlines, directory);
     let mut hooks = vec![Hook::of_kernel(), Hook::Clsact];
     hooks.dedup();
     for interface in interfaces::list()? {

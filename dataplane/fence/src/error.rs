@@ -8,9 +8,7 @@ use aya::pin::PinError;
 use aya::programs::ProgramError;
 use aya::programs::links::LinkError;
 
-/// The advice that ends every message about a kernel that rejects the fence.
-const WITHOUT_BPF: &str =
-    "run as root on Linux 5.10 or later, with CAP_NET_ADMIN and CAP_SYS_ADMIN";
+use crate::{Capability, MissingCapabilities};
 
 /// Why an operation on the fence failed.
 #[derive(Debug, thiserror::Error)]
@@ -18,7 +16,7 @@ pub enum FenceError {
     #[error(
         "there is no BPF file system on {}; run `mount -t bpf bpf /sys/fs/bpf` in the host's \
          mount namespace, and use `nsenter --net` instead of `ip netns exec`, which hides the \
-         mount", path.display()
+         mount; give a container `-v /sys/fs/bpf:/sys/fs/bpf`", path.display()
     )]
     NotMounted { path: PathBuf },
 
@@ -53,7 +51,12 @@ pub enum FenceError {
     )]
     DottedName { path: PathBuf },
 
-    #[error("the kernel refused the fence: {0}; {WITHOUT_BPF}")]
+    #[error("this process may not load the fence; {0}")]
+    Capabilities(MissingCapabilities),
+
+    #[error(
+        "the kernel refused the fence: {0}; it needs the BPF features of Linux 5.10, and before 5.11 `ulimit -l unlimited`"
+    )]
     Load(#[source] Box<dyn std::error::Error + Send + Sync>),
 
     #[error(
@@ -65,7 +68,7 @@ pub enum FenceError {
     #[error("there is no fence at {}: {source}", path.display())]
     Absent { path: PathBuf, source: MapError },
 
-    #[error("cannot attach the fence to {interface}: {source}; {WITHOUT_BPF}")]
+    #[error("cannot attach the fence to {interface}: {source}")]
     Attach { interface: String, source: Box<dyn std::error::Error + Send + Sync> },
 
     #[error(
@@ -96,7 +99,13 @@ impl FenceError {
     }
 
     pub(crate) fn load(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self::Load(source.into())
+        let source = source.into();
+        // Older verifiers accept the programs only from a process with this capability.
+        let is_verifier = os_error(&*source) == Some(libc::EACCES);
+        match Capability::require(&[Capability::PERFMON]) {
+            Err(missing) if is_verifier => Self::Capabilities(missing),
+            Ok(()) | Err(_) => Self::Load(source),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::layout::{self, SHAPES};
 use crate::position::{Position, Side};
 use crate::transit::Transit;
 use crate::zones::{ZoneOf, Zones};
-use crate::{FenceError, attach, clock, interfaces, maps, pins, transit};
+use crate::{Capability, FenceError, attach, clock, interfaces, maps, pins, transit};
 
 /// What [`Fence::attach_all`] had to change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,6 +70,8 @@ impl Fence {
     /// As for [`open`](Self::open).
     pub fn open_with(pin_dir: &Path, zone_of: ZoneOf, hook: Hook) -> Result<Self, FenceError> {
         clock::check()?;
+        Capability::require(&[Capability::NET_ADMIN, Capability::BPF])
+            .map_err(FenceError::Capabilities)?;
         pins::prepare(pin_dir)?;
         let predecessors = pins::other_layouts(pin_dir)?;
         for other in &predecessors {
@@ -132,9 +134,11 @@ impl Fence {
         // Set the zones first: a link-local VIP is looked up by its zone.
         self.zones.set(&all)?;
         let (mut attached, mut inspection) = (Attached::default(), self.programs.inspection());
+        let mut unchanged = 0;
         each_side(&all, |interface, side| {
             let position = self.programs.position(&mut inspection, interface, side)?;
             if position == Position::First {
+                unchanged += 1;
                 return Ok(());
             }
             if spent > budget && !(covers_all && position == Position::Absent) {
@@ -154,6 +158,10 @@ impl Fence {
         })?;
         attached.lacking.dedup();
         self.programs.unpin_gone(&all)?;
+        // The inspection does not know what was attached just now, or what a renamed interface has.
+        if unchanged == all.len() * Side::BOTH.len() {
+            self.programs.unpin_detached(&inspection)?;
+        }
         if !attached.is_unfinished {
             self.remove_predecessors()?;
         }

@@ -12,6 +12,7 @@
 //! interfaces use the calling thread's network namespace.
 
 mod attach;
+mod capability;
 mod clock;
 mod error;
 mod fence;
@@ -24,10 +25,13 @@ mod maps;
 mod mount;
 mod pins;
 mod position;
+mod program_pins;
+mod sys;
 mod transit;
 mod zones;
 
 pub use attach::Hook;
+pub use capability::{Capability, MissingCapabilities};
 pub use clock::boot_now_ns;
 pub use error::FenceError;
 pub use fence::{Attached, Displaced, Fence};

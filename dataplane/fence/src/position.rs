@@ -2,14 +2,16 @@
 //!
 //! If another program runs first and accepts a packet, the fence never sees that packet.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use aya::programs::{ProgramInfo, SchedClassifier, TcAttachType, loaded_programs};
 
 use crate::filters::{self, Filter};
 use crate::interfaces::Interface;
-use crate::{FenceError, Hook};
+use crate::{FenceError, Hook, program_pins, sys};
 
 /// The names of all fences' programs, of every release.
 const PROGRAM_NAMES: [&str; 4] =
@@ -100,13 +102,15 @@ pub(crate) fn position(attached: &[Program], tag: u64) -> Position {
 pub(crate) struct Inspection {
     /// The kernel's ID of the fence's deadlines map.
     deadlines: u32,
+    /// The directory of the fence's maps.
+    layout: PathBuf,
     programs: BTreeMap<u32, Program>,
     with_clsact: Option<BTreeSet<u32>>,
 }
 
 impl Inspection {
-    pub(crate) fn new(deadlines: u32) -> Self {
-        Self { deadlines, programs: BTreeMap::new(), with_clsact: None }
+    pub(crate) fn new(deadlines: u32, layout: &Path) -> Self {
+        Self { deadlines, layout: layout.to_owned(), programs: BTreeMap::new(), with_clsact: None }
     }
 
     /// The programs of this hook, in the order in which they run.
@@ -118,9 +122,14 @@ impl Inspection {
     ) -> Result<Vec<Program>, FenceError> {
         match hook {
             Hook::Tcx => {
-                let (_, infos) = SchedClassifier::query_tcx(&interface.name, side.attach_type())
+                let ids = sys::tcx_programs(interface.index, side)
                     .map_err(|error| FenceError::attach(&interface.name, error))?;
-                Ok(infos.iter().map(|info| self.describe(info)).collect())
+                let by_id = || {
+                    SchedClassifier::query_tcx(&interface.name, side.attach_type())
+                        .map(|(_, infos)| infos)
+                        .unwrap_or_default()
+                };
+                Ok(self.describe(&ids, by_id))
             }
             Hook::Clsact => {
                 let filters = self.filters(interface, side)?;
@@ -142,20 +151,13 @@ impl Inspection {
         side: Side,
     ) -> Result<Vec<(Filter, Program)>, FenceError> {
         let filters = filters::list(interface.index, side.parent()).map_err(failed(interface))?;
-        let unknown: BTreeSet<u32> = filters
-            .iter()
-            .map(|filter| filter.program)
-            .filter(|id| !self.programs.contains_key(id))
-            .collect();
-        if !unknown.is_empty() {
-            // Skip programs unloaded during the iteration: no filter uses them.
-            for info in loaded_programs().flatten().filter(|info| unknown.contains(&info.id())) {
-                self.describe(&info);
-            }
-        }
-        let described =
-            |filter: Filter| Some((filter, self.programs.get(&filter.program)?.clone()));
-        Ok(filters.into_iter().filter_map(described).collect())
+        let ids: Vec<_> = filters.iter().map(|filter| filter.program).collect();
+        let programs = self.describe(&ids, || loaded_programs().flatten().collect());
+        Ok(filters.into_iter().zip(programs).collect())
+    }
+
+    pub(crate) fn has_seen(&self, program: u32) -> bool {
+        self.programs.contains_key(&program)
     }
 
     pub(crate) fn has_clsact(&mut self, interface: &Interface) -> Result<bool, FenceError> {
@@ -167,15 +169,22 @@ impl Inspection {
         Ok(self.with_clsact.as_ref().is_some_and(has_it))
     }
 
-    fn describe(&mut self, info: &ProgramInfo) -> Program {
-        let uses_own_map = |maps: Vec<u32>| maps.contains(&self.deadlines);
-        let program = self.programs.entry(info.id()).or_insert_with(|| Program {
-            id: info.id(),
-            name: String::from_utf8_lossy(info.name()).into_owned(),
-            tag: info.tag(),
-            is_own: info.map_ids().ok().flatten().is_some_and(uses_own_map),
-        });
-        program.clone()
+    /// `by_id` opens the programs that no fence has pinned. Without `CAP_SYS_ADMIN` it finds none,
+    /// and only their IDs are known.
+    fn describe(&mut self, ids: &[u32], by_id: impl FnOnce() -> Vec<ProgramInfo>) -> Vec<Program> {
+        let opened = LazyCell::new(by_id);
+        let inspect = |&id: &u32| {
+            let pinned = program_pins::find(id, &self.layout);
+            let info = pinned.as_ref().or_else(|| opened.iter().find(|info| info.id() == id));
+            let maps = || info.and_then(|info| info.map_ids().ok()?).unwrap_or_default();
+            Program {
+                id,
+                name: String::from_utf8_lossy(info.map_or(&[], ProgramInfo::name)).into_owned(),
+                tag: info.map_or(0, ProgramInfo::tag),
+                is_own: program_pins::has(id, &self.layout) || maps().contains(&self.deadlines),
+            }
+        };
+        ids.iter().map(|id| self.programs.entry(*id).or_insert_with_key(inspect).clone()).collect()
     }
 }
 

@@ -10,7 +10,7 @@ pub(super) const MAX_WIDTH: usize = 100;
 
 /// Each heading with its commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Set up", &["init", "token", "join", "secret", "run", "wait", "realserver"]),
+    ("Set up", &["init", "token", "join", "secret", "run", "wait", "realserver", "static-pod"]),
     ("Inspect", &["status", "health", "explain", "events", "ipvs", "bfd"]),
     (
         "Configure",

@@ -17,7 +17,7 @@ pub(super) struct Disk;
 
 impl Includes for Disk {
     fn has_user(&self, name: &str) -> bool {
-        nix::unistd::User::from_name(name).is_ok_and(|user| user.is_some())
+        crate::support::accounts::user(name).is_ok_and(|user| user.is_some())
     }
 
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String> {

@@ -9,6 +9,7 @@ use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
+use leasehold_node_config::document::manual_tables;
 
 use super::args::Arguments;
 use super::examples;
@@ -16,6 +17,7 @@ use crate::support::out;
 
 /// The manual section for system administration commands.
 const SECTION: &str = "8";
+const SOURCE: &str = concat!("Leasehold ", env!("CARGO_PKG_VERSION"));
 
 const EXIT_STATUS: [(&str, &str); 3] = [
     ("0", "Success."),
@@ -23,7 +25,11 @@ const EXIT_STATUS: [(&str, &str); 3] = [
     ("2", "The command line is invalid."),
 ];
 
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 5] = [
+    (
+        "/etc/leasehold/cluster.toml",
+        "The members, and the first configuration: see leasehold.toml(8).",
+    ),
     ("/var/lib/leasehold", "This node's keys, Raft log and control socket."),
     ("/etc/default/leasehold", "Options that the systemd unit passes to the daemon."),
     ("/sys/fs/bpf/leasehold", "The pinned fence."),
@@ -41,7 +47,31 @@ pub(super) fn pages(directory: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     let mut command = Arguments::command().propagate_version(false).disable_help_subcommand(true);
     command.build();
-    write(&command, directory)
+    write(&command, directory)?;
+    let file = directory.join(format!("leasehold.toml.{SECTION}"));
+    fs::write(&file, configuration_page().render()).with_context(|| file.display().to_string())
+}
+
+fn configuration_page() -> Roff {
+    let mut roff = Roff::new();
+    roff.control("TH", ["LEASEHOLD.TOML", SECTION, "\\&", SOURCE, "System Administration"]);
+    roff.control("SH", ["NAME"])
+        .text([roman("leasehold.toml - the configuration of a Leasehold cluster")]);
+    roff.control("SH", ["DESCRIPTION"]).text([roman(
+        "leasehold-apply(8) gives this TOML document to the whole cluster. /etc/leasehold/cluster.toml \
+         may hold its first version, beside the members' names and addresses in [cluster.directors] and \
+         [cluster.witnesses]. A table that occurs in several places is described at the first.",
+    )]);
+    roff.control("SH", ["SETTINGS"]).control("ad", ["l"]);
+    for row in manual_tables(&["."]).concat().replace('`', "").lines().skip(2) {
+        if let [name, values, default, meaning] =
+            row.trim_matches(['|', ' ']).splitn(4, " | ").collect::<Vec<_>>()[..]
+        {
+            roff.control("TP", []).text([bold(name)]).text([roman(meaning)]);
+            roff.control("br", []).text([roman(format!("Value: {values}. Default: {default}."))]);
+        }
+    }
+    roff
 }
 
 fn write(command: &Command, directory: &Path) -> anyhow::Result<()> {
@@ -61,7 +91,7 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
         .section(SECTION)
         // An empty date would be omitted from the title line, which shifts the later fields.
         .date("\\&")
-        .source(concat!("Leasehold ", env!("CARGO_PKG_VERSION")))
+        .source(SOURCE)
         .manual("System Administration");
     let mut page = Vec::new();
     man.render_title(&mut page)?;

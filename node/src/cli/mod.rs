@@ -37,6 +37,7 @@ mod run;
 mod setup;
 mod sheet;
 mod show;
+mod static_pod;
 mod timing;
 mod wait;
 
@@ -44,6 +45,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
 
+use crate::daemon::first_process;
 use crate::support::out;
 use args::{Arguments, Command};
 
@@ -58,6 +60,9 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let done = match arguments.command {
         Command::Init(args) => setup::init(&arguments.data_dir, &args),
         Command::Join(args) => setup::join(&target, &args),
+        Command::Run(_) if std::process::id() == 1 => {
+            return first_process::supervise(&arguments.data_dir);
+        }
         Command::Run(args) => run::run(arguments.data_dir, &args),
         Command::Secret { command } => setup::secret(&command),
         Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
@@ -84,6 +89,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Demo => demo::run(),
         #[cfg(not(feature = "demo"))]
         Command::Demo => anyhow::bail!("this build has no demo; rebuild with the feature `demo`"),
+        Command::StaticPod { image } => static_pod::print(image),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),

@@ -4,6 +4,7 @@
 mod assemble;
 mod bootstrap;
 mod channels;
+pub(crate) mod first_process;
 mod start;
 mod stop;
 

@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
-use leasehold_dataplane::{Sources, links};
+use leasehold_dataplane::{Capability, Sources, links};
 use leasehold_model::{Connectivity, Eligibility, Revision, Role};
 use leasehold_node_core::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::{RaftNode, RaftSettings};
 use leasehold_raft::store;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use tokio::runtime::Handle;
 
 use super::assemble::{Parts, assemble};
@@ -25,7 +26,7 @@ use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
 use crate::member::dial::Dialer;
 use crate::member::{self, incarnation, listen};
-use crate::support::paths::pin_dir;
+use crate::support::paths::{JOURNALS, pin_dir};
 
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
@@ -57,6 +58,7 @@ pub(crate) enum FenceKind {
 }
 
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
+    require_writable(&settings.data_dir)?;
     if let Some(file) = &settings.cluster_file {
         bootstrap::run(&settings.data_dir, file, settings.name.as_deref()).await?;
     }
@@ -127,10 +129,26 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
 }
 
 pub(super) fn require_rights(role: Role) -> anyhow::Result<()> {
-    if role == Role::Director && !nix::unistd::geteuid().is_root() {
+    if role == Role::Witness {
+        return Ok(());
+    }
+    if !nix::unistd::geteuid().is_root() {
         bail!(
             "a director needs root to bind addresses and load the fence; start it as root or with \
              systemd"
+        );
+    }
+    Capability::require(&[Capability::NET_ADMIN, Capability::NET_RAW])
+        .map_err(|missing| anyhow!("a director must bind addresses and send adverts; {missing}"))?;
+    require_writable(Path::new(JOURNALS))
+}
+
+fn require_writable(directory: &Path) -> anyhow::Result<()> {
+    let file_system = directory.ancestors().find_map(|path| statvfs(path).ok());
+    if file_system.is_some_and(|found| found.flags().contains(FsFlags::ST_RDONLY)) {
+        let path = directory.display();
+        bail!(
+            "{path} is on a read-only file system; mount it writable, in a container with `-v {path}:{path}`"
         );
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Utilities shared by the command line, the daemon and the guard: output, logging, threads, time.
 
+pub(crate) mod accounts;
 pub(crate) mod log;
 pub(crate) mod out;
 pub(crate) mod paced;

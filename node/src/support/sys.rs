@@ -1,4 +1,4 @@
-//! The system calls that no safe crate wraps: tuning glibc's allocator, setting a scheduling
+//! The system calls that no safe crate wraps: tuning glibc's allocator and name lookups, setting a scheduling
 //! policy, and setting a watchdog timeout.
 #![expect(unsafe_code, reason = "no safe crate makes these calls")]
 
@@ -18,8 +18,26 @@ pub(crate) fn free_eagerly() {
     }
 }
 
-/// Returns all free heap pages to the kernel. This blocks allocations in other threads, so call it
-/// before any lease is held.
+/// Keeps a static glibc to its built-in name services. It would otherwise load the modules in
+/// nsswitch.conf, which belong to another glibc and can crash it. Call this before any thread starts.
+pub(crate) fn use_built_in_name_services() {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    for (database, services) in
+        [(c"passwd", c"files"), (c"group", c"files"), (c"hosts", c"files dns")]
+    {
+        unsafe extern "C" {
+            fn __nss_configure_lookup(
+                database: *const libc::c_char,
+                services: *const libc::c_char,
+            ) -> libc::c_int;
+        }
+        // SAFETY: both are static C strings, and no other thread is looking a name up.
+        unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
+    }
+}
+
+/// Returns all free heap pages to the kernel. This briefly blocks allocations in other threads, so
+/// call it rarely.
 pub(crate) fn trim() {
     // SAFETY: the call takes no pointer, and locks the allocator.
     #[cfg(target_env = "gnu")]

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::vm::{Kernel, with_module_in};
-use leasehold_lab::{Host, Observer, Result, Returns, Settings, site, until};
-use leasehold_tests::examples;
+use leasehold_lab::{Host, Result, Returns, site, until};
 use leasehold_tests::http::metric;
+use leasehold_tests::{emulator, examples};
 
 const VIP: [u8; 4] = [192, 168, 1, 100];
 const VIP6: [u16; 8] = [0xfd00, 0, 0, 0, 0, 0, 0, 0x100];
@@ -149,13 +149,7 @@ impl Site {
     /// Kills the holder's daemon and guard, which leaves its VIP and its services in the kernel.
     fn fail_over(&mut self) -> Result<usize> {
         let old = self.cluster.wait_for_holder("web")?;
-        let senders = (101..250).map(|last| [192, 168, 1, last].into()).collect();
-        let settings = Settings {
-            interval: Duration::from_millis(50),
-            senders,
-            ..Settings::new("eth0", &[VIP.into()])
-        };
-        let observer = Observer::start(&self.cluster.client, settings)?;
+        let observer = emulator::observe(&self.cluster.client, VIP.into())?;
         self.check(old)?;
         let (mut open, _) = self.connect(VIP, 80).expect("a reply");
         self.cluster.daemon(old)?.kill_tree()?;

@@ -1,4 +1,4 @@
-//! TLS through the system's OpenSSL with its defaults, as in keepalived. This supports servers with
+//! TLS through OpenSSL with its defaults, as in keepalived. This supports servers with
 //! small RSA keys, CBC ciphers or no ECDHE. Certificates are not verified.
 
 use std::net::SocketAddr;

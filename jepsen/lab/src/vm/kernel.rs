@@ -78,40 +78,33 @@ fn emulated(job: &Job, shared: &Path) -> Result<Command> {
     let default = || concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/kernel").into();
     let folder = fs::canonicalize(std::env::var_os("LEASEHOLD_KERNEL").unwrap_or_else(default));
     let folder = folder.map_err(|_| missing("Debian's kernel", "sh .ci/kernel"))?;
-    let options = "console=ttyS0 panic=-1 quiet mitigations=off OUTPUT=/dev/ttyS1";
     let mut command = Command::new("qemu-system-x86_64");
     command
-        .args([
-            "-nodefaults",
-            "-no-reboot",
-            "-display",
-            "none",
-            "-cpu",
-            "qemu64,+rdrand",
-            "-m",
-            &job.memory_mib.to_string(),
-        ])
-        .args([
-            "-kernel",
-            "vmlinuz",
-            "-initrd",
-            "initrd",
-            "-serial",
-            "file:/dev/stderr",
-            "-serial",
-            "stdio",
-        ])
-        .args(["-append", &format!("{options} KERNEL={}", folder.display())])
-        .args([
-            "-virtfs",
-            "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap",
-        ])
-        .args([
-            "-virtfs",
-            &format!("local,path={},mount_tag=shared,security_model=none", shared.display()),
-        ])
-        .current_dir(folder);
+        .args(qemu_arguments(&folder, Path::new("/"), shared))
+        .args(["-cpu", "qemu64,+rdrand", "-m", &job.memory_mib.to_string()])
+        .args(["-serial", "file:/dev/stderr", "-serial", "stdio"])
+        .args(["-append", "console=ttyS0 panic=-1 quiet mitigations=off OUTPUT=/dev/ttyS1"]);
     Ok(command)
+}
+
+/// The arguments that boot a `kernel` folder of `.ci/kernel` on a temporary copy of `root`. The guest
+/// has `shared` at /run/vm, and runs the script `init` from there.
+#[must_use]
+pub fn qemu_arguments(kernel: &Path, root: &Path, shared: &Path) -> Vec<String> {
+    let file = |name| kernel.join(name).display().to_string();
+    let export = |path: &Path, tag| {
+        format!("local,path={},security_model=none,multidevs=remap,mount_tag={tag}", path.display())
+    };
+    let options = [
+        ("-display", "none".to_owned()),
+        ("-kernel", file("vmlinuz")),
+        ("-initrd", file("initrd")),
+        ("-virtfs", export(root, "host,readonly=on")),
+        ("-virtfs", export(&kernel.join("lib/modules"), "modules,readonly=on")),
+        ("-virtfs", export(shared, "shared")),
+    ];
+    let options = options.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
+    options.chain(["-nodefaults", "-no-reboot"].map(str::to_owned)).collect()
 }
 
 /// User Mode Linux's first program mounts an overlay on the host's root. The VM runs unattended, so

@@ -17,7 +17,7 @@ use crate::owner::{Owner, next_number};
 use crate::wait::INSIDE;
 use crate::{LabError, Result};
 
-pub use kernel::Kernel;
+pub use kernel::{Kernel, qemu_arguments};
 
 /// A program to run in the VM, with its memory and time limits.
 #[derive(Clone, Debug)]

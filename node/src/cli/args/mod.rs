@@ -247,6 +247,12 @@ pub(super) enum Command {
     Recover(Recover),
     /// Demonstrate failovers, with three directors in network namespaces.
     Demo,
+    /// Print a static pod that runs a director on a Kubernetes control plane node.
+    StaticPod {
+        /// The image. The default is this version's, under the name that its archive has.
+        #[arg(long)]
+        image: Option<String>,
+    },
     /// Print a shell completion script.
     Completion {
         /// The shell.

@@ -17,14 +17,16 @@ use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use leasehold_dataplane::{Capability, MissingCapabilities};
 use leasehold_model::{Alerts, Script};
 pub(crate) use leasehold_node_config::words::{WordsError, split};
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::{Gid, Group, Pid, Uid, User};
+use nix::unistd::{Gid, Pid, Uid, User};
 use tokio::process::{Child, Command};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::support::accounts::{self, Account};
 use crate::support::priority;
 use output::Output;
 pub(crate) use security::Unsafe;
@@ -109,6 +111,8 @@ pub(crate) enum StartError {
     NoUser(String),
     #[error("group {0} does not exist; create it, or set another in `group` or `script_group`")]
     NoGroup(String),
+    #[error("this process may not run programs as user {0}; {1}, or set script_user to root")]
+    Capabilities(String, MissingCapabilities),
     #[error("looking up {0}: {1}")]
     Lookup(String, nix::Error),
     #[error(
@@ -136,6 +140,7 @@ impl From<StartError> for Ended {
             }
             StartError::NoUser(_)
             | StartError::NoGroup(_)
+            | StartError::Capabilities(..)
             | StartError::NoDefault
             | StartError::NotFound(_)
             | StartError::Unsafe(..) => true,
@@ -339,6 +344,10 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     };
     let (user, gid) = account(&job.run_as)?;
     let uid = user.uid;
+    if (uid, gid) != (Uid::effective(), Gid::effective()) {
+        Capability::require(&[Capability::SETUID, Capability::SETGID, Capability::KILL])
+            .map_err(|missing| StartError::Capabilities(user.name.clone(), missing))?;
+    }
     let mut path = find(name)?;
     if uid.is_root() {
         path = security::check(&path).map_err(|why| StartError::Unsafe(name.clone(), why))?;
@@ -371,29 +380,30 @@ pub(crate) fn ids(run_as: &RunAs) -> Result<(Uid, Gid), StartError> {
     account(run_as).map(|(user, group)| (user.uid, group))
 }
 
-fn account(run_as: &RunAs) -> Result<(User, Gid), StartError> {
-    let lookup = |name: &str| {
-        User::from_name(name).map_err(|error| StartError::Lookup(name.to_owned(), error))
-    };
+fn account(run_as: &RunAs) -> Result<(Account, Gid), StartError> {
     let user = match &run_as.user {
-        Some(name) => lookup(name)?.ok_or_else(|| StartError::NoUser(name.clone()))?,
+        Some(name) => accounts::user(name)
+            .map_err(|error| StartError::Lookup(name.clone(), error))?
+            .ok_or_else(|| StartError::NoUser(name.clone()))?,
+        // The first default user rarely exists, and is not worth a `getent` for each run.
         None => {
-            let mut found = None;
-            for name in DEFAULT_USERS {
-                if found.is_none() {
-                    found = lookup(name)?;
-                }
-            }
-            found.ok_or(StartError::NoDefault)?
+            let lookup = |name: &str| {
+                User::from_name(name).map_err(|error| StartError::Lookup(name.to_owned(), error))
+            };
+            DEFAULT_USERS
+                .into_iter()
+                .find_map(|name| lookup(name).transpose())
+                .ok_or(StartError::NoDefault)??
+                .into()
         }
     };
     let Some(name) = &run_as.group else {
         let own = user.gid;
         return Ok((user, own));
     };
-    let group = Group::from_name(name);
+    let group = accounts::group(name);
     let group = group.map_err(|error| StartError::Lookup(name.clone(), error))?;
-    Ok((user, group.ok_or_else(|| StartError::NoGroup(name.clone()))?.gid))
+    Ok((user, group.ok_or_else(|| StartError::NoGroup(name.clone()))?))
 }
 
 /// Finds the program. A name with a slash is a path, relative to `/`; other names are searched in

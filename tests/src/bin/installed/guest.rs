@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use leasehold_lab::{Host, Lan, Mac, PortSpec, Process, Program, Scratch, until};
+use leasehold_lab::{Host, Lan, Mac, Process, Program, Scratch, until};
+use leasehold_tests::emulator;
 
 pub(crate) const ADDRESS: &str = "192.168.1.3";
 pub(crate) const MAC: Mac = Mac([0x52, 0x54, 0, 0, 0, 3]);
@@ -78,16 +79,7 @@ impl Guest {
         prepare_root(Path::new(&root), files)?;
         host.run("mke2fs", &["-q", "-t", "ext4", "-d", &root, &disk, "2G"])?;
 
-        let bare = PortSpec { without_v4: true, without_v6: true, mac: None };
-        lan.attach_with(&host, "wire", 3, &bare)?;
-        for command in [
-            "link add br0 up type bridge forward_delay 0",
-            "tuntap add tap0 mode tap",
-            "link set tap0 master br0 up",
-            "link set wire master br0",
-        ] {
-            host.ip(command)?;
-        }
+        emulator::connect(&host, lan)?;
         let emulator = Program::new("qemu", "qemu-system-x86_64")
             .args(["-nodefaults", "-display", "none", "-cpu", "max", "-m", "1G"])
             .args(["-kernel", &at("root/vmlinuz"), "-initrd", &at("root/initrd.img")])

@@ -1,4 +1,4 @@
-//! Tests the Debian package on a machine with systemd, from installation to purge. The emulation
+//! Tests the packages on a machine with systemd, from installation to purge. The emulation
 //! takes minutes, so `.ci/installed` runs this program and `cargo test` does not.
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
@@ -47,6 +47,7 @@ fn main() -> Result<()> {
         network,
         watchdog,
         replace,
+        rpm,
         remove,
         install_from_source,
     ];
@@ -250,6 +251,27 @@ fn replace(site: &mut Site) -> Result<()> {
         site.show("systemctl stop leasehold; rm -r /var/lib/leasehold")?;
         site.peers.cli(0, &["member", "remove", "ds3"])?;
         join(site)
+    })?;
+    Ok(())
+}
+
+/// Replaces the deb by the RPM and back, with the same node. For the package's scripts, a
+/// reinstallation is an upgrade.
+fn rpm(site: &mut Site) -> Result<()> {
+    site.judge("switch to the RPM", TTL / 2, |site, _| {
+        site.show("dpkg --remove leasehold; sysctl net.ipv4.conf.all.arp_ignore=0")?;
+        // rpm's database does not know Debian's /bin/sh.
+        site.expect("rpm --install --nodeps new.rpm; sysctl net.ipv4.conf.all.arp_ignore", "= 1")?;
+        site.expect("man leasehold.toml | grep -m 1 virtual_router_id || true", "instance.NAME")?;
+        site.show("systemctl unmask leasehold; systemctl enable --now leasehold").map(drop)
+    })?;
+    site.judge("upgrade of the RPM", TTL / 2, |site, observer| {
+        run_and_wait_for_takeover(site, observer, "rpm --reinstall --nodeps new.rpm")
+    })?;
+    site.judge("removal of the RPM", TTL / 2, |site, observer| {
+        run_and_wait_for_takeover(site, observer, "rpm --erase leasehold; ! pgrep -a leasehold")?;
+        site.expect("test -e /var/lib/leasehold/node.json; ls /sys/fs/bpf/leasehold | wc -l", "0")?;
+        site.show("dpkg -i new.deb; systemctl enable --now leasehold").map(drop)
     })?;
     Ok(())
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_lab::cluster::{Cluster, Plan};
-use leasehold_lab::{Host, Observation, Observer, Returns, Scratch, Settings};
+use leasehold_lab::{Host, Observation, Observer, Returns, Scratch};
+use leasehold_tests::emulator;
 
 use crate::guest::{self, Guest};
 
@@ -29,8 +30,8 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// The directory `packages` contains `debian.tar`, `old.deb` and `new.deb`. The peers start
-    /// with the old version.
+    /// The directory `packages` contains `debian.tar`, `old.deb`, `new.deb` and `new.rpm`. The peers
+    /// start with the old version.
     pub(crate) fn start(packages: &Path) -> Result<Self> {
         let folder = Scratch::new()?;
         let [tarball, old, new] =
@@ -38,7 +39,7 @@ impl Site {
         let binary = unpack(&old, &folder)?;
         let plan = Plan { directors: 2, profile: "wan", logs_grants: true, ..Plan::new(binary) };
         let peers = Cluster::start(&plan)?;
-        let guest = Guest::boot(&tarball, &[&old, &new], &peers.lan)?;
+        let guest = Guest::boot(&tarball, &[&old, &new, &packages.join("new.rpm")], &peers.lan)?;
         Ok(Self { guest, peers, folder, packages: packages.to_owned() })
     }
 
@@ -66,17 +67,8 @@ impl Site {
         Ok(())
     }
 
-    /// Starts an observer that probes less often than in other tests, because each reply costs the
-    /// emulator time. A sender address recurs only after more than a ttl: the backlog of a stalled
-    /// emulator would otherwise look like two replies to one probe.
     fn observe(&self) -> Result<Observer> {
-        let own = [VIP, guest::ADDRESS.parse()?];
-        let settings = Settings {
-            interval: Duration::from_millis(40),
-            senders: self.peers.lan.unused(200, &own),
-            ..Settings::new("eth0", &[VIP])
-        };
-        Ok(Observer::start(&self.peers.client, settings)?)
+        Ok(emulator::observe(&self.peers.client, VIP)?)
     }
 
     pub(crate) fn wait_until_guest_answers(&self) -> Result<()> {

@@ -102,6 +102,8 @@ fn interfaces_that_come_and_go_leave_no_pins() -> Result<()> {
     cluster.wait_for("the pins to go", |_| (pins() == before).then_some(()))
 }
 
+const CONTAINER: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+
 /// Runs ds1's daemon in new namespaces, after the shell command `setup`.
 fn run_confined(cluster: &Cluster, namespaces: &[&str], setup: &str) -> Result<Process> {
     let node = &cluster.nodes()[0];
@@ -113,7 +115,6 @@ fn run_confined(cluster: &Cluster, namespaces: &[&str], setup: &str) -> Result<P
 
 #[test]
 fn a_bpf_file_system_that_would_end_with_the_daemon_is_refused() -> Result<()> {
-    const CONTAINER: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
     let mut cluster = serving(3)?;
     cluster.stop(0)?;
     for namespaces in [&CONTAINER[..], &["--mount"]] {
@@ -130,4 +131,67 @@ fn a_bpf_file_system_that_would_end_with_the_daemon_is_refused() -> Result<()> {
     with_the_hosts.wait_for_line(" up ", SOON)?;
     wait_for_holder(&cluster, 0)?;
     with_the_hosts.kill_tree()
+}
+
+/// A `setup` that leaves the daemon only these capabilities.
+fn limited_to(capabilities: &str) -> String {
+    format!("set -- setpriv --bounding-set=-all,+{} \"$@\"", capabilities.replace(' ', ",+"))
+}
+
+#[test]
+fn a_refusal_names_the_missing_capability_or_mount() -> Result<()> {
+    let mut cluster = serving(3)?;
+    cluster.stop(0)?;
+    for (setup, advice) in [
+        (&*limited_to("bpf"), "add CAP_NET_ADMIN and CAP_NET_RAW to"),
+        (&limited_to("net_admin net_raw"), "add CAP_BPF to"),
+        ("mount -t tmpfs -o ro tmpfs /run", "-v /run/leasehold:/run/leasehold"),
+    ] {
+        let daemon = run_confined(&cluster, &CONTAINER, setup)?;
+        daemon.wait_for_line(advice, SOON)?;
+        assert_eq!(daemon.wait(SOON)?.code(), Some(1), "{setup}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_first_process_reaps_orphans_passes_signals_on_and_waits_for_the_guard() -> Result<()> {
+    let mut cluster = serving(3)?;
+    cluster.stop(0)?;
+    let scripts = r#"
+        script.orphan = { script = "/bin/sh -c 'sleep 1 &'", user = "root", interval_ms = 500 }
+        script.unprivileged = { script = "/bin/true" }
+        [instance.scripts]
+        virtual_router_id = 7
+        interface = "eth0"
+        virtual_ipaddress = ["192.168.1.207/24"]
+        track_script = { orphan = {}, unprivileged = {} }
+    "#;
+    cluster.apply("toml", &format!("{scripts}{CONFIG}"))?;
+    let children = |pid: i32| -> Vec<i32> {
+        let listed =
+            fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).expect("a process");
+        listed.split_whitespace().map(|pid| pid.parse().expect("a number")).collect()
+    };
+    for (is_killed, last_words, code) in [(true, "died or hung", 137), (false, "handing over", 0)] {
+        let container =
+            run_confined(&cluster, &CONTAINER, &limited_to("net_admin net_raw bpf perfmon"))?;
+        container.wait_for_line("add CAP_SETUID and CAP_SETGID and CAP_KILL", SOON)?;
+        wait_for_holder(&cluster, 0)?;
+        let first = children(container.pid())[0];
+        let orphan = cluster.wait_for("an orphan", |_| children(first).get(1).copied())?;
+        cluster.wait_for("the orphan to be reaped", |_| {
+            (!children(first).contains(&orphan)).then_some(())
+        })?;
+        let (pid, signal) = if is_killed {
+            (children(first)[0], Signal::SIGKILL)
+        } else {
+            (first, Signal::SIGTERM)
+        };
+        container.signal_some(&[pid], signal);
+        container.wait_for_line(last_words, SOON)?;
+        assert_eq!(container.wait(SOON)?.code(), Some(code));
+        assert!(!cluster.nodes()[0].host.ip("address")?.contains(&VIP.to_string()));
+    }
+    Ok(())
 }

@@ -1,0 +1,44 @@
+//! Lists the programs on a tcx hook. aya's call also opens each program, which takes `CAP_SYS_ADMIN`.
+#![expect(unsafe_code, reason = "no safe crate makes this call alone")]
+
+use nix::errno::Errno;
+
+use crate::Side;
+
+const BPF_PROG_QUERY: libc::c_int = 16;
+const BPF_TCX_INGRESS: u32 = 46;
+const BPF_TCX_EGRESS: u32 = 47;
+/// `BPF_MPROG_MAX`.
+const MAX_PROGRAMS: u32 = 64;
+
+/// The member `query` of `union bpf_attr`.
+#[repr(C)]
+#[derive(Default)]
+struct Query {
+    interface: u32,
+    attach_type: u32,
+    flags: [u32; 2],
+    program_ids: u64,
+    count: u32,
+    /// The kernel writes a revision at the end.
+    unused: [u32; 9],
+}
+
+/// The programs' IDs, in the order in which they run. Fails with `EINVAL` on a kernel without tcx.
+pub(crate) fn tcx_programs(interface: u32, side: Side) -> nix::Result<Vec<u32>> {
+    let attach_type = match side {
+        Side::Ingress => BPF_TCX_INGRESS,
+        Side::Egress => BPF_TCX_EGRESS,
+    };
+    let mut ids = vec![0_u32; MAX_PROGRAMS as usize];
+    let program_ids = ids.as_mut_ptr() as u64;
+    let mut query =
+        Query { interface, attach_type, program_ids, count: MAX_PROGRAMS, ..Query::default() };
+    // SAFETY: the kernel writes only into `query`, and at most `count` items into `ids`. Both outlive
+    // the call.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_bpf, BPF_PROG_QUERY, &raw mut query, size_of::<Query>())
+    })?;
+    ids.truncate(query.count as usize);
+    Ok(ids)
+}

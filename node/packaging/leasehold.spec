@@ -1,0 +1,45 @@
+# Packages the files that .ci/package has built and staged.
+Name: leasehold
+Version: %{package_version}
+Release: 1
+Summary: Failover of virtual IPs and load balancing without split brain
+License: Apache-2.0 AND LGPL-2.1-or-later
+AutoReqProv: no
+Recommends: kmod nftables
+
+%global __os_install_post %{nil}
+%global _build_id_links none
+
+%description
+Leasehold replaces keepalived on Linux load balancers. It fails over virtual
+IP addresses, programs IPVS and checks real servers.
+
+%install
+cp -a %{_topdir}/root/. %{buildroot}
+gzip -9n %{buildroot}/usr/share/man/man8/*
+# Every file, but no directory that other packages share.
+cd %{buildroot}
+find usr -type f -not -path 'usr/share/doc/*' -printf '/%%p\n' >%{_topdir}/files
+
+%files -f %{_topdir}/files
+%config(noreplace) /etc/default/leasehold
+%doc /usr/share/doc/leasehold
+
+%post
+#SCRIPTS#
+if [ -d /run/systemd/system ]; then
+    before_restart
+    [ "$1" != 1 ] || apply_sysctls
+    systemctl daemon-reload || true
+    systemctl try-restart leasehold.service || true
+fi
+
+%preun
+#SCRIPTS#
+if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
+    systemctl disable --now leasehold.service || true
+    remove_fence
+fi
+
+%postun
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || true
