@@ -8,6 +8,18 @@ set -eu
 root="$1" tool="${3:-$2}" doc=usr/share/doc/leasehold
 umask 022
 put() { install -D -m 644 "$1" "$root/$2"; }
+put_output() {
+    file="$1"
+    shift
+    put /dev/null "$file"
+    "$@" >"$root/$file"
+}
+libraries() {
+    dpkg-query -W -f 'glibc ${Version} (${Architecture}): LGPL-2.1-or-later\n' libc6-dev
+    dpkg-query -W -f 'OpenSSL ${Version} (${Architecture}): Apache-2.0\n' libssl-dev
+    crates="$(cargo tree --locked --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}: {l}')"
+    echo "$crates" | grep -vF ' (/' | sort -u
+}
 
 install -D "$2" "$root/usr/bin/leasehold"
 put node/systemd/leasehold.service usr/lib/systemd/system/leasehold.service
@@ -16,12 +28,8 @@ put node/packaging/leasehold.default etc/default/leasehold
 put node/packaging/60-leasehold.conf usr/lib/sysctl.d/60-leasehold.conf
 put node/packaging/firewalld.xml usr/lib/firewalld/services/leasehold.xml
 "$tool" manual "$root/usr/share/man/man8"
-"$tool" completion bash | put /dev/stdin usr/share/bash-completion/completions/leasehold
-"$tool" completion zsh | put /dev/stdin usr/share/zsh/site-functions/_leasehold
-"$tool" completion fish | put /dev/stdin usr/share/fish/vendor_completions.d/leasehold.fish
-{
-    dpkg-query -W -f 'glibc ${Version}: LGPL-2.1-or-later\n' libc6-dev
-    dpkg-query -W -f 'OpenSSL ${Version}: Apache-2.0\n' libssl-dev
-    cargo tree --locked --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}: {l}'
-} | grep -vF ' (/' | sort -u | put /dev/stdin $doc/libraries.txt
+put_output usr/share/bash-completion/completions/leasehold "$tool" completion bash
+put_output usr/share/zsh/site-functions/_leasehold "$tool" completion zsh
+put_output usr/share/fish/vendor_completions.d/leasehold.fish "$tool" completion fish
+put_output $doc/libraries.txt libraries
 cp -r README.md CHANGELOG.md LICENSE docs node/packaging/compose.yaml "$root/$doc/"

@@ -9,6 +9,8 @@ pub struct Capability {
 }
 
 impl Capability {
+    pub const CHOWN: Self = Self { bit: 0, name: "CAP_CHOWN" };
+    pub const DAC_OVERRIDE: Self = Self { bit: 1, name: "CAP_DAC_OVERRIDE" };
     pub const KILL: Self = Self { bit: 5, name: "CAP_KILL" };
     pub const SETGID: Self = Self { bit: 6, name: "CAP_SETGID" };
     pub const SETUID: Self = Self { bit: 7, name: "CAP_SETUID" };

@@ -54,8 +54,12 @@ async fn free_all() -> anyhow::Result<()> {
              first"
         );
     }
+    let fences = Fence::all_below(Path::new(PINS))?;
+    if fences.iter().any(|pins| guard::presence::is_in_use(pins)) {
+        bail!("a daemon is running on this machine, outside this container; stop the daemon first");
+    }
     let mut outcome = Ok(());
-    for pins in Fence::all_below(Path::new(PINS))? {
+    for pins in fences {
         outcome = outcome.and(leftovers::abandon(&pins).await);
     }
     // The directory is missing if no director has run since boot.

@@ -49,6 +49,12 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
         bail!("{DEFAULT_PATH} lists {name}, so it would join again; delete that file here first");
     }
     let standing = fetch_membership(target, &name)?;
+    if runs_in_container(data_dir) {
+        bail!(
+            "leave can't stop a container; stop it, run `leasehold member remove {name}` on another member, and delete {}",
+            data_dir.display()
+        );
+    }
     match standing {
         Membership::OneOfMany if role == Role::Witness => remove(target, &name)?,
         Membership::OneOfMany => drain_and_remove(target, &name)?,
@@ -161,6 +167,13 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(directory)
+}
+
+/// Whether this command would die with the daemon, or is outside the daemon's PID namespace.
+fn runs_in_container(data_dir: &Path) -> bool {
+    let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return false };
+    let program = |pid: &str| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
+    !pid.parse().is_ok_and(is_daemon) || program("1") == program(&pid)
 }
 
 /// Whether `pid` is the daemon. The data directory may also be locked by a `close` command, which

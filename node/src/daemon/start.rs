@@ -209,7 +209,7 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
 /// earlier run's VIPs must stop passing traffic before the log ends their leases.
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
-        if matches!(error, FenceError::Load(_)) {
+        if matches!(error, FenceError::Load(_) | FenceError::Capabilities(_)) {
             anyhow!("{error}; or run with --fence address-lifetime, which gives weaker guarantees")
         } else {
             error.into()

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_dataplane::Capability;
 use leasehold_dataplane::fence::{Fence, Hook};
 use leasehold_dataplane::sysctl;
 use nix::sys::utsname::uname;
@@ -31,6 +32,7 @@ fn kernel() -> Finding {
     let release = uname().map(|name| name.release().to_string_lossy().into_owned());
     let hook = match Hook::of_kernel() {
         Hook::Tcx => "tcx",
+        Hook::Clsact if Capability::require(&[Capability::NET_ADMIN]).is_err() => "tcx or clsact",
         Hook::Clsact => "clsact",
     };
     Finding::ok(

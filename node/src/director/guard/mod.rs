@@ -64,6 +64,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     nix::unistd::setsid().context("guard: setsid")?;
     ignore_termination()?;
     let _lock = lock::take(&settings.data_dir)?;
+    let _in_use = settings.pin_dir.as_deref().and_then(presence::mark_in_use);
     // Read everything that the cleanup needs up front: a failure of the disk or of the BPF pins may
     // be what kills the daemon.
     let (node, identity) = Identity::read(&settings.data_dir)?;

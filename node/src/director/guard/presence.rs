@@ -1,7 +1,20 @@
 //! Detects whether any daemon runs in this network namespace, by searching for a guard process. The
 //! daemon's data directory does not matter.
 
-use std::fs;
+use std::fs::{self, File};
+use std::path::Path;
+
+use nix::fcntl::{Flock, FlockArg};
+
+/// Marks a fence as in use while the lock lasts. Unlike the guard's process, other containers see that.
+pub(super) fn mark_in_use(pin_dir: &Path) -> Option<Flock<File>> {
+    Flock::lock(File::open(pin_dir).ok()?, FlockArg::LockSharedNonblock).ok()
+}
+
+pub(crate) fn is_in_use(pin_dir: &Path) -> bool {
+    File::open(pin_dir)
+        .is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
+}
 
 /// The process id of any guard that runs in this network namespace.
 pub(crate) fn any_here() -> Option<i32> {

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::Capability;
 use leasehold_model::{Alerts, Backoff, Script};
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
@@ -440,6 +441,13 @@ fn open(path: &Path, owner: &RunAs) -> io::Result<OwnedFd> {
         Ok(()) => {
             let (user, group): (Uid, Gid) =
                 script::ids(owner).map_err(|error| io::Error::other(error.to_string()))?;
+            if user != Uid::effective()
+                && let Err(missing) =
+                    Capability::require(&[Capability::CHOWN, Capability::DAC_OVERRIDE])
+            {
+                std::fs::remove_file(path)?;
+                return Err(io::Error::other(missing));
+            }
             nix::unistd::fchownat(
                 nix::fcntl::AT_FDCWD,
                 path,

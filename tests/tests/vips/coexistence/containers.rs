@@ -178,6 +178,16 @@ fn the_first_process_reaps_orphans_passes_signals_on_and_waits_for_the_guard() -
             run_confined(&cluster, &CONTAINER, &limited_to("net_admin net_raw bpf perfmon"))?;
         container.wait_for_line("add CAP_SETUID and CAP_SETGID and CAP_KILL", SOON)?;
         wait_for_holder(&cluster, 0)?;
+        let close = Program::new("close", "unshare")
+            .args(CONTAINER)
+            .arg(find_binary()?)
+            .args(["close", "--all"]);
+        close.start(container.host())?.wait_for_line("outside this container", SOON)?;
+        assert!(
+            cluster
+                .cli(0, &["leave"])
+                .is_err_and(|error| error.to_string().contains("can't stop a container"))
+        );
         let first = children(container.pid())[0];
         let orphan = cluster.wait_for("an orphan", |_| children(first).get(1).copied())?;
         cluster.wait_for("the orphan to be reaped", |_| {
