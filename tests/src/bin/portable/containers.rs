@@ -1,6 +1,7 @@
 //! Three directors from the image under crun, with the capabilities and volumes of the Compose file.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -48,12 +49,6 @@ pub(crate) fn run(image: &Path) -> Result<()> {
         let (mac, bundle) = (lan.attach(&host, "eth0", nth)?.mac, folder.join(host.label()));
         host.sysctl("net.ipv4.ip_forward", "1")?;
         write_bundle(image, &bundle)?;
-        let secret = bundle.join("etc/leasehold/secret").display().to_string();
-        host.feed(
-            "install",
-            &["-m", "600", "/dev/stdin", &secret],
-            "the same secret for all three containers",
-        )?;
         containers.push(Container { process: start(&host, &bundle)?, bundle, mac });
     }
     let outcome = ["KILL", "TERM", "pause"]
@@ -136,5 +131,8 @@ fn write_bundle(image: &Path, bundle: &Path) -> Result<()> {
         config["mounts"].as_array_mut().context("mounts")?.push(mount);
     }
     fs::write(bundle.join("etc/leasehold/cluster.toml"), [CLUSTER, INSTANCE].concat())?;
+    let secret = bundle.join("etc/leasehold/secret");
+    fs::write(&secret, "the same secret for all three containers")?;
+    fs::set_permissions(secret, fs::Permissions::from_mode(0o600))?;
     Ok(fs::write(bundle.join("config.json"), config.to_string())?)
 }
