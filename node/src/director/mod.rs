@@ -8,7 +8,6 @@ pub(crate) mod lease;
 
 pub(crate) mod guard;
 pub(crate) mod handover;
-mod hmac_keys;
 pub(crate) mod kernel;
 pub(crate) mod notify;
 pub(crate) mod own_real_servers;
@@ -19,3 +18,5 @@ pub(crate) mod vrrp;
 pub(crate) mod adverts;
 pub(crate) mod leftovers;
 pub(crate) mod script;
+
+mod hmac_keys;

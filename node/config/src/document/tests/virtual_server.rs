@@ -238,6 +238,7 @@ fn check_backend_reports_what_nftables_does_not_support() {
     let mut config = small();
     let mut server =
         VirtualServer::new(Service::Address(([10, 0, 0, 1], 80).into()), Protocol::Tcp);
+    server.lb_algo = Scheduler::Lc;
     server.real_servers.push(RealServer::new(([10, 0, 0, 9], 80).into()));
     config.virtual_servers.insert(server);
     assert_eq!(super::validate(&config), vec![]);
@@ -247,7 +248,7 @@ fn check_backend_reports_what_nftables_does_not_support() {
     assert_eq!(
         reported[0].to_string(),
         "error: virtual_server 10.0.0.1 80 tcp, lb_algo: not supported with nftables: the \
-         scheduler wlc needs connection counts (only rr, wrr and sh are available)\n  hint: set \
+         scheduler lc needs connection counts (only rr, wrr and sh are available)\n  hint: set \
          dataplane = \"ipvs\" and use a kernel with IPVS on every director"
     );
     config.virtual_servers[0].lb_algo = Scheduler::Wrr;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::document;
+use crate::keepalived::{NoIncludes, Source, to_config};
 
 fn written(toml: &str, director: &str) -> Written {
     let (config, reported) = document::parse_toml("a.toml", toml);
@@ -121,4 +122,23 @@ fn a_name_that_keepalived_can_not_read_fails_the_export() {
     );
     let error = to_keepalived(&config.unwrap(), "ds1").unwrap_err();
     assert!(error.to_string().contains("names: \"e\\\"0\", \"e\\\"0:1\"; rename them"), "{error}");
+}
+
+#[test]
+fn auth_hmac_survives_an_export_and_an_import() {
+    let text = r#"
+        [instance.A]
+        virtual_router_id = 1
+        interface = "eth0"
+        virtual_ipaddress = ["192.0.2.1/24"]
+        auth_hmac.keys = [{ id = 1, value = "file:/etc/key" }, { id = 2, value = "a phrase of at least thirty-two bytes" }]
+        auth_hmac.active_key = 2
+        auth_hmac.mode = "receive-only"
+        auth_hmac.anti_replay = "monotonic"
+        auth_hmac.time_window_s = 9
+    "#;
+    let source = Source { node: None, file: "a.conf", text: &written(text, "ds1").text };
+    let [before, after] = [document::parse_toml("a.toml", text), to_config(&[source], &NoIncludes)]
+        .map(|(config, _)| config.unwrap().instances["A"].adverts.auth_hmac.clone().unwrap());
+    assert_eq!(before, after);
 }

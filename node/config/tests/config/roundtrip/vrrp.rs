@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, AntiReplay, Auth, AuthHmac, AuthType, Candidate, Config, Family, ForeignMaster,
-    HmacKey, HmacMode, Instance, Network, Route, RouteKind, Rule, Scope, Vip, Vmac, VrrpVersion,
+    Adverts, Auth, AuthType, Candidate, Config, Family, ForeignMaster, Instance, Network, Route,
+    RouteKind, Rule, Scope, Vip, Vmac, VrrpVersion,
 };
 
 use super::draw::Draw;
@@ -136,18 +136,8 @@ fn adverts(draw: &mut Draw, family: Family, number: u8, instance: &mut Instance)
         unicast_peer,
         unicast_ttl: draw.some(byte),
         v3_checksum_as_v2: draw.rarely(4),
-        auth_hmac: draw.some(|draw| AuthHmac {
-            keys: vec![HmacKey {
-                id: 7,
-                value: draw
-                    .pick(&["file:/etc/key", "a phrase of at least thirty-two bytes"])
-                    .to_owned(),
-            }],
-            active_key: 7,
-            mode: draw.pick(&HmacMode::NAMED).1,
-            anti_replay: draw.pick(&AntiReplay::NAMED).1,
-            time_window_s: draw.some(|draw| draw.number(1, 300)),
-        }),
+        // Debian's keepalived reads these documents too, and is older than this setting.
+        auth_hmac: None,
         foreign_master: draw.pick(&[
             ForeignMaster::Warn,
             ForeignMaster::Warn,
