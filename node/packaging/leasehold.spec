@@ -32,12 +32,14 @@ if [ -d /run/systemd/system ]; then
     [ "$1" != 1 ] || apply_sysctls
     systemctl daemon-reload || true
     systemctl try-restart leasehold.service || true
+    witnesses try-restart
 fi
 
 %preun
 #SCRIPTS#
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     systemctl disable --now leasehold.service || true
+    witnesses stop
     remove_fence
 fi
 

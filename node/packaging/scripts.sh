@@ -27,3 +27,8 @@ apply_sysctls() {
 remove_fence() {
     leasehold close --all || true
 }
+
+# The package tools pass over the instances of a template unit.
+witnesses() {
+    [ ! -d /run/systemd/system ] || systemctl "$1" 'leasehold-witness@*.service' || true
+}

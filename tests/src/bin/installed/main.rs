@@ -138,6 +138,7 @@ fn cluster_file(site: &mut Site) -> Result<()> {
         "! leasehold --data-dir /var/lib/leasehold-witness/shop token create",
         "a witness may not",
     )?;
+    site.show(&format!("before={pid}; dpkg-reconfigure leasehold; test {pid} -gt $before"))?;
     site.show("systemctl disable --now leasehold-witness@shop; ip netns del web1")?;
     site.show("dpkg --purge leasehold; rm -rf /etc/leasehold").map(drop)
 }
