@@ -17,8 +17,9 @@ impl Patroni {
     /// Enough for initdb, a base backup, or Patroni's ttl.
     pub const SLOW: Duration = Duration::from_secs(120);
 
-    /// Waits until the first director has the primary, and the second its replica.
-    pub fn start(recipe: &Recipe) -> Result<Self> {
+    /// Waits until the first director has the primary, and the second its replica. A later promotion
+    /// begins `promotion_delay` after Patroni has got the leader lock.
+    pub fn start(recipe: &Recipe, promotion_delay: Duration) -> Result<Self> {
         let arguments = format!(
             "--listen-client-urls http://{ETCD} --advertise-client-urls http://{ETCD} --data-dir"
         );
@@ -29,7 +30,7 @@ impl Patroni {
         etcd.wait_for_line("ready to serve", Self::SLOW)?;
         let mut servers = Vec::new();
         for (director, role) in ["primary", "replica"].into_iter().enumerate() {
-            servers.push(start_patroni(recipe, director)?);
+            servers.push(start_patroni(recipe, director, promotion_delay)?);
             until(role, Self::SLOW, || Self::has_role(recipe, director, role).then_some(()))?;
         }
         Ok(Self { servers, _etcd: etcd })
@@ -50,15 +51,17 @@ impl Patroni {
     }
 }
 
-fn start_patroni(recipe: &Recipe, director: usize) -> Result<Process> {
+fn start_patroni(recipe: &Recipe, director: usize, promotion_delay: Duration) -> Result<Process> {
     let (name, ip, folder) =
         (format!("pg{director}"), format!("192.168.1.{}", 181 + director), recipe.folder.display());
     let of_page = recipe.blocks("yaml")[0]
         .replace("restapi:", &format!("restapi:\n  connect_address: {ip}:8008"));
+    let delay = promotion_delay.as_secs_f64();
     let text = format!(
         "{of_page}  connect_address: {ip}:5432
   data_dir: {folder}/{name}
   pgpass: {folder}/{name}.pass
+  pre_promote: sleep {delay}
   bin_dir: /usr/lib/postgresql/15/bin
   authentication: {{superuser: {{username: postgres}}, replication: {{username: postgres}}}}
   parameters: {{unix_socket_directories: '', fsync: 'off', dynamic_shared_memory_type: mmap}}

@@ -1,5 +1,7 @@
 //! A VIP that follows PostgreSQL's primary through a switchover and a failover.
 
+use std::time::Duration;
+
 use leasehold_lab::Result;
 use leasehold_tests::recipes::{Patroni, Recipe};
 
@@ -16,7 +18,8 @@ fn follow(recipe: &Recipe, director: usize, is_done: impl Fn() -> bool) -> Resul
 #[test]
 fn the_vip_follows_the_primary() -> Result<()> {
     let recipe = Recipe::start("patroni", "primary")?;
-    let patroni = Patroni::start(&recipe)?;
+    // In that second, a replica has the leader lock and answers 200 to /primary.
+    let patroni = Patroni::start(&recipe, Duration::from_secs(1))?;
     follow(&recipe, 0, || true)?;
     recipe.wait_for_verdict("OK")?;
 

@@ -138,7 +138,9 @@ fn measure((name, instance): (&str, &'static str), system: System, fault: Fault)
 fn start_service(recipe: &Recipe, name: &str) -> Result<Service> {
     let with_web_server = |(processes, web)| (processes, Some(web));
     let (processes, _behind) = match name {
-        "patroni" => return Ok(Service::Database { _running: Patroni::start(recipe)? }),
+        "patroni" => {
+            return Ok(Service::Database { _running: Patroni::start(recipe, Duration::ZERO)? });
+        }
         "lvs-nat" | "lvs-dr" => return Ok(Service::WebServers(recipe.web_servers()?)),
         "kubernetes" => (recipe.start_on(3, &recipe.api_server()?)?, None),
         "dns" => (recipe.dnsmasq()?, None),
