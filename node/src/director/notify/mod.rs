@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
@@ -34,7 +35,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
+use crate::support::wake;
 pub(crate) use counts::{Sink, Tallies, Tally};
+use notification::Key;
 pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
 use sinks::Sinks;
 use transition::Change;
@@ -93,6 +96,12 @@ pub(crate) async fn run(mut inputs: Inputs) {
             "dropping the notifications that are still pending {END_WITHIN:?} after the stop"
         );
     }
+}
+
+/// The group under whose lease `director` serves `instance`.
+fn group_of<'a>(state: &'a State, director: &str, instance: &str) -> Option<&'a GroupId> {
+    let share = || state.shares.get(instance)?.get(&state.node_named(director)?.0);
+    state.groups.get(instance).or_else(share)
 }
 
 struct NotifyThread {
@@ -163,11 +172,25 @@ impl NotifyThread {
                     self.notify_server_change(change).await;
                     continue;
                 }
+                () = wake::at(self.sinks.next_hook_retry()) => {
+                    self.retry_hooks();
+                    continue;
+                }
                 () = self.sinks.poll() => continue,
                 () = tokio::time::sleep(silent_for.unwrap_or_default()), if silent_for.is_some() => continue,
             }
             self.update().await;
         }
+    }
+
+    /// Goes by the leases' deadlines, which are right even before the lease thread has closed them.
+    fn retry_hooks(&mut self) {
+        let (state, open) = (self.inputs.state.borrow().clone(), self.inputs.open.borrow().clone());
+        self.sinks.retry_hooks(|key| {
+            let Key::Instance(name) = key else { return false };
+            let lease = group_of(&state, &self.inputs.name, name).and_then(|group| open.get(group));
+            lease.is_some_and(|lease| boot_now() < lease.until)
+        });
     }
 
     /// Holds mail back during a silence, and sends it afterwards. Returns the time until the next
@@ -209,9 +232,8 @@ impl NotifyThread {
             self.sinks.reconcile(&self.config, &before).await;
         }
         self.update_silence();
-        let node = state.node_named(&self.inputs.name).map(|(node, _)| node);
         let held = |name: &str| {
-            let group = state.groups.get(name).or_else(|| state.shares.get(name)?.get(&node?))?;
+            let group = group_of(&state, &self.inputs.name, name)?;
             let cause = || state.leases.get(group).map(|lease| lease.cause.to_string());
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)

@@ -11,9 +11,6 @@ use super::notification::Key;
 /// Cloud APIs limit the rate of calls.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
 
-/// A timer that is later than this shows that the daemon was frozen.
-const FROZEN_AFTER: Duration = Duration::from_millis(250);
-
 /// The scripts `S` that have not succeeded since their instance became MASTER.
 pub(super) struct Retries<S> {
     pending: BTreeMap<Key, Pending<S>>,
@@ -76,12 +73,16 @@ impl<S> Retries<S> {
         self.pending.values().filter_map(|pending| Some(pending.next.as_ref()?.0)).min()
     }
 
-    /// Takes a script that is due to run again. After a freeze it waits once more, so that the end of
-    /// the lease is noticed first.
-    pub(super) fn poll_due(&mut self, now: Instant) -> Option<(Key, S)> {
+    /// Takes a script that is due to run again. It waits on while its lease is not open: after a
+    /// freeze, the notification that cancels it may come later than its timer.
+    pub(super) fn poll_due(
+        &mut self,
+        now: Instant,
+        is_open: impl Fn(&Key) -> bool,
+    ) -> Option<(Key, S)> {
         self.pending.iter_mut().find_map(|(key, pending)| {
             let (due, _) = pending.next.as_mut()?;
-            if now > *due + FROZEN_AFTER {
+            if *due <= now && !is_open(key) {
                 *due = now + BACKOFF.first;
             }
             pending.next.take_if(|(due, _)| *due <= now).map(|(_, script)| (key.clone(), script))
@@ -103,13 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_script_is_repeated_right_after_a_freeze() {
+    fn a_script_is_repeated_only_while_its_lease_is_open() {
         let (mut retries, key, failed) =
             (Retries::new(), Key::Instance("web".to_owned()), Instant::now());
         let takeover = retries.begin(&key);
         retries.handle_end(&key, takeover, (), Some("failed".to_owned()), failed);
         let thawed = failed + Duration::from_secs(5);
-        assert!(retries.poll_due(thawed).is_none());
-        assert!(retries.poll_due(thawed + BACKOFF.first).is_some());
+        assert!(retries.poll_due(thawed, |_| false).is_none());
+        assert_eq!(retries.poll_timeout(), Some(thawed + BACKOFF.first));
+        assert!(retries.poll_due(thawed + BACKOFF.first, |_| true).is_some());
     }
 }

@@ -193,12 +193,12 @@ impl Scripts {
         tokio::select! {
             Some(ended) = self.running.join_next_with_id() => self.handle_end(ended),
             () = wake::at(may_start.then_some(self.start_at)) => self.start(),
-            () = wake::at(self.retries.poll_timeout()) => self.retry(),
         }
     }
 
-    fn retry(&mut self) {
-        while let Some((key, planned)) = self.retries.poll_due(Instant::now()) {
+    /// Repeats the failed scripts that are due, if their lease is open.
+    pub(super) fn retry(&mut self, is_open: impl Fn(&Key) -> bool) {
+        while let Some((key, planned)) = self.retries.poll_due(Instant::now(), &is_open) {
             self.plan(&key, planned);
         }
         self.start();

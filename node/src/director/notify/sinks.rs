@@ -9,6 +9,7 @@ use leasehold_model::{Alerts, Config, Global, SecretUrl};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::fifo::{self, Fifo, PipeKind, States, ToPipe};
 use super::mail::{self, Mail, Mailed};
@@ -80,6 +81,14 @@ impl Sinks {
             () = self.lvs.scripts.poll() => {}
             Some(_) = self.tasks.join_next() => {}
         }
+    }
+
+    pub(super) fn next_hook_retry(&self) -> Option<Instant> {
+        self.vrrp.scripts.retries.poll_timeout()
+    }
+
+    pub(super) fn retry_hooks(&mut self, is_open: impl Fn(&Key) -> bool) {
+        self.vrrp.scripts.retry(is_open);
     }
 
     pub(super) fn failed_hooks(&self) -> BTreeMap<String, String> {
