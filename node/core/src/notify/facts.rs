@@ -126,7 +126,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
         MemberFacts {
             name: (*name).to_owned(),
             priority: candidacy.effective,
-            fault: candidacy.bars().find(|bar| is_fault(bar.code)).map(describe_bar),
+            fault: candidacy.bars().find(|bar| is_fault(bar.code, instance)).map(describe_bar),
             ..MemberFacts::default().with_settings(&instance.notify_at(director))
         }
     };
@@ -134,7 +134,10 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 }
 
 /// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a stop,
-/// leave the instance in BACKUP.
-fn is_fault(code: Code) -> bool {
+/// leave the instance in BACKUP. So does the wait for a role's first check.
+fn is_fault(code: Code, instance: &Instance) -> bool {
+    if code == Code::TrackingPending {
+        return !instance.follow_role;
+    }
     !matches!(code, Code::Stopping | Code::Yielding | Code::ScriptCannotStart | Code::RoleStandby)
 }

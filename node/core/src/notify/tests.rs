@@ -318,6 +318,20 @@ fn stopping_or_being_impaired_is_no_fault() {
     assert_eq!(facts.units[0].members[1].fault.as_deref(), Some("fault: script web failed"));
 }
 
+#[test]
+fn waiting_for_a_first_result_is_no_fault_in_an_instance_that_follows_a_role() {
+    let mut config = synced();
+    config.instances.get_mut("in").expect("it is there").follow_role = true;
+    let interfaces_up = ["eth0", "eth1"].map(str::to_owned).into();
+    let mut report = Eligibility { interfaces_up, ..Eligibility::default() };
+    for name in ["out", "in"] {
+        report.conditions.add(name, Code::TrackingPending, "script role has no result yet");
+    }
+    let facts = Facts::gather(&config, "ds1", &report, |_| None);
+    let has_fault = facts.units[0].members.iter().map(|member| member.fault.is_some());
+    assert_eq!(Vec::from_iter(has_fault), [true, false]);
+}
+
 /// Random snapshots: the held epoch, a fault, whether the group exists, and the priority.
 fn snapshots() -> impl Strategy<Value = Vec<(Option<u64>, bool, bool, u8)>> {
     prop::collection::vec(
