@@ -85,7 +85,7 @@ impl Diagnostic {
     }
 
     fn marked_in(&self, line: Option<&str>) -> String {
-        let line = line.filter(|line| line.len() <= MAX_MARKED_LINE);
+        let line = line.filter(|line| line.len() <= MAX_MARKED_LINE && !may_hold_secret(line));
         let plain = self.to_string();
         let excerpt = self.place.as_ref().and_then(|place| place.excerpt(line?));
         let Some(excerpt) = excerpt else { return plain };
@@ -106,6 +106,14 @@ const EXCERPT: usize = 96;
 /// Lines longer than this many bytes get no excerpt, because each diagnostic would scan the whole
 /// line again.
 const MAX_MARKED_LINE: usize = 16 << 10;
+
+/// Whether the line has a setting whose value is secret. Diagnostics end up in the logs of
+/// automation, so they do not quote such a line.
+fn may_hold_secret(line: &str) -> bool {
+    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+    // `key` and `value` are the two spellings of an `auth_hmac` key.
+    words.any(|word| ["auth_pass", "key", "value", "webhook"].contains(&word))
+}
 
 impl Place {
     /// Returns `line` and a second line that underlines the word at this position.
@@ -284,9 +292,21 @@ mod tests {
         let expected =
             "a.conf:2:11: error: no\n  | priority \"1 0\" x\n  |          ^^^^^\n  hint: yes";
         assert_eq!(marked(text, 2, 11), expected);
-        assert!(marked("key=[1,2]", 1, 6).contains("\n  | key=[1,2]\n  |      ^\n"));
-        assert!(marked("key =\r\n", 1, 6).contains("\n  | key =\n  |      ^\n"));
+        assert!(marked("vip=[1,2]", 1, 6).contains("\n  | vip=[1,2]\n  |      ^\n"));
+        assert!(marked("vip =\r\n", 1, 6).contains("\n  | vip =\n  |      ^\n"));
         assert!(marked("{", 1, 1).contains("\n  | {\n  | ^\n"));
+    }
+
+    #[test]
+    fn a_line_with_a_secret_is_not_quoted() {
+        for line in [
+            "  auth_pass hunter2",
+            "  key 1 hunter2",
+            r#"auth_hmac.keys = [{ id = 0, value = "hunter2" }]"#,
+            r#"webhook = ["ftp://user:hunter2@example.org"]"#,
+        ] {
+            assert!(!marked(line, 1, 3).contains("hunter2"), "{line}");
+        }
     }
 
     #[test]
