@@ -9,7 +9,7 @@ use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-use leasehold_node_config::document::manual_tables;
+use leasehold_node_config::document::{SettingRow, setting_rows};
 
 use super::args::Arguments;
 use super::examples;
@@ -63,13 +63,12 @@ fn configuration_page() -> Roff {
          [cluster.witnesses]. A table that occurs in several places is described at the first.",
     )]);
     roff.control("SH", ["SETTINGS"]).control("ad", ["l"]);
-    for row in manual_tables(&["."]).concat().replace('`', "").lines().skip(2) {
-        if let [name, values, default, meaning] =
-            row.trim_matches(['|', ' ']).splitn(4, " | ").collect::<Vec<_>>()[..]
-        {
-            roff.control("TP", []).text([bold(name)]).text([roman(meaning)]);
-            roff.control("br", []).text([roman(format!("Value: {values}. Default: {default}."))]);
-        }
+    let plain = |text: String| text.replace('`', "");
+    for SettingRow { name, values, default, meaning } in setting_rows(&["."]).into_iter().flatten()
+    {
+        roff.control("TP", []).text([bold(plain(name))]).text([roman(plain(meaning))]);
+        let details = format!("Value: {values}. Default: {default}.");
+        roff.control("br", []).text([roman(plain(details))]);
     }
     roff
 }

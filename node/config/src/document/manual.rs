@@ -1,10 +1,31 @@
-//! The tables of docs/configuration.md, derived from the shapes of the settings.
+//! The reference of the settings, derived from their shapes: the tables of docs/configuration.md,
+//! and the rows of the manual page.
 
 use std::collections::BTreeSet;
 
 use super::codec::{Key, Shape, Table};
 
-/// A Markdown table for each dotted path, such as `global.alerts`; `.` is the root.
+/// One setting in the reference. The texts have Markdown's backquotes.
+#[derive(Debug)]
+pub struct SettingRow {
+    pub name: String,
+    pub values: String,
+    pub default: String,
+    pub meaning: String,
+}
+
+/// A Markdown table for each dotted path; see [`setting_rows`].
+#[must_use]
+pub fn manual_tables(paths: &[&str]) -> Vec<String> {
+    let head = "| setting | value | default | meaning |\n| --- | --- | --- | --- |\n";
+    let line = |SettingRow { name, values, default, meaning }| {
+        format!("| {name} | {values} | {default} | {meaning} |\n")
+    };
+    let table = |rows: Vec<_>| head.to_owned() + &rows.into_iter().map(line).collect::<String>();
+    setting_rows(paths).into_iter().map(table).collect()
+}
+
+/// The rows for each dotted path, such as `global.alerts`; `.` is the root.
 ///
 /// A nested table that is not in `paths` is listed where it first occurs, so that every setting has
 /// a row.
@@ -12,40 +33,43 @@ use super::codec::{Key, Shape, Table};
 /// # Panics
 /// If a path does not lead to a table.
 #[must_use]
-pub fn manual_tables(paths: &[&str]) -> Vec<String> {
+pub fn setting_rows(paths: &[&str]) -> Vec<Vec<SettingRow>> {
     let find = |path: &&str| {
         let found = super::shape().find(path).and_then(|shape| Some((shape, shape.table()?)));
         found.unwrap_or_else(|| panic!("{path} is not a table of the document"))
     };
     let mut shown = paths.iter().map(find).map(|(_, table)| table.names()).collect();
-    let head = "| setting | value | default | meaning |\n| --- | --- | --- | --- |\n";
-    let markdown = |(shape, table)| head.to_owned() + &rows("", shape, table, &mut shown);
-    paths.iter().map(find).map(markdown).collect()
+    paths.iter().map(find).map(|(shape, table)| rows("", shape, table, &mut shown)).collect()
 }
 
 /// `shown` holds the key names of each table whose rows were already written.
-fn rows(prefix: &str, shape: &Shape, table: &Table, shown: &mut BTreeSet<Vec<&str>>) -> String {
-    let mut out = String::new();
+fn rows(
+    prefix: &str,
+    shape: &Shape,
+    table: &Table,
+    shown: &mut BTreeSet<Vec<&str>>,
+) -> Vec<SettingRow> {
+    let mut all = Vec::new();
     for key in &table.keys {
         let name = format!("{prefix}{}", key.name);
         if let Shape::List(item) = shape
             && let Shape::Variants { each, .. } = &**item
         {
-            out += &variant_rows(&name, key, each);
+            all.extend(variant_rows(&name, key, each));
         } else {
-            out += &format!("| `{name}` | {} |\n", cells(key));
+            all.push(row(format!("`{name}`"), cells(key)));
         }
         if let Some(inner) = key.shape.table().filter(|inner| shown.insert(inner.names())) {
             let separator = if matches!(key.shape, Shape::Named(_)) { ".NAME." } else { "." };
-            out += &rows(&format!("{name}{separator}"), &key.shape, inner, shown);
+            all.extend(rows(&format!("{name}{separator}"), &key.shape, inner, shown));
         }
     }
-    out
+    all
 }
 
-/// Writes the rows of one key. Variants that describe the key identically share a row.
-fn variant_rows(name: &str, key: &Key, variants: &[(&str, Table)]) -> String {
-    let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
+/// The rows of one key. Variants that describe the key identically share a row.
+fn variant_rows(name: &str, key: &Key, variants: &[(&str, Table)]) -> Vec<SettingRow> {
+    let mut groups: Vec<(Cells, Vec<&str>)> = Vec::new();
     for (word, table) in variants {
         let Some(cells) = table.key(key.name).map(cells) else { continue };
         match groups.iter_mut().find(|(known, _)| *known == cells) {
@@ -53,27 +77,34 @@ fn variant_rows(name: &str, key: &Key, variants: &[(&str, Table)]) -> String {
             None => groups.push((cells, vec![word])),
         }
     }
-    let row = |(cells, words): (String, Vec<&str>)| match words.len() == variants.len() {
-        true => format!("| `{name}` | {cells} |\n"),
-        false => format!("| `{name}` ({}) | {cells} |\n", words.join(", ")),
+    let row = |(cells, words): (Cells, Vec<&str>)| match words.len() == variants.len() {
+        true => row(format!("`{name}`"), cells),
+        false => row(format!("`{name}` ({})", words.join(", ")), cells),
     };
     groups.into_iter().map(row).collect()
 }
 
-fn cells(key: &Key) -> String {
+/// A row's values, default and meaning.
+type Cells = [String; 3];
+
+fn row(name: String, [values, default, meaning]: Cells) -> SettingRow {
+    SettingRow { name, values, default, meaning }
+}
+
+fn cells(key: &Key) -> Cells {
     let default = match &key.default {
         Some(toml) if toml.starts_with('"') => &format!("`{toml}`"),
         Some(toml) => toml,
         None if key.is_required() => "required",
         None => key.usage.default_means.unwrap_or("none"),
     };
-    format!("{} | {default} | {}", values(&key.shape), key.help)
+    [values(&key.shape), default.to_owned(), key.help.to_owned()]
 }
 
 fn values(shape: &Shape) -> String {
     match shape {
         Shape::Boolean => "boolean".to_owned(),
-        Shape::Integer(range) => format!("expected {} to {}", range.start(), range.end()),
+        Shape::Integer(range) => format!("{} to {}", range.start(), range.end()),
         Shape::Text(what) => (*what).to_owned(),
         Shape::Word => "word".to_owned(),
         Shape::Choice(words) => format!("`\"{}\"`", words.join("\"`, `\"")),

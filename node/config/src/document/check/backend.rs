@@ -1,5 +1,5 @@
 //! Reports settings that the nftables dataplane does not support. That dataplane only does NAT,
-//! picks real servers by a counter or a hash, and does not count connections.
+//! picks real servers by a counter or a hash, whatever their number of connections.
 
 use leasehold_model::{Config, Dataplane, Forward, GroupEntry, Scheduler, Service, VirtualServer};
 
@@ -104,11 +104,7 @@ impl Check {
                     [("uthreshold", real.uthreshold), ("lthreshold", real.lthreshold)]
                 {
                     if limit != 0 {
-                        check.refuse(
-                            name,
-                            "connection thresholds (nftables does not count connections)"
-                                .to_owned(),
-                        );
+                        check.refuse(name, "connection thresholds".to_owned());
                     }
                 }
             });
