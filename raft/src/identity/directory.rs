@@ -354,7 +354,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io("read", dir)(error)),
     };
-    let unfinished = [CA, CA_KEY, CERTIFICATE, KEY, LOCK, SOCKET];
+    let unfinished = [CA, CA_KEY, CERTIFICATE, KEY, LOCK, GUARD_LOCK, SOCKET];
     for entry in entries {
         let name = entry.map_err(Error::io("read", dir))?.file_name();
         let name = name.to_string_lossy();

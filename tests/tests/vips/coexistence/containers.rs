@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, SOON};
-use leasehold_lab::{Host, Process, Program, Result, Signal, find_binary};
+use leasehold_lab::{Host, Process, Program, Result, Scratch, Signal, find_binary};
 
 use super::{CONFIG, VIP, VIP6, reaches, serving, wait_for_holder, wait_until_reached};
 
@@ -152,6 +152,18 @@ fn a_refusal_names_the_missing_capability_or_mount() -> Result<()> {
         assert_eq!(daemon.wait(SOON)?.code(), Some(1), "{setup}");
     }
     Ok(())
+}
+
+#[test]
+fn a_container_that_fails_before_it_is_a_member_leaves_its_volume_usable() -> Result<()> {
+    let (host, volume) = (Host::new("ds1")?, Scratch::new()?);
+    let [binary, volume] =
+        [find_binary()?, volume.to_path_buf()].map(|path| path.display().to_string());
+    let program = Program::new("confined", "unshare").args(CONTAINER);
+    let container = program.args([&binary, "--data-dir", &volume, "run"]).start(&host)?;
+    assert_eq!(container.wait(SOON)?.code(), Some(1));
+    let init = ["--data-dir", &volume, "init", "--name", "ds1", "--listen", "127.0.0.1:7400"];
+    host.run(&binary, &init).map(drop)
 }
 
 #[test]
