@@ -151,7 +151,8 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
     let mut conditions: Vec<_> = member_conditions(director).collect();
     let is_holder = slot.holder == Some(director.node);
     let mut foreign = None;
-    if let Some(report) = director.report {
+    // A witness looks at no interface and runs no check.
+    if let Some(report) = director.report.filter(|_| director.role == Role::Director) {
         conditions.extend(interface_conditions(director.name, report, slot));
         let reported = slot.members.iter().flat_map(|(name, _)| report.conditions.of(Some(name)));
         let of_member = report.conditions.of(None).iter();

@@ -239,3 +239,12 @@ fn the_holder_is_the_director_that_the_manual_predicts() {
         assert_eq!(settle(&mut world), Some(holder), "situation {}", nth + 1);
     }
 }
+
+#[test]
+fn a_witness_is_not_blamed_for_an_interface() {
+    let mut world = World::of(&[200, 100]);
+    world.report(2).interfaces_up.clear();
+    assert!(world.explain().contains("down or missing"));
+    world.members[1].2 = Role::Witness;
+    assert!(!world.explain().contains("down or missing"), "{}", world.explain());
+}

@@ -51,7 +51,7 @@ fn check(own: NodeRights, caller: Option<&Caller>, path: &str) -> Result<(), Sta
         (Some(Caller::Client { name, rights, .. }), needed) if *rights < needed => {
             Err(Status::permission_denied(format!(
                 "the certificate of client {name} has the role {rights}, and {call} needs \
-                 {needed}; issue a certificate with `leasehold member certificate --role \
+                 {needed}; issue a certificate with `leasehold certificate create NAME --role \
                  {needed}`"
             )))
         }
