@@ -24,6 +24,7 @@ libraries() {
 install -D "$2" "$root/usr/bin/leasehold"
 put node/systemd/leasehold.service usr/lib/systemd/system/leasehold.service
 put node/systemd/leasehold-witness@.service usr/lib/systemd/system/leasehold-witness@.service
+install -d "$root/etc/leasehold"
 put node/packaging/leasehold.default etc/default/leasehold
 put node/packaging/60-leasehold.conf usr/lib/sysctl.d/60-leasehold.conf
 put node/packaging/firewalld.xml usr/lib/firewalld/services/leasehold.xml

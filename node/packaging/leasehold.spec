@@ -22,6 +22,7 @@ cd %{buildroot}
 find usr -type f -not -path 'usr/share/doc/*' -printf '/%%p\n' >%{_topdir}/files
 
 %files -f %{_topdir}/files
+%dir /etc/leasehold
 %config(noreplace) /etc/default/leasehold
 %doc /usr/share/doc/leasehold
 
@@ -40,6 +41,9 @@ fi
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     systemctl disable --now leasehold.service || true
     witnesses stop
+fi
+# In a chroot or with --root, the fence belongs to another system.
+if [ "$1" = 0 ] && [ / -ef /proc/1/root ]; then
     remove_fence
 fi
 
