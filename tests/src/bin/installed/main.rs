@@ -121,7 +121,7 @@ fn cluster_file(site: &mut Site) -> Result<()> {
     )?;
     for line in [
         "dpkg -i new.deb",
-        &format!("mkdir -p /etc/leasehold; printf '{file}' > /etc/leasehold/cluster.toml"),
+        &format!("printf '{file}' > /etc/leasehold/cluster.toml"),
         "leasehold secret create; systemctl enable --now leasehold",
         "leasehold secret witness > witness-secret",
         "install -D -m 600 /etc/leasehold/cluster.toml /etc/leasehold/shop/cluster.toml",
