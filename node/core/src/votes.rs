@@ -69,11 +69,13 @@ pub fn standbys(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     }
 }
 
-/// Whether so few members are meant to vote that they share a single vote.
+/// Whether so few members have started and not stopped that they share a single vote.
 #[must_use]
 pub fn share_a_vote(state: &State) -> bool {
-    let chosen = state.members.values().filter(|member| member.votes);
-    state.dynamic_quorum && chosen.count() < FAULT_TOLERANT
+    let are_few = |nodes: &BTreeSet<NodeId>| nodes.len() < FAULT_TOLERANT;
+    state.dynamic_quorum
+        && state.voters.last().is_none_or(are_few)
+        && are_few(&staying(state, &BTreeSet::new()))
 }
 
 /// Whether the members that are meant to vote are exactly two directors.

@@ -109,7 +109,12 @@ fn the_last_director_serves_when_two_stop_together() -> Result<()> {
             cluster.mark_down(member);
         }
         wait_for_voters(cluster, &["ds3"])?;
-        (0..2).try_for_each(|member| cluster.run(member))?;
+        cluster.run(1)?;
+        cluster.wait_for("ds2 to be a standby", |this| {
+            let ds2 = &this.status(2)?["nodes"][1];
+            (ds2["state"] == "up" && ds2["voter"] == true && ds2["has_vote"] == false).then_some(())
+        })?;
+        cluster.run(0)?;
         wait_for_voters(cluster, &["ds1", "ds2", "ds3"])
     })
 }

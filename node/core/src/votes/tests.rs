@@ -131,6 +131,18 @@ fn votes_move_only_if_a_stop_would_cost_the_quorum() {
 }
 
 #[test]
+fn two_directors_share_a_vote_until_a_third_member_has_started() {
+    let mut site = Site::of(3);
+    site.stop(&[3]);
+    assert!(!share_a_vote(&site.state), "all three still vote");
+    site.state.stopped.clear();
+    site.state.voters = vec![nodes(&[1])];
+    assert!(!share_a_vote(&site.state), "all three are about to vote");
+    site.state.members.entry(NodeId(3)).and_modify(|member| member.incarnation = 0);
+    assert!(share_a_vote(&site.state));
+}
+
+#[test]
 fn a_demoted_member_and_a_witness_never_get_the_only_vote() {
     let mut site = Site::of(3);
     site.state.members.entry(NodeId(2)).and_modify(|member| member.votes = false);
