@@ -8,14 +8,7 @@
       ansible.builtin.command: "{{ leasehold_wait }}"
       changed_when: false
 
-    # The package restarts a director, which hands its VIPs over first.
+    # The package restarts the daemon. A director hands its VIPs over first.
     - name: Install the package
       ansible.builtin.apt:
         deb: "{{ leasehold_deb }}"
-      register: leasehold_upgrade
-
-    - name: Restart the witness
-      ansible.builtin.systemd:
-        name: "{{ leasehold_unit }}"
-        state: restarted
-      when: leasehold_is_witness and leasehold_upgrade is changed
