@@ -5,9 +5,10 @@ mod programs;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
-use leasehold_lab::{Host, Lan, Observer, Result, Returns, find_binary, site};
+use leasehold_lab::{Host, Lan, Observer, Result, Returns, find_binary, site, vm};
 
 use crate::{Folder, examples};
 
@@ -30,7 +31,10 @@ impl Recipe {
     pub fn start(name: &str, instance: &'static str) -> Result<Self> {
         let mut recipe = Self::unconfigured(name, instance, site::profile())?;
         recipe.cluster.apply("toml", &recipe.blocks("toml")[0])?;
-        recipe.observer = Some(recipe.cluster.lan.observe(&recipe.cluster.client, &[VIP])?);
+        // A busy virtual machine queues the probes, and answers them late.
+        let delay = if vm::inside() { Duration::from_secs(4) } else { Duration::ZERO };
+        let Cluster { lan, client, .. } = &recipe.cluster;
+        recipe.observer = Some(lan.observe_delayed(client, &[VIP], delay)?);
         Ok(recipe)
     }
 
