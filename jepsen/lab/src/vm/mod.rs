@@ -113,8 +113,11 @@ pub fn with_module_in(
     let program = std::env::current_exe().map_err(LabError::system("locating the test binary"))?;
     let program = program.display().to_string();
     let test = crate::test_name();
-    let ended =
-        Job { kernel, ..Job::new([program.as_str(), "--exact", &test, "--nocapture"]) }.run()?;
+    // Daemons that start with a nice value keep it. With the priority that they would take otherwise,
+    // they leave the test almost nothing of an emulated CPU.
+    let nice = if kernel == Kernel::Emulated { "1" } else { "0" };
+    let argv = ["nice", "-n", nice, program.as_str(), "--exact", &test, "--nocapture"];
+    let ended = Job { kernel, ..Job::new(argv) }.run()?;
     // Check the count, because a name that matches no test also exits with 0.
     if ended.status == 0 && ended.output.contains(" 1 passed;") {
         return Ok(());
