@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use clap::Parser;
 use leasehold_model::Role;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, DrainRequest, StatusRequest};
@@ -17,10 +18,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::args::DATA_DIR;
+use super::args::{Arguments, Command};
 use super::client::Target;
-use super::close;
 use super::recover::is_mount_point;
+use super::{close, run};
 use crate::director::leftovers;
 use crate::member::cluster_file::{ClusterFile, DEFAULT_PATH};
 use crate::support::out;
@@ -29,6 +30,9 @@ use crate::support::paths::pin_dir;
 /// Enough time for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Has a data directory for each instance of `leasehold-witness@.service`.
+const WITNESS_UNIT_DATA_DIRS: &str = "/var/lib/leasehold-witness";
 
 pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
@@ -43,10 +47,11 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let data_dir = target.data_dir();
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let is_listed = |file: ClusterFile| file.members.iter().any(|member| member.name == name);
-    if data_dir == Path::new(DATA_DIR)
-        && ClusterFile::read(DEFAULT_PATH.as_ref()).is_ok_and(is_listed)
+    if let Some(path) = cluster_file_of_next_start(data_dir)
+        && ClusterFile::read(&path).is_ok_and(is_listed)
     {
-        bail!("{DEFAULT_PATH} lists {name}, so it would join again; delete that file here first");
+        let path = path.display();
+        bail!("{path} lists {name}, so it would join again; delete that file here first");
     }
     let standing = fetch_membership(target, &name)?;
     if runs_in_container(data_dir) {
@@ -85,6 +90,24 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
         "{name} was the last member of cluster {cluster}; its data is kept in {}",
         kept.display()
     ))
+}
+
+/// The cluster file that the daemon will read when its service manager starts it again.
+fn cluster_file_of_next_start(data_dir: &Path) -> Option<PathBuf> {
+    cluster_file_option(data_dir).or_else(|| run::default_cluster_file(data_dir))
+}
+
+/// The running daemon's `--cluster-file`.
+fn cluster_file_option(data_dir: &Path) -> Option<PathBuf> {
+    let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return None };
+    let daemon = Arguments::try_parse_from(command_line(pid.parse().ok()?)).ok()?;
+    let Command::Run(options) = &daemon.command else { return None };
+    let file = options.cluster_file.as_ref()?;
+    Some(match daemon.data_dir.strip_prefix(WITNESS_UNIT_DATA_DIRS) {
+        // systemd gives that unit a copy of the file, which lasts as long as the daemon.
+        Ok(instance) => Path::new(DEFAULT_PATH).with_file_name(instance).join(file.file_name()?),
+        Err(_) => std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default().join(file),
+    })
 }
 
 /// This node's membership, as its daemon knows it.
@@ -179,8 +202,13 @@ fn runs_in_container(data_dir: &Path) -> bool {
 /// Whether `pid` is the daemon. The data directory may also be locked by a `close` command, which
 /// exits without a signal.
 fn is_daemon(pid: i32) -> bool {
+    command_line(pid).iter().any(|word| word == "run")
+}
+
+/// Empty if the process has exited.
+fn command_line(pid: i32) -> Vec<String> {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    line.split(|byte| *byte == 0).any(|word| word == b"run")
+    String::from_utf8_lossy(&line).split_terminator('\0').map(str::to_owned).collect()
 }
 
 /// Renames the data directory within its parent, as `recover` does.

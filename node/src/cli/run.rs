@@ -9,7 +9,7 @@ use super::args::{DATA_DIR, Fence, Guard, LogLevel, Run, WatchdogMode};
 use crate::daemon;
 use crate::director::guard;
 use crate::director::guard::watchdog;
-use crate::member::cluster_file;
+use crate::member::cluster_file::DEFAULT_PATH;
 use crate::support::{log, priority};
 
 /// Threads that serve the control API. With two, a large `apply` does not block `status`.
@@ -39,9 +39,8 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
         WatchdogMode::On => Some(watchdog::Need::Optional),
         WatchdogMode::Required => Some(watchdog::Need::Required),
     };
-    let default_file = (data_dir == Path::new(DATA_DIR)).then(|| cluster_file::DEFAULT_PATH.into());
     let settings = daemon::Settings {
-        cluster_file: args.cluster_file.clone().or(default_file),
+        cluster_file: args.cluster_file.clone().or_else(|| default_cluster_file(&data_dir)),
         name: args.name.clone(),
         data_dir,
         profile: args.profile,
@@ -59,6 +58,10 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
     // a peer could otherwise block the exit.
     runtime.shutdown_timeout(Duration::from_secs(3));
     flush_log(result)
+}
+
+pub(super) fn default_cluster_file(data_dir: &Path) -> Option<PathBuf> {
+    (data_dir == Path::new(DATA_DIR)).then(|| DEFAULT_PATH.into())
 }
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {

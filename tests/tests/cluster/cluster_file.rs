@@ -156,6 +156,21 @@ fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> R
 }
 
 #[test]
+fn a_listed_host_leaves_only_after_its_file_is_deleted() -> Result<()> {
+    let mut site = Site::new()?;
+    (0..3).try_for_each(|host| site.start(host))?;
+    site.wait_until_ready(WITNESS)?;
+    let file = site.path(WITNESS, "cluster.toml");
+    let refusal = site.cli(WITNESS, &["leave"]).expect_err("it would join again").to_string();
+    assert!(refusal.contains(&format!("{} lists web1", file.display())), "{refusal}");
+    assert!(site.cli(0, &["member", "list"])?.contains("web1"));
+
+    fs::remove_file(file).expect("a file");
+    assert!(site.cli(WITNESS, &["leave"])?.contains("web1 has left"));
+    Ok(())
+}
+
+#[test]
 fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
     let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
     let text = examples("getting-started.md", "toml")[0].replace(".183", ".184");

@@ -139,6 +139,9 @@ fn cluster_file(site: &mut Site) -> Result<()> {
         "a witness may not",
     )?;
     site.show(&format!("before={pid}; dpkg-reconfigure leasehold; test {pid} -gt $before"))?;
+    let leave = "leasehold --data-dir /var/lib/leasehold-witness/shop leave";
+    site.expect(&format!("leasehold wait; ! {leave}"), "/etc/leasehold/shop/cluster.toml lists")?;
+    site.expect(&format!("rm -r /etc/leasehold/shop; {leave}"), "web1 has left")?;
     site.show("systemctl disable --now leasehold-witness@shop; ip netns del web1")?;
     site.show("dpkg --purge leasehold; rm -rf /etc/leasehold").map(drop)
 }
