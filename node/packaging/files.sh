@@ -33,4 +33,6 @@ put_output usr/share/bash-completion/completions/leasehold "$tool" completion ba
 put_output usr/share/zsh/site-functions/_leasehold "$tool" completion zsh
 put_output usr/share/fish/vendor_completions.d/leasehold.fish "$tool" completion fish
 put_output $doc/libraries.txt libraries
-cp -r README.md CHANGELOG.md LICENSE docs node/packaging/compose.yaml "$root/$doc/"
+cp -r README.md CHANGELOG.md LICENSE docs "$root/$doc/"
+# The manual links to these.
+cp --parents node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"
