@@ -1,4 +1,4 @@
-//! Networking for directors that run under QEMU, in 192.168.1.0/24.
+//! Networking for directors that run in a virtual machine, in 192.168.1.0/24.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,10 +20,11 @@ pub fn connect(host: &Host, lan: &Lan) -> Result<()> {
 }
 
 /// Starts an observer that probes less often than in other tests, because each reply costs the
-/// emulator time. A sender address recurs only after more than the longest ttl: the backlog of a
+/// emulator time. A sender address recurs only after the ttl of the profile `wan`: the backlog of a
 /// stalled emulator would otherwise look like two replies to one probe.
 pub fn observe(client: &Host, vip: IpAddr) -> Result<Observer> {
-    let senders = (101..255).map(|last| [192, 168, 1, last].into()).collect();
+    // The recipes' hosts are in the gap.
+    let senders = (101..181).chain(185..255).map(|last| [192, 168, 1, last].into()).collect();
     Observer::start(
         client,
         Settings { interval: Duration::from_millis(40), senders, ..Settings::new("eth0", &[vip]) },

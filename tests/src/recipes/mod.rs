@@ -5,12 +5,11 @@ mod programs;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Host, Lan, Observer, Result, Returns, find_binary, site, vm};
 
-use crate::{Folder, examples};
+use crate::{Folder, emulator, examples};
 
 pub use patroni::Patroni;
 
@@ -31,10 +30,10 @@ impl Recipe {
     pub fn start(name: &str, instance: &'static str) -> Result<Self> {
         let mut recipe = Self::unconfigured(name, instance, site::profile())?;
         recipe.cluster.apply("toml", &recipe.blocks("toml")[0])?;
-        // A busy virtual machine queues the probes, and answers them late.
-        let delay = if vm::inside() { Duration::from_secs(4) } else { Duration::ZERO };
         let Cluster { lan, client, .. } = &recipe.cluster;
-        recipe.observer = Some(lan.observe_delayed(client, &[VIP], delay)?);
+        let observer =
+            if vm::inside() { emulator::observe(client, VIP) } else { lan.observe(client, &[VIP]) };
+        recipe.observer = Some(observer?);
         Ok(recipe)
     }
 
