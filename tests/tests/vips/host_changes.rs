@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
@@ -209,12 +209,39 @@ fn a_director_that_cannot_program_services_never_gets_the_vip() -> Result<()> {
     Ok(())
 }
 
+/// The path of a binary whose `nft` first runs the shell line `before`.
+fn wrap_nft(folder: &Folder, before: &str) -> Result<PathBuf> {
+    folder.program("nft", &format!("#!/bin/sh\n{before}\nexec /usr/sbin/nft \"$@\"\n"));
+    wrap_binary(&folder.join("with-slow-nft"), &format!("PATH={}:$PATH", folder.display()))
+}
+
+/// A takeover has to wait for a running `nft`.
+#[test]
+fn a_slow_nft_is_run_less_often() -> Result<()> {
+    let folder = Folder::readable();
+    let log = folder.join("listings");
+    let before =
+        format!("case \"$*\" in list*-rules) sleep 0.2; date +%s%3N >>{} ;; esac", log.display());
+    let binary = wrap_nft(&folder, &before)?;
+    let cluster = Cluster::start(&Plan { binary, directors: 1, witness: false, ..plan()? })?;
+    let service = "[global]\ndataplane = \"nftables\"\n\
+                   [[virtual_server]]\naddress = \"192.168.1.100:80\"\nsource_nat = true\n\
+                   real_server = [{ address = \"192.168.1.9:80\" }]\n";
+    cluster.apply("toml", &(preferred("") + service))?;
+    let pause_ms = cluster.wait_longer_for("four listings", SOON * 3, || {
+        let text = std::fs::read_to_string(&log).ok()?;
+        // The first listings belong to the change of the configuration.
+        let at_ms = |nth| text.lines().nth(nth)?.parse::<u64>().ok();
+        Some(at_ms(3)? - at_ms(2)?)
+    })?;
+    assert!(pause_ms >= 20 * 200, "{pause_ms} ms");
+    Ok(())
+}
+
 #[test]
 fn directors_that_are_all_slow_to_program_services_do_not_pass_the_vip_around() -> Result<()> {
     let folder = Folder::readable();
-    folder.program("nft", "#!/bin/sh\nsleep 3\nexec /usr/sbin/nft \"$@\"\n");
-    let script = format!("PATH={}:$PATH", folder.display());
-    let binary = wrap_binary(&folder.join("with-slow-nft"), &script)?;
+    let binary = wrap_nft(&folder, "sleep 3")?;
     let cluster = Cluster::start(&Plan { binary, directors: 3, witness: false, ..plan()? })?;
     // Turn on IP forwarding. Otherwise all directors would be equally impaired, and the VIP would
     // have no reason to move.

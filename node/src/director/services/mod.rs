@@ -32,6 +32,13 @@ pub(crate) use virtual_servers::{Loads, VirtualServers};
 const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(50);
 const RECONCILE_PAUSE_FACTOR: u32 = 4;
 
+/// The periodic reconcile repairs changes by other programs, such as `ipvsadm`, which cause no event.
+/// A takeover has to wait for it, so it is followed by a pause of this many times its duration.
+const PERIODIC_PAUSE_FACTOR: u32 = 20;
+const MIN_PERIODIC_PAUSE: Duration = Duration::from_secs(1);
+/// Keeps a single stall from putting off repairs for long.
+const MAX_PERIODIC_PAUSE: Duration = Duration::from_secs(30);
+
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
     /// The last serial of `desired` that the kernel thread has applied.
@@ -50,6 +57,7 @@ pub(crate) async fn run(inputs: Inputs) {
         balanced: Default::default(),
         retired: true,
         health_at: Instant::now(),
+        periodic_at: Instant::now(),
         probes: ServiceProbes::default(),
         inputs,
     };
@@ -68,12 +76,13 @@ struct Services {
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
+    /// When the next periodic reconcile is due.
+    periodic_at: Instant,
 }
 
 impl Services {
     async fn run(&mut self) {
         loop {
-            let reconcile_at = Instant::from_std(self.inputs.servers.reconcile_at());
             let rested = Instant::now() >= self.health_at;
             tokio::select! {
                 biased;
@@ -90,7 +99,7 @@ impl Services {
                     self.reconcile();
                 }
                 () = tokio::time::sleep_until(self.health_at), if !rested => {}
-                () = tokio::time::sleep_until(reconcile_at) => self.reconcile(),
+                () = tokio::time::sleep_until(self.periodic_at) => self.reconcile(),
             }
         }
     }
@@ -104,7 +113,7 @@ impl Services {
         let before = std::mem::replace(&mut self.applied, (desired, health));
         let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
-        let is_periodic = begun.into_std() >= servers.reconcile_at();
+        let is_periodic = begun >= self.periodic_at;
         let is_full = servers.put_rules(desired, false)
             || !servers.amend(&self.applied, &before)
             || is_periodic;
@@ -123,6 +132,10 @@ impl Services {
         self.retire();
         self.health_at =
             Instant::now() + MIN_RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_PAUSE_FACTOR);
+        if is_periodic {
+            let pause = begun.elapsed() * PERIODIC_PAUSE_FACTOR;
+            self.periodic_at = Instant::now() + pause.clamp(MIN_PERIODIC_PAUSE, MAX_PERIODIC_PAUSE);
+        }
     }
 
     /// The result is kept, because a configuration counts as changed if its pointer differs.

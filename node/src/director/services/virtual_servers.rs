@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
@@ -26,13 +26,6 @@ pub(crate) type Loads = Arc<service::Loads>;
 /// The inputs from which the services are computed.
 pub(super) type Facts = (Desired, Health);
 
-/// The interval of the periodic reconcile. Changes by other programs, such as `ipvsadm`, cause no
-/// event.
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The periodic reconcile uses at most `1 / RECONCILE_SHARE` of this thread's time.
-const RECONCILE_SHARE: u32 = 20;
-
 const DRAIN_FOR: Duration = Duration::from_secs(60);
 
 pub(crate) struct VirtualServers {
@@ -41,7 +34,6 @@ pub(crate) struct VirtualServers {
     balancer: Option<(Dataplane, Balancer)>,
     drains: Drains,
     table: Table,
-    reconcile_at: Instant,
     loads: watch::Sender<Loads>,
     /// The failures of the last reconcile, so that each is logged only once.
     logged_failures: BTreeMap<Key, String>,
@@ -74,15 +66,9 @@ impl VirtualServers {
             balancer: None,
             drains: Drains::default(),
             table: Table::new(),
-            reconcile_at: Instant::now(),
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
         })
-    }
-
-    /// When the next periodic reconcile is due.
-    pub(crate) fn reconcile_at(&self) -> Instant {
-        self.reconcile_at
     }
 
     /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether
@@ -131,7 +117,6 @@ impl VirtualServers {
 
     /// Adds and repairs the services of the open groups. Call it before their addresses are bound.
     pub(crate) fn put(&mut self, desired: &Desired, health: &Health) {
-        let begun = Instant::now();
         let state = &desired.state;
         let config = &state.config;
         let mut served = served_here(self.node, desired);
@@ -167,8 +152,6 @@ impl VirtualServers {
         };
         self.record_failures(desired, &served, failures);
         self.table.retain(|_, service| !tried.contains(&service.group));
-        self.reconcile_at =
-            Instant::now() + RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_SHARE);
     }
 
     /// Programs the table into the kernel. Returns the failures by group.

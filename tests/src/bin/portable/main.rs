@@ -14,6 +14,9 @@ use leasehold_tests::recipes::VIP;
 /// Enough for an emulated start.
 const LONG: Duration = Duration::from_secs(120);
 
+/// Half the ttl of the profile `wan`. No fault here makes clients wait for a lease to expire.
+const MAX_OUTAGE_MS: u64 = 3000;
+
 const INSTANCE: &str = r#"
 [instance.web]
 virtual_router_id = 51
@@ -52,5 +55,6 @@ fn judge(what: &str, observer: Observer) -> Result<()> {
     let duplicates = seen.duplicates(VIP, Returns::AtMost(0));
     println!("{what}: down for {outage_ms} ms, {} duplicates", duplicates.len());
     ensure!(duplicates.is_empty(), "{duplicates:?}");
+    ensure!(outage_ms <= MAX_OUTAGE_MS, "{what}: an outage of {MAX_OUTAGE_MS} ms is allowed");
     Ok(())
 }
