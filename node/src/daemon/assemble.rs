@@ -254,6 +254,7 @@ impl Daemon {
         })?;
         let inputs = vrrp::Inputs {
             node: settings.node,
+            incarnation: settings.incarnation,
             name: settings.name.clone(),
             state: self.state.clone(),
             leadership: self.raft.leadership(),

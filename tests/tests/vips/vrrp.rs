@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Host, Port, Result, Returns, Signal, find_binary, until};
+use leasehold_lab::{Host, Port, Result, Returns, Signal, Traffic, find_binary, until};
 
 const INSTANCE: &str = "VI_1";
 /// keepalived's master-down interval at priority 100, plus a margin for a busy machine.
@@ -276,5 +276,24 @@ fn a_foreign_master_is_reported() -> Result<()> {
     let text = site.cluster.cli(holder, &["status"])?;
     assert!(text.contains("is not a director, but sends adverts with priority 200"), "{text}");
     assert_eq!(site.cluster.holder(INSTANCE), Some(holder));
+    Ok(())
+}
+
+#[test]
+fn a_restarted_holder_does_not_log_its_successor_as_a_foreign_master() -> Result<()> {
+    let (mut cluster, _) = leasehold_tests::serving()?;
+    // A follower remembers its leader across a restart.
+    let old = (cluster.wait_for("a leader", Cluster::leader)? + 1) % 3;
+    cluster.cli(old, &["move", INSTANCE, "--to", &cluster.nodes()[old].name])?;
+    cluster.daemon(old)?.kill_tree()?;
+    cluster.mark_down(old);
+    let hosts = [0, 1, 2].map(|offset| &cluster.nodes()[(old + offset) % 3].host);
+    cluster.lan.cut(&hosts[1..], &hosts[..1], Traffic::Tcp(7400))?;
+    cluster.run(old)?;
+    cluster.wait_for("three adverts", |this| {
+        this.status(old)?["instances"][0]["vrrp"]["heard"].as_u64().filter(|heard| *heard >= 3)
+    })?;
+    let log = cluster.daemon(old)?.output().join("\n");
+    assert!(!log.contains("outside the cluster"), "{log}");
     Ok(())
 }

@@ -39,6 +39,7 @@ const SHOW_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
+    pub(crate) incarnation: u64,
     pub(crate) name: String,
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -78,6 +79,7 @@ pub(crate) async fn run(inputs: Inputs) {
         joined: BTreeSet::new(),
         built_from: None,
         epochs: Vec::new(),
+        is_start_applied: false,
         unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
         is_unreported: false,
@@ -103,6 +105,9 @@ struct VrrpThread {
     built_from: Option<BuiltFrom>,
     /// The open leases that were last passed to the routers.
     epochs: Vec<(GroupId, Epoch)>,
+    /// Until this start is applied, the routers have the leases of the last run, and take a newer
+    /// holder for a foreign master.
+    is_start_applied: bool,
     unknown: BTreeMap<Reason, u64>,
     /// Foreign masters by instance. `is_unreported` is set while a change has not been reported.
     foreigners: BTreeMap<String, ForeignRouter>,
@@ -293,6 +298,8 @@ impl VrrpThread {
         let claims = self.inputs.claims.borrow_and_update().clone();
         let now = boot_now();
         let node = self.inputs.node;
+        self.is_start_applied =
+            state.members.get(&node).is_some_and(|own| own.incarnation == self.inputs.incarnation);
         let standing = |instance: &mut Instance| {
             let lease = state.leases.get(&instance.group);
             match lease.map(|lease| (lease.holder, lease.epoch)) {
@@ -387,7 +394,8 @@ impl VrrpThread {
         // log shows the new holder.
         let interval =
             Duration::from_millis(instance.router.settings().expected.interval_ms.into());
-        let lasting = master.filter(|foreign| now.since(foreign.since) >= interval);
+        let lasting =
+            master.filter(|foreign| now.since(foreign.since) >= interval && self.is_start_applied);
         if let Some(master) =
             lasting.filter(|foreign| instance.logged_master != Some(foreign.source))
         {
