@@ -63,7 +63,8 @@ impl ControlService {
             Change::Promote => {
                 self.propose_for(author, Command::Vote { node, votes: true }).await?;
                 if share_a_vote(&self.state()) {
-                    let message = format!("{name} may vote; of two members, one has the vote");
+                    let message =
+                        format!("{name} may vote; while fewer than three run, one has the vote");
                     return Ok(done_if(!voted, message));
                 }
                 self.wait_for_voter_set(node, true).await?;
