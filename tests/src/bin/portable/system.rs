@@ -80,6 +80,8 @@ pub(crate) fn run(processor: &str, [kernel, root, binary]: [&Path; 3]) -> Result
     let fail_over = || {
         let system = guest.wait_for_line("system: ", LONG)?;
         guest.wait_for_line("MASTER", LONG)?;
+        // The guest has just joined. While the voters change, a failover takes up to a ttl longer.
+        peers.cli(0, &["wait"])?;
         let observer = emulator::observe(&peers.client, VIP)?;
         observer.wait_for(VIP, Some(MAC), LONG)?;
         fs::write(shared.join("fail"), "")?;
