@@ -228,11 +228,11 @@ fn a_slow_nft_is_run_less_often() -> Result<()> {
                    [[virtual_server]]\naddress = \"192.168.1.100:80\"\nsource_nat = true\n\
                    real_server = [{ address = \"192.168.1.9:80\" }]\n";
     cluster.apply("toml", &(preferred("") + service))?;
-    let pause_ms = cluster.wait_longer_for("four listings", SOON * 3, || {
+    let pause_ms = cluster.wait_longer_for("five listings", SOON * 3, || {
         let text = std::fs::read_to_string(&log).ok()?;
-        // The first listings belong to the change of the configuration.
+        // The first listings belong to the change, and show the daemon that `nft` is slow.
         let at_ms = |nth| text.lines().nth(nth)?.parse::<u64>().ok();
-        Some(at_ms(3)? - at_ms(2)?)
+        Some(at_ms(4)? - at_ms(3)?)
     })?;
     assert!(pause_ms >= 20 * 200, "{pause_ms} ms");
     Ok(())

@@ -6,6 +6,7 @@
 
 pub(crate) mod forwarding;
 mod packet_rules;
+mod periodic;
 mod service_probe;
 mod virtual_servers;
 
@@ -22,6 +23,7 @@ use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use periodic::PeriodicSchedule;
 use service_probe::ServiceProbes;
 use virtual_servers::Facts;
 
@@ -31,13 +33,6 @@ pub(crate) use virtual_servers::{Loads, VirtualServers};
 /// by one, and would otherwise keep this thread busy all the time.
 const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(50);
 const RECONCILE_PAUSE_FACTOR: u32 = 4;
-
-/// The periodic reconcile repairs changes by other programs, such as `ipvsadm`, which cause no event.
-/// A takeover has to wait for it, so it is followed by a pause of this many times its duration.
-const PERIODIC_PAUSE_FACTOR: u32 = 20;
-const MIN_PERIODIC_PAUSE: Duration = Duration::from_secs(1);
-/// Keeps a single stall from putting off repairs for long.
-const MAX_PERIODIC_PAUSE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
@@ -57,7 +52,7 @@ pub(crate) async fn run(inputs: Inputs) {
         balanced: Default::default(),
         retired: true,
         health_at: Instant::now(),
-        periodic_at: Instant::now(),
+        periodic: PeriodicSchedule::new(Instant::now()),
         probes: ServiceProbes::default(),
         inputs,
     };
@@ -76,8 +71,7 @@ struct Services {
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
-    /// When the next periodic reconcile is due.
-    periodic_at: Instant,
+    periodic: PeriodicSchedule,
 }
 
 impl Services {
@@ -99,7 +93,7 @@ impl Services {
                     self.reconcile();
                 }
                 () = tokio::time::sleep_until(self.health_at), if !rested => {}
-                () = tokio::time::sleep_until(self.periodic_at) => self.reconcile(),
+                () = tokio::time::sleep_until(self.periodic.due) => self.reconcile(),
             }
         }
     }
@@ -113,7 +107,7 @@ impl Services {
         let before = std::mem::replace(&mut self.applied, (desired, health));
         let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
-        let is_periodic = begun >= self.periodic_at;
+        let is_periodic = begun >= self.periodic.due;
         let is_full = servers.put_rules(desired, false)
             || !servers.amend(&self.applied, &before)
             || is_periodic;
@@ -133,8 +127,7 @@ impl Services {
         self.health_at =
             Instant::now() + MIN_RECONCILE_INTERVAL.max(begun.elapsed() * RECONCILE_PAUSE_FACTOR);
         if is_periodic {
-            let pause = begun.elapsed() * PERIODIC_PAUSE_FACTOR;
-            self.periodic_at = Instant::now() + pause.clamp(MIN_PERIODIC_PAUSE, MAX_PERIODIC_PAUSE);
+            self.periodic.handle_reconcile(begun.elapsed(), Instant::now());
         }
     }
 
