@@ -280,7 +280,7 @@ fn a_foreign_master_is_reported() -> Result<()> {
 }
 
 #[test]
-fn a_restarted_holder_does_not_log_its_successor_as_a_foreign_master() -> Result<()> {
+fn a_restarted_holder_does_not_take_its_successor_for_a_foreign_master() -> Result<()> {
     let (mut cluster, _) = leasehold_tests::serving()?;
     // A follower remembers its leader across a restart.
     let old = (cluster.wait_for("a leader", Cluster::leader)? + 1) % 3;
@@ -290,9 +290,11 @@ fn a_restarted_holder_does_not_log_its_successor_as_a_foreign_master() -> Result
     let hosts = [0, 1, 2].map(|offset| &cluster.nodes()[(old + offset) % 3].host);
     cluster.lan.cut(&hosts[1..], &hosts[..1], Traffic::Tcp(7400))?;
     cluster.run(old)?;
-    cluster.wait_for("three adverts", |this| {
-        this.status(old)?["instances"][0]["vrrp"]["heard"].as_u64().filter(|heard| *heard >= 3)
+    let vrrp = cluster.wait_for("three adverts", |this| {
+        let vrrp = this.status(old)?["instances"][0]["vrrp"].take();
+        (vrrp["heard"].as_u64()? >= 3).then_some(vrrp)
     })?;
+    assert!(vrrp["foreign_master"].is_null(), "{vrrp}");
     let log = cluster.daemon(old)?.output().join("\n");
     assert!(!log.contains("outside the cluster"), "{log}");
     Ok(())

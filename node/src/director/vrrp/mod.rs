@@ -460,6 +460,7 @@ impl VrrpThread {
                 foreign: instance
                     .router
                     .foreign_master(now)
+                    .filter(|_| self.is_start_applied)
                     .map(|foreign| (foreign.source, foreign.priority)),
             };
             (instance.name.clone(), view)
