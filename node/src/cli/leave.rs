@@ -105,8 +105,12 @@ fn cluster_file_option(data_dir: &Path) -> Option<PathBuf> {
     let file = options.cluster_file.as_ref()?;
     Some(match daemon.data_dir.strip_prefix(WITNESS_UNIT_DATA_DIRS) {
         // systemd gives that unit a copy of the file, which lasts as long as the daemon.
-        Ok(instance) => Path::new(DEFAULT_PATH).with_file_name(instance).join(file.file_name()?),
-        Err(_) => std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default().join(file),
+        Ok(instance) if file.starts_with("/run/credentials") => {
+            Path::new(DEFAULT_PATH).with_file_name(instance).join(file.file_name()?)
+        }
+        Ok(_) | Err(_) => {
+            std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default().join(file)
+        }
     })
 }
 
