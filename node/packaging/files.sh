@@ -35,4 +35,4 @@ put_output usr/share/fish/vendor_completions.d/leasehold.fish "$tool" completion
 put_output $doc/libraries.txt libraries
 cp -r README.md CHANGELOG.md LICENSE docs "$root/$doc/"
 # The manual links to these.
-cp --parents node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"
+cp --parents CONTRIBUTING.md node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"
