@@ -229,10 +229,14 @@ fn nftables_counts_connections_across_changes() -> Result<()> {
     let holder = site.cluster.wait_for_holder("web")?;
     let _first = until("a reply", SOON, || site.connect(VIP, 80).ok())?;
     let _second = site.connect(VIP, PORTS[2]).expect("a reply");
+    let host = &site.cluster.nodes()[holder].host;
+    let table = || host.run("nft", &["--stateless", "list table inet leasehold"]);
+    let old_table = table()?;
     site.cluster.apply("toml", &site.config.replace("\"rr\"", "\"sh\""))?;
+    // A connection that begins while the table is being replaced is missing from the total.
+    until("the new table", SOON, || table().ok().filter(|table| *table != old_table))?;
     site.ask_udp(VIP6.into(), PORTS[1]).expect("a reply");
-    let total =
-        |name| metric(&site.cluster.nodes()[holder].host, &format!("leasehold_real_server_{name}"));
+    let total = |name| metric(host, &format!("leasehold_real_server_{name}"));
     until("the counts", SOON, || {
         (["connections_total", "active_connections", "inactive_connections"].map(total)
             == [3.0, 2.0, 1.0].map(Some))
