@@ -47,14 +47,16 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let data_dir = target.data_dir();
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let is_listed = |file: ClusterFile| file.members.iter().any(|member| member.name == name);
-    if let Some(path) = cluster_file_of_next_start(data_dir)
+    let daemon_pid = locking_pid(data_dir);
+    let chosen_file = daemon_pid.as_deref().and_then(cluster_file_option);
+    if let Some(path) = chosen_file.or_else(|| run::default_cluster_file(data_dir))
         && ClusterFile::read(&path).is_ok_and(is_listed)
     {
         let path = path.display();
         bail!("{path} lists {name}, so it would join again; delete that file here first");
     }
     let standing = fetch_membership(target, &name)?;
-    if runs_in_container(data_dir) {
+    if daemon_pid.as_deref().is_some_and(runs_in_container) {
         bail!(
             "leave can't stop a container; stop it, run `leasehold member remove {name}` on another member, and delete {}",
             data_dir.display()
@@ -92,14 +94,14 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     ))
 }
 
-/// The cluster file that the daemon will read when its service manager starts it again.
-fn cluster_file_of_next_start(data_dir: &Path) -> Option<PathBuf> {
-    cluster_file_option(data_dir).or_else(|| run::default_cluster_file(data_dir))
+/// The process that has locked the data directory, by its number in its own PID namespace.
+fn locking_pid(data_dir: &Path) -> Option<String> {
+    let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return None };
+    Some(pid)
 }
 
-/// The running daemon's `--cluster-file`.
-fn cluster_file_option(data_dir: &Path) -> Option<PathBuf> {
-    let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return None };
+/// The daemon's `--cluster-file`, which it reads again when its service manager restarts it.
+fn cluster_file_option(pid: &str) -> Option<PathBuf> {
     let daemon = Arguments::try_parse_from(command_line(pid.parse().ok()?)).ok()?;
     let Command::Run(options) = &daemon.command else { return None };
     let file = options.cluster_file.as_ref()?;
@@ -197,10 +199,9 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
 }
 
 /// Whether this command would die with the daemon, or is outside the daemon's PID namespace.
-fn runs_in_container(data_dir: &Path) -> bool {
-    let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return false };
+fn runs_in_container(pid: &str) -> bool {
     let program = |pid: &str| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
-    !pid.parse().is_ok_and(is_daemon) || program("1") == program(&pid)
+    !pid.parse().is_ok_and(is_daemon) || program("1") == program(pid)
 }
 
 /// Whether `pid` is the daemon. The data directory may also be locked by a `close` command, which
