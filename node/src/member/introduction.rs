@@ -28,10 +28,8 @@ pub(crate) async fn record_spare_addresses(raft: RaftNode, settings: Settings) -
     let Settings { node, incarnation, also_listen: addresses, .. } = settings;
     let mut states = raft.state();
     loop {
-        let is_ready = |state: &Arc<State>| {
-            let own = state.members.get(&node);
-            state.renews_with_voters() && own.is_some_and(|own| own.incarnation == incarnation)
-        };
+        let is_ready =
+            |state: &Arc<State>| state.renews_with_voters() && state.has_start(node, incarnation);
         if states.wait_for(is_ready).await.ok()?.spare_addresses_of(node) == addresses {
             return Some(());
         }

@@ -82,9 +82,9 @@ pub(crate) async fn save_changes(
         let timing = {
             let state = state.borrow_and_update();
             // An earlier state, as during the replay at a start, must not undo what is stored.
-            let own = state.members.get(&node).filter(|own| own.incarnation == incarnation);
+            let is_started = state.has_start(node, incarnation);
             let is_changed = state.retimed.is_some() || state.renews_with_voters();
-            own.filter(|_| is_changed).map(|_| stored(&state, first))
+            (is_started && is_changed).then(|| stored(&state, first))
         };
         if let Some(timing) = timing.filter(|timing| written.as_ref() != Some(timing)) {
             written = Some(timing.clone());

@@ -261,7 +261,7 @@ impl Node {
     }
 
     fn is_started(&self, state: &State) -> bool {
-        state.members.get(&self.name.id()).is_some_and(|own| own.incarnation == self.incarnation)
+        state.has_start(self.name.id(), self.incarnation)
     }
 }
 

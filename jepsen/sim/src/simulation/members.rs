@@ -192,8 +192,7 @@ impl Simulation {
         let (state, up_to_date) = (leader.state().borrow().clone(), self.up_to_date(&leader));
         let is_back = |host: &Host| {
             let node = host.node().filter(|node| up_to_date.contains(node) && !host.is_stopping());
-            let member = node.and_then(|node| state.members.get(&node));
-            member.is_some_and(|member| member.incarnation == host.life().1)
+            node.is_some_and(|node| state.has_start(node, host.life().1))
         };
         if let Some(host) = self.hosts.iter().find(|host| !is_back(host)) {
             return Some(format!("host {} is not a member with the whole log", host.index));

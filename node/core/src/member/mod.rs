@@ -333,8 +333,7 @@ impl Member {
     /// Whether [`state`](Self::state) has this daemon's start. Such a state is cleared.
     #[must_use]
     pub fn is_started(&self) -> bool {
-        let own = self.state.members.get(&self.settings.node);
-        own.is_some_and(|own| own.incarnation == self.settings.incarnation)
+        self.state.has_start(self.settings.node, self.settings.incarnation)
     }
 
     /// Assigns every configured address to its group's fence slot. An address that another director

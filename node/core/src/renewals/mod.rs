@@ -52,7 +52,9 @@ impl Renewals {
         first: Timing,
         now: BootNanos,
     ) -> Option<Self> {
-        state.members.get(&node).filter(|own| own.incarnation == incarnation)?;
+        if !state.has_start(node, incarnation) {
+            return None;
+        }
         let mut renewals = Self {
             node,
             incarnation,

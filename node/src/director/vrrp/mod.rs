@@ -298,8 +298,7 @@ impl VrrpThread {
         let claims = self.inputs.claims.borrow_and_update().clone();
         let now = boot_now();
         let node = self.inputs.node;
-        self.is_start_applied =
-            state.members.get(&node).is_some_and(|own| own.incarnation == self.inputs.incarnation);
+        self.is_start_applied = state.has_start(node, self.inputs.incarnation);
         let standing = |instance: &mut Instance| {
             let lease = state.leases.get(&instance.group);
             match lease.map(|lease| (lease.holder, lease.epoch)) {

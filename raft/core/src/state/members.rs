@@ -13,6 +13,12 @@ impl Member {
 }
 
 impl State {
+    /// Whether `incarnation` is the last start of `node` that was applied.
+    #[must_use]
+    pub fn has_start(&self, node: NodeId, incarnation: u64) -> bool {
+        self.members.get(&node).is_some_and(|member| member.incarnation == incarnation)
+    }
+
     pub(super) fn found(&mut self, cluster: &str, name: &str, address: &str) -> Outcome {
         if !self.cluster.is_empty() {
             return Outcome::Refused(format!("cluster {} already exists", self.cluster));
