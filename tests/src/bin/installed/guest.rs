@@ -83,7 +83,9 @@ impl Guest {
         let emulator = Program::new("qemu", "qemu-system-x86_64")
             .args(["-nodefaults", "-display", "none", "-cpu", "max", "-m", "1G"])
             .args(["-kernel", &at("root/vmlinuz"), "-initrd", &at("root/initrd.img")])
-            .args(["-append", "root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off"])
+            // With random addresses, the emulator would translate a program anew for each run.
+            .arg("-append")
+            .arg("root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off norandmaps")
             .args(["-drive", &format!("file={disk},format=raw,if=virtio,cache=unsafe")])
             .args(["-nic", &format!("tap,ifname=tap0,script=no,model=virtio-net-pci,mac={MAC}")])
             .args(["-serial", "stdio", "-serial", &format!("unix:{},server=on", at("shell"))])
