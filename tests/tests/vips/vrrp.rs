@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Host, Port, Result, Returns, Signal, Traffic, find_binary, until};
+use leasehold_lab::{Host, Port, Result, Returns, Signal, find_binary, until};
 
 const INSTANCE: &str = "VI_1";
 /// keepalived's master-down interval at priority 100, plus a margin for a busy machine.
@@ -287,14 +287,18 @@ fn a_restarted_holder_does_not_take_its_successor_for_a_foreign_master() -> Resu
     cluster.cli(old, &["move", INSTANCE, "--to", &cluster.nodes()[old].name])?;
     cluster.daemon(old)?.kill_tree()?;
     cluster.mark_down(old);
-    let hosts = [0, 1, 2].map(|offset| &cluster.nodes()[(old + offset) % 3].host);
-    cluster.lan.cut(&hosts[1..], &hosts[..1], Traffic::Tcp(7400))?;
+    // The restarted director gets no log entries, but its reports reach the leader.
+    let firewall = "table inet firewall { chain input { \
+        type filter hook input priority 0; tcp dport 7400 drop; }; }";
+    cluster.nodes()[old].host.run("nft", &[firewall])?;
     cluster.run(old)?;
     let vrrp = cluster.wait_for("three adverts", |this| {
         let vrrp = this.status(old)?["instances"][0]["vrrp"].take();
         (vrrp["heard"].as_u64()? >= 3).then_some(vrrp)
     })?;
     assert!(vrrp["foreign_master"].is_null(), "{vrrp}");
+    let explanation = cluster.cli((old + 2) % 3, &["explain", INSTANCE])?;
+    assert!(!explanation.contains("outside the cluster"), "{explanation}");
     let log = cluster.daemon(old)?.output().join("\n");
     assert!(!log.contains("outside the cluster"), "{log}");
     Ok(())

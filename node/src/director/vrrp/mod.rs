@@ -298,7 +298,7 @@ impl VrrpThread {
         let claims = self.inputs.claims.borrow_and_update().clone();
         let now = boot_now();
         let node = self.inputs.node;
-        self.is_start_applied = state.has_start(node, self.inputs.incarnation);
+        self.is_start_applied |= state.has_start(node, self.inputs.incarnation);
         let standing = |instance: &mut Instance| {
             let lease = state.leases.get(&instance.group);
             match lease.map(|lease| (lease.holder, lease.epoch)) {
@@ -422,12 +422,13 @@ impl VrrpThread {
         }
     }
 
-    /// Reports the foreign masters to the leader.
+    /// Reports the foreign masters to the leader. Until the first report, the leader takes this
+    /// director to be still listening for them.
     fn report(&mut self) {
         let now = boot_now();
         // Rate-limited: each report triggers a renewal, and anybody on the link can send adverts.
         let rests = self.reported_at.is_some_and(|at| now.since(at) < REPORT_INTERVAL);
-        if !self.is_unreported || rests {
+        if !self.is_unreported || rests || !self.is_start_applied {
             return;
         }
         (self.is_unreported, self.reported_at) = (false, Some(now));
