@@ -50,6 +50,7 @@ fn main() -> Result<()> {
         rpm,
         remove,
         install_from_source,
+        purge_beside_a_daemon,
     ];
     let outcome = steps.iter().try_for_each(|step| step(&mut site));
     if outcome.is_err() {
@@ -310,6 +311,16 @@ fn install_from_source(site: &mut Site) -> Result<()> {
     )?;
     site.expect("man -w leasehold-apply", "/usr/local/man/man8/leasehold-apply.8")?;
     create_cluster(site)
+}
+
+/// A daemon that is not the package's uses the data directory, as one in a container does.
+fn purge_beside_a_daemon(site: &mut Site) -> Result<()> {
+    site.show("systemctl disable --now leasehold; rm /etc/systemd/system/leasehold.service")?;
+    site.show("dpkg -i new.deb; systemctl stop leasehold")?;
+    site.show("systemd-run $PWD/built/usr/bin/leasehold run")?;
+    site.wait_until_guest_answers()?;
+    site.expect("dpkg --purge leasehold; ls /var/lib/leasehold", "node.json")?;
+    site.wait_until_guest_answers()
 }
 
 /// Runs a shell line in the guest, and waits until another director has taken over the VIP, at
