@@ -113,6 +113,8 @@ fn may_hold_secret(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
     // `key` and `value` are the two spellings of an `auth_hmac` key.
     words.any(|word| ["auth_pass", "key", "value", "webhook"].contains(&word))
+        // In a list of several lines, a webhook's URL stands without its setting's name.
+        || line.contains("://")
 }
 
 impl Place {
@@ -304,6 +306,7 @@ mod tests {
             "  key 1 hunter2",
             r#"auth_hmac.keys = [{ id = 0, value = "hunter2" }]"#,
             r#"webhook = ["ftp://user:hunter2@example.org"]"#,
+            r#"  "https://example.org/hunter2","#,
         ] {
             assert!(!marked(line, 1, 3).contains("hunter2"), "{line}");
         }
