@@ -385,17 +385,7 @@ fn account(run_as: &RunAs) -> Result<(Account, Gid), StartError> {
         Some(name) => accounts::user(name)
             .map_err(|error| StartError::Lookup(name.clone(), error))?
             .ok_or_else(|| StartError::NoUser(name.clone()))?,
-        // The first default user rarely exists, and is not worth a `getent` for each run.
-        None => {
-            let lookup = |name: &str| {
-                User::from_name(name).map_err(|error| StartError::Lookup(name.to_owned(), error))
-            };
-            DEFAULT_USERS
-                .into_iter()
-                .find_map(|name| lookup(name).transpose())
-                .ok_or(StartError::NoDefault)??
-                .into()
-        }
+        None => default_account()?,
     };
     let Some(name) = &run_as.group else {
         let own = user.gid;
@@ -404,6 +394,16 @@ fn account(run_as: &RunAs) -> Result<(Account, Gid), StartError> {
     let group = accounts::group(name);
     let group = group.map_err(|error| StartError::Lookup(name.clone(), error))?;
     Ok((user, group.ok_or_else(|| StartError::NoGroup(name.clone()))?))
+}
+
+fn default_account() -> Result<Account, StartError> {
+    let [preferred, fallback] = DEFAULT_USERS;
+    let failed = |name: &str, error| StartError::Lookup(name.to_owned(), error);
+    // The preferred user rarely exists, and is not worth a `getent` for each run.
+    if let Some(user) = User::from_name(preferred).map_err(|error| failed(preferred, error))? {
+        return Ok(user.into());
+    }
+    accounts::user(fallback).map_err(|error| failed(fallback, error))?.ok_or(StartError::NoDefault)
 }
 
 /// Finds the program. A name with a slash is a path, relative to `/`; other names are searched in

@@ -15,7 +15,10 @@ const MAC: Mac = Mac([2, 0, 0, 0, 0xaa, 3]);
 
 /// The guest holds the VIP only if it can check a server that rustls refuses.
 const TRACKING: &str = r#"
-director.ds3 = { priority = 150, track_endpoint = { old = {} }, track_script = { user = {} } }
+[instance.web.director.ds3]
+priority = 150
+track_endpoint = { old = {} }
+track_script = { user = {}, default_user = {} }
 [endpoint.old]
 url = "https://192.168.1.50:4433/"
 interval_ms = 5000
@@ -24,9 +27,12 @@ timeout_ms = 20000
 script = "/tmp/bin/touch /tmp/script-ran"
 user = "checker"
 interval_ms = 10000
+[script.default_user]
+script = "/tmp/bin/true"
+interval_ms = 10000
 "#;
 
-/// The guest joins by a DNS name. Where the system has NSS modules, only a module knows the user.
+/// The guest joins by a DNS name. Where the system has NSS modules, only a module knows the users.
 const INIT: &str = r#"
 set -e
 /run/vm/busybox mkdir -p /proc /sys /dev /etc /tmp/bin
@@ -46,7 +52,8 @@ ip address add 192.168.1.3/24 dev eth0
 echo 'nameserver 192.168.1.50' >/etc/resolv.conf
 printf 'passwd: extrausers files\nhosts: myhostname files dns\n' >/etc/nsswitch.conf
 [ -d /var/lib/extrausers ] && users=/var/lib/extrausers || users=/etc
-echo 'checker:x:2000:2000::/:' >>$users/passwd
+[ ! -e /etc/passwd ] || sed -i /^nobody:/d /etc/passwd
+printf 'checker:x:2000:2000::/:\nnobody:x:2001:2001::/:\n' >>$users/passwd
 echo "system: $(uname -rm), $(getconf GNU_LIBC_VERSION 2>/dev/null || echo no libc)"
 leasehold join --name ds3 --listen 192.168.1.3:7400 --token-file /run/vm/token ds1.internal:7400
 leasehold run &
