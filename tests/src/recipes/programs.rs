@@ -47,6 +47,16 @@ impl Recipe {
         Ok(Program::new("api", "openssl").args(arguments).directory(&*self.folder))
     }
 
+    /// HAProxy stands in for the API servers, for clients that are connected while the VIP moves.
+    /// OpenSSL's server would wait for such a client for ever, and answer no other.
+    pub fn concurrent_api_servers(&self) -> Result<Vec<Process>> {
+        self.run(self.host(0), "", "openssl req -x509 -nodes -subj /CN=lab -keyout - >api.pem")?;
+        let text = "frontend api\n mode http\n timeout client 5s\n bind :6443 ssl crt api.pem\n \
+                    http-request return status 200\n";
+        let program = Program::new("api", "haproxy").args(["-n", "100", "-f"]);
+        self.start_on(3, &program.arg(self.write("api.cfg", text)).directory(&*self.folder))
+    }
+
     /// The real servers of LVS. The second is called web2.
     pub fn web_servers(&self) -> Result<Vec<Nginx>> {
         let hosts = match self.second_lan {

@@ -142,7 +142,7 @@ fn start_service(recipe: &Recipe, name: &str) -> Result<Service> {
             return Ok(Service::Database { _running: Patroni::start(recipe, Duration::ZERO)? });
         }
         "lvs-nat" | "lvs-dr" => return Ok(Service::WebServers(recipe.web_servers()?)),
-        "kubernetes" => (recipe.start_on(3, &recipe.api_server()?)?, None),
+        "kubernetes" => (recipe.concurrent_api_servers()?, None),
         "dns" => (recipe.dnsmasq()?, None),
         "gateway" => with_web_server(recipe.gateway()?),
         _ => with_web_server(recipe.haproxy()?),
