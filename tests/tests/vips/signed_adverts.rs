@@ -20,7 +20,8 @@ fn adverts_wait_for_the_key_file_and_are_then_verified() -> Result<()> {
     })?;
 
     let heard = || cluster.status((holder + 1) % 3)?["instances"][0]["vrrp"]["heard"].as_u64();
-    let before = heard().expect("a count");
+    // A director publishes its counters only periodically, so a new instance has none at first.
+    let before = cluster.wait_for("a count", |_| heard())?;
     std::fs::write(folder.join("web"), format!("hex:{}\n", "5a".repeat(32))).expect("a file");
     cluster.wait_for("accepted adverts", |_| heard().filter(|count| *count > before + 4)).map(drop)
 }
