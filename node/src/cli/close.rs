@@ -36,13 +36,12 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     // The fence and the Raft log may list different VIPs. Unbind the VIPs of both lists, even if
     // the first step fails.
     let stripped = leftovers::strip_program(&pins, out::note).await;
-    let journal = services_journal(&directory.identity());
-    let cleared = journal.map(|journal| leasehold_dataplane::clear(&journal));
+    let cleared = leasehold_dataplane::clear(&services_journal(&directory.identity()));
     // This step is last because it reads the Raft log, and a damaged log can end the process.
     let unbound = leftovers::unbind(directory).await;
     stripped?;
     unbound?;
-    Ok(cleared??)
+    Ok(cleared?)
 }
 
 /// Cleans up after all nodes that ran here. Finds their state in the kernel and in `/run`, so it

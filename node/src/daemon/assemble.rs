@@ -331,7 +331,7 @@ impl Daemon {
         let channels = &self.channels;
         let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
         thread::spawn("handover", move || handover::run(asked, done))?;
-        let journal = paths::services_journal(&self.dialer.identity)?;
+        let journal = paths::services_journal(&self.dialer.identity);
         let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
         let inputs = services::Inputs {
             servers: servers.with_context(|| journal.display().to_string())?,

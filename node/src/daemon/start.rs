@@ -77,6 +77,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     incarnation::refuse_copy(directory.settings(), &dialer).await?;
     let mut watchdog = None;
     if role == Role::Director {
+        std::fs::create_dir_all(JOURNALS).with_context(|| format!("creating {JOURNALS}"))?;
         if let Some((device, need)) = &settings.watchdog {
             watchdog = watchdog::prepare(device, *need, &timing)?;
         }

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use leasehold_raft::identity::Identity;
 
 /// The directory in which the nodes on this machine pin their fences.
@@ -12,12 +11,12 @@ pub(crate) fn pin_dir(identity: &Identity) -> PathBuf {
     Path::new(PINS).join(format!("{}-{}", identity.cluster(), identity.node()))
 }
 
-/// The directory in which each node lists the services that it added to the kernel. The directory
-/// is on a tmpfs, so a slow disk can't delay a takeover.
+/// The directory in which directors list the services that they added to the kernel. The directory
+/// is on a tmpfs, so a slow disk can't delay a takeover. Only a director creates it: a witness
+/// may not write to `/run`.
 pub(crate) const JOURNALS: &str = "/run/leasehold";
 
-pub(crate) fn services_journal(identity: &Identity) -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(JOURNALS).context(JOURNALS)?;
+pub(crate) fn services_journal(identity: &Identity) -> PathBuf {
     let name = format!("{}-{}.services", identity.cluster(), identity.node());
-    Ok(Path::new(JOURNALS).join(name))
+    Path::new(JOURNALS).join(name)
 }

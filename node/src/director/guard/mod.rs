@@ -69,7 +69,7 @@ pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     // be what kills the daemon.
     let (node, identity) = Identity::read(&settings.data_dir)?;
     crate::support::log::name_node(&node.name);
-    let services = services_journal(&identity)?;
+    let services = services_journal(&identity);
     let mut gate = settings.pin_dir.as_deref().map(Gate::adopt).transpose()?;
     let daemon = Pid::from_raw(settings.daemon).context("guard: --daemon must be a process id")?;
     let handle = pidfd_open(daemon, PidfdFlags::empty());
