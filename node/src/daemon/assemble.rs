@@ -362,8 +362,11 @@ impl Daemon {
     /// Starts the tasks that change the cluster as an operator would.
     fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
         operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
-        if let Some(file) = self.cluster_file.clone().filter(|_| control.view.is_director) {
+        let Some(file) = self.cluster_file.clone() else { return };
+        if control.view.is_director {
             operators.spawn(first::follow_cluster_file(control.clone(), file, self.report.clone()));
+        } else {
+            operators.spawn(crate::member::witness_secret::watch(file, self.report.clone()));
         }
     }
 

@@ -14,3 +14,4 @@ pub(crate) mod introduction;
 pub(crate) mod listen;
 pub(crate) mod own_address;
 pub(crate) mod timing;
+pub(crate) mod witness_secret;

@@ -77,6 +77,8 @@ pub enum Fact {
     AddressLost(Option<String>),
     /// The cluster file is invalid, or the cluster falls short of it.
     ClusterFile(Option<String>),
+    /// This witness has the directors' secret.
+    WitnessSecret(Option<String>),
     /// One line for each path that is down while another path reaches the same voter.
     PathsDown(Vec<String>),
     Stopping,
@@ -158,6 +160,7 @@ impl ReportWriter {
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
             Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
+            Fact::WitnessSecret(why) => self.replace_of_member(Code::WitnessSecret, why),
             Fact::PathsDown(lines) => {
                 let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
                 self.replace(&[Code::PathDown], lines.iter().map(condition))

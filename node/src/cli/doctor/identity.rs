@@ -54,7 +54,9 @@ pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
 /// Warns of a witness that an earlier version admitted.
 pub(super) fn witness_rights(identity: &Identity) -> Finding {
     match identity.rights() {
-        NodeRights::Witness => Finding::ok("rights", "this witness can't change the cluster"),
+        NodeRights::Witness => {
+            Finding::ok("rights", "this witness's keys can't change the cluster")
+        }
         NodeRights::Full => Finding::warning(
             "rights",
             "this witness has a director's rights; to take them away, upgrade all members, run \

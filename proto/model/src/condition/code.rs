@@ -67,6 +67,9 @@ codes! {
         "start Leasehold on every listed host, or correct the file";
     Witness, "witness", Ineligible,
         "nothing to do";
+    WitnessSecret, "witness_secret", Warning,
+        "replace the witness's secret with the output of `leasehold secret witness` on a \
+         director, and restart the witness";
     MemberUnreachable, "member_unreachable", Ineligible,
         "start its daemon, and check that its firewall admits TCP and UDP on that port";
     Drained, "drained", Ineligible,
