@@ -6,6 +6,7 @@ mod ack;
 mod blocking;
 pub mod clock;
 mod confirm;
+pub mod histories;
 pub mod identity;
 pub mod latency;
 pub mod network;

@@ -3,6 +3,7 @@
 mod channels;
 mod client;
 mod leader_query;
+mod log_copy;
 mod server;
 mod signatures;
 mod upload;
@@ -12,6 +13,8 @@ pub use channels::{ChannelError, Channels, Connections, Transport, into_transpor
 pub(crate) use channels::{Lane, Peers};
 pub(crate) use client::Network;
 pub(crate) use leader_query::{LeaderReply, query_leader};
+pub use log_copy::fetch_state;
+pub(crate) use log_copy::{LogRequest, serve_log};
 pub(crate) use server::RaftHandler;
 pub use server::{CallerLookup, RaftService, server_builder};
 pub(crate) use signatures::Signatures;

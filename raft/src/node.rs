@@ -48,6 +48,7 @@ pub use via_leader::acknowledged::{Acknowledged, Acknowledgement, LastAcknowledg
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::clock::boot_now;
+use crate::histories::Histories;
 use crate::network::{CallerLookup, Channels, Inbox, RaftHandler, RaftService, Signatures};
 use crate::rollback::RollbackCheck;
 use crate::store::Opened;
@@ -122,6 +123,7 @@ struct Inner {
     inbox: Arc<Inbox>,
     signatures: Arc<Signatures>,
     rollbacks: Arc<RollbackCheck>,
+    histories: Arc<Histories>,
     /// The tasks that outlive an engine.
     tasks: OnceLock<[AbortHandle; 5]>,
 }
@@ -172,6 +174,7 @@ impl RaftNode {
             channels,
             signatures: Arc::clone(&signatures),
             rollbacks: Arc::default(),
+            histories: Arc::new(Histories::new(node, state.clone())),
             leadership: watch::Sender::default(),
             // Earlier acknowledgements are unknown, so the current time counts as one. That is
             // safe, because nothing is acknowledged until openraft runs.
@@ -194,6 +197,7 @@ impl RaftNode {
             inbox: Arc::default(),
             signatures,
             rollbacks: Arc::clone(&context.rollbacks),
+            histories: Arc::clone(&context.histories),
             tasks: OnceLock::new(),
         });
         let tasks = [
@@ -220,6 +224,7 @@ impl RaftNode {
             discovery: Arc::clone(&inner.discovery),
             signatures: Arc::clone(&inner.signatures),
             rollbacks: Arc::clone(&inner.rollbacks),
+            histories: Arc::clone(&inner.histories),
             caller,
         }
         .into_service()
@@ -292,6 +297,11 @@ impl RaftNode {
     #[must_use]
     pub fn state(&self) -> watch::Receiver<Arc<State>> {
         self.inner.state.clone()
+    }
+
+    #[must_use]
+    pub fn histories(&self) -> &Histories {
+        &self.inner.histories
     }
 
     /// The leader, as far as this node knows. Only [`confirm`](Self::confirm) proves leadership.

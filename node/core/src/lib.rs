@@ -7,6 +7,7 @@ pub mod bootstrap;
 pub mod cluster_health;
 pub mod displacements;
 pub mod events;
+pub mod forks;
 pub mod gateways;
 pub mod hello;
 pub mod leader;

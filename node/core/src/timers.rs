@@ -55,6 +55,15 @@ pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// last displacement.
 pub const DISPLACEMENT_LASTS: Duration = Duration::from_secs(60);
 
+/// How often a director that misses a machine looks for another history there.
+pub const STATEMENT_INTERVAL: Duration = Duration::from_millis(400);
+
+/// How long a statement from another history may decide a fork.
+pub const STATEMENT_FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// How long a fork is reported after the last statement of the other side.
+pub const RIVAL_LISTED_FOR: Duration = Duration::from_secs(5);
+
 /// How long a stop waits for the votes to move. The unit allows 30 s for the whole stop.
 pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
 

@@ -7,11 +7,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use leasehold_model::{NodeId, Role};
-use leasehold_raft_core::state::State;
+use leasehold_model::{Code, Condition, NodeId, Role};
+use leasehold_raft_core::state::{FAULT_TOLERANT, State};
 
-/// The fewest voters of which one may fail.
-const FAULT_TOLERANT: usize = 3;
+/// What an operator accepts with a dynamic quorum of three or more members.
+pub const PRICE_OF_DYNAMIC: &str = "with a dynamic quorum, clean stops can leave a single vote: a \
+    majority of the machines then serves nothing without that director, and a change may be on its \
+    disk alone";
 
 /// The members that should vote. `absent` are known to be down, or not ready to vote.
 #[must_use]
@@ -61,12 +63,14 @@ pub fn may_exit(
 /// The running directors that are meant to vote, but don't while a single member has the vote.
 #[must_use]
 pub fn standbys(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    match state.voters.as_slice() {
-        [voters] if state.dynamic_quorum && voters.len() == 1 => {
-            directors(state, &(&staying(state, failed) - voters)).collect()
-        }
-        _ => BTreeSet::new(),
-    }
+    directors(state, &replicas_without_vote(state, failed)).collect()
+}
+
+/// Like [`standbys`], but with the witnesses.
+#[must_use]
+pub fn replicas_without_vote(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let voter = state.sole_voter().filter(|_| state.dynamic_quorum);
+    voter.map(|voter| &staying(state, failed) - &[voter].into()).unwrap_or_default()
 }
 
 /// Whether so few members have started and not stopped that they share a single vote.
@@ -78,11 +82,30 @@ pub fn share_a_vote(state: &State) -> bool {
         && are_few(&staying(state, &BTreeSet::new()))
 }
 
-/// Whether the members that are meant to vote are exactly two directors.
+/// The notice for a cluster that the death of one machine can take down, now or after clean stops.
 #[must_use]
-pub fn is_pair(state: &State) -> bool {
+pub fn risk(state: &State) -> Option<Condition> {
     let chosen = || state.members.values().filter(|member| member.votes);
-    chosen().count() == 2 && chosen().all(|member| member.role == Role::Director)
+    let voter = state.sole_voter().map(|node| state.name_of(node));
+    let now = voter.map(|name| format!(" ({name} has the only vote)")).unwrap_or_default();
+    let (code, text) = match chosen().count() {
+        2 if chosen().all(|member| member.role == Role::Director) => {
+            let text = match state.dynamic_quorum {
+                true => {
+                    "a pair needs a witness to survive the death of the director that has the vote"
+                }
+                false => {
+                    "a pair with a fixed quorum needs a witness to survive the loss of either director"
+                }
+            };
+            (Code::NeedsWitness, text)
+        }
+        FAULT_TOLERANT.. if state.dynamic_quorum && !state.auto_quorum => {
+            (Code::DynamicQuorum, PRICE_OF_DYNAMIC)
+        }
+        _ => return None,
+    };
+    Some(Condition::new(code, format!("{text}{now}")))
 }
 
 /// The members that are meant to vote, are running, and are not about to stop.

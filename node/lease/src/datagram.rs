@@ -9,12 +9,15 @@
 //! gets its key over mutual TLS. That key covers the member's renewals to this voter and the
 //! replies, so a datagram is useless between any other two nodes, and after the voter restarts. The
 //! lease protocol itself makes a repeated or late message harmless. Nothing in a datagram is secret.
+//!
+//! A [statement about a fork](crate::forks) has a signature instead, and follows the kind directly.
 
 #[cfg(test)]
 mod tests;
 
 use hmac::{Hmac, KeyInit, Mac};
 use leasehold_model::NodeId;
+use leasehold_proto::peer::{HistoryPosition, SignedStatement, VoterPromise, VoterRenewal};
 use leasehold_raft::lease::{Promise, Renewal};
 use prost::Message as _;
 use sha2::Sha256;
@@ -24,9 +27,11 @@ use crate::wire::{decode_promise, decode_renewal, encode_promise, encode_renewal
 const VERSION: u8 = 1;
 const RENEWAL: u8 = 1;
 const PROMISE: u8 = 2;
+const STATEMENT: u8 = 3;
 const TAG_BYTES: usize = 16;
 
-/// The receive buffer's size. A renewal has about 60 bytes, and up to 20 more for each suspect.
+/// The receive buffer's size. A renewal has about 85 bytes, and up to 20 more for each suspect.
+/// A statement has less than 1,000.
 pub(crate) const DATAGRAM_MAX: usize = 1200;
 
 /// A key for HMAC-SHA-256.
@@ -42,6 +47,8 @@ pub(crate) struct Datagram {
     pub(crate) from: NodeId,
     /// Chosen by the renewing node, and repeated in the promise.
     pub(crate) path_id: u32,
+    /// The sender's. Earlier versions omit it.
+    pub(crate) history: Option<HistoryPosition>,
     pub(crate) message: Message,
 }
 
@@ -75,8 +82,12 @@ impl Secret {
 impl Datagram {
     pub(crate) fn seal(&self, key: &Key) -> Vec<u8> {
         let (kind, message) = match &self.message {
-            Message::Renewal(renewal) => (RENEWAL, encode_renewal(renewal).encode_to_vec()),
-            Message::Promise(promise) => (PROMISE, encode_promise(*promise).encode_to_vec()),
+            Message::Renewal(renewal) => {
+                (RENEWAL, encode_renewal(renewal, self.history).encode_to_vec())
+            }
+            Message::Promise(promise) => {
+                (PROMISE, encode_promise(*promise, self.history).encode_to_vec())
+            }
         };
         let (from, path_id) = (self.from.0.to_be_bytes(), self.path_id.to_be_bytes());
         let mut bytes = [&[VERSION, kind][..], &from, &path_id, &message].concat();
@@ -102,10 +113,21 @@ impl Datagram {
             _ => return None,
         };
         key.0.clone().chain_update(signed).verify_truncated_left(tag).ok()?;
-        let message = match kind {
-            RENEWAL => Message::Renewal(decode_renewal(prost::Message::decode(message).ok()?)),
-            _ => Message::Promise(decode_promise(prost::Message::decode(message).ok()?)),
+        let (history, message) = if kind == RENEWAL {
+            let renewal = VoterRenewal::decode(message).ok()?;
+            (renewal.history, Message::Renewal(decode_renewal(renewal)))
+        } else {
+            let promise = VoterPromise::decode(message).ok()?;
+            (promise.history, Message::Promise(decode_promise(promise)))
         };
-        Some((Self { from, path_id, message }, key))
+        Some((Self { from, path_id, history, message }, key))
     }
+}
+
+pub(crate) fn encode_statement(statement: &SignedStatement) -> Vec<u8> {
+    [&[VERSION, STATEMENT][..], &statement.encode_to_vec()].concat()
+}
+
+pub(crate) fn decode_statement(bytes: &[u8]) -> Option<SignedStatement> {
+    SignedStatement::decode(bytes.strip_prefix(&[VERSION, STATEMENT])?).ok()
 }

@@ -8,6 +8,7 @@
 
 mod commit;
 mod datagram;
+pub mod forks;
 pub mod governor;
 pub mod holding;
 pub mod membership;

@@ -6,9 +6,9 @@ use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, Renewal, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
-    DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
-    LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
-    RenewResponse, VoterRenewal, VoterReply,
+    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
+    LastAcknowledgedResponse, LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest,
+    ProposeResponse, RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
@@ -26,6 +26,19 @@ pub struct LeaseService {
     pub voter: VoterCalls,
 }
 
+impl LeaseService {
+    /// The calling member. Its epochs and indexes would mean something else if it has another history.
+    fn calling_peer(&self, extensions: &Extensions) -> Result<NodeId, Status> {
+        let node = calling_node(extensions)?;
+        if self.raft.histories().is_forked(node) {
+            return Err(Status::failed_precondition(
+                "the history has forked; see `leasehold status`",
+            ));
+        }
+        Ok(node)
+    }
+}
+
 #[tonic::async_trait]
 impl Lease for LeaseService {
     async fn renew_with_voter(
@@ -36,11 +49,19 @@ impl Lease for LeaseService {
         Ok(Response::new(self.voter.reply(from, request.into_inner()).await))
     }
 
+    async fn deliver_statement(
+        &self,
+        request: Request<SignedStatement>,
+    ) -> Result<Response<DeliverStatementResponse>, Status> {
+        self.voter.deliver(calling_node(request.extensions())?, request.into_inner());
+        Ok(Response::new(DeliverStatementResponse {}))
+    }
+
     async fn renew(
         &self,
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
-        let from = calling_node(request.extensions())?;
+        let from = self.calling_peer(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node may renew only its own leases"));
@@ -61,7 +82,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeResponse>, Status> {
-        let from = calling_node(request.extensions())?;
+        let from = self.calling_peer(request.extensions())?;
         let command: Command = parse(&request.get_ref().command)?;
         if request.extensions().get() == Some(&Caller::Witness(from))
             && !command.may_come_from_witness(from)
@@ -118,7 +139,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<DaemonDiedRequest>,
     ) -> Result<Response<DaemonDiedResponse>, Status> {
-        let from = calling_node(request.extensions())?;
+        let from = self.calling_peer(request.extensions())?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a guard may report only on its own daemon"));

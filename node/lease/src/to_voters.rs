@@ -2,6 +2,8 @@
 //!
 //! There is no separate handshake. Without a valid key no datagram gets a reply, so the renewal
 //! takes the TLS connection, and the reply to that call brings the key.
+//!
+//! Messages of a member that has another history are dropped here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,15 +12,21 @@ use std::sync::Arc;
 use leasehold_model::NodeId;
 use leasehold_node_core::renewals::{Path, PathStatus, PeerPaths};
 use leasehold_proto::peer::lease_client::LeaseClient;
-use leasehold_proto::peer::{VoterRenewal, VoterReply};
+use leasehold_proto::peer::{
+    HistoryPosition, SignedStatement, VoterPromise, VoterRenewal, VoterReply,
+};
 use leasehold_raft::clock::boot_now;
+use leasehold_raft::histories::decode_position;
 use leasehold_raft::lease::{Promise, Renewal, RenewalId};
-use leasehold_raft::network::{Channels, Connections};
+use leasehold_raft::network::{Channels, Connections, Transport};
 use leasehold_raft::node::RaftNode;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::datagram::{DATAGRAM_MAX, Datagram, Key, Message, Secret};
+use crate::datagram::{
+    DATAGRAM_MAX, Datagram, Key, Message, Secret, decode_statement, encode_statement,
+};
+use crate::forks::{self, ForkChannels, LeaseEnd, Route};
 use crate::to_leader::tuned_for_reports;
 use crate::wire::{decode_promise, decode_renewal, encode_promise, encode_renewal};
 
@@ -33,6 +41,9 @@ pub trait Datagrams {
     /// The paths to `node`, the preferred one first.
     fn paths(&self, node: NodeId) -> Vec<Path>;
 
+    /// The paths that reach every director on the VIPs' links, whichever cluster it is in.
+    fn broadcast_paths(&self) -> Vec<Path>;
+
     /// Sends a datagram. An error counts as a lost datagram.
     fn send(&mut self, path: Path, bytes: &[u8]);
 
@@ -44,28 +55,38 @@ pub trait Datagrams {
 pub(crate) enum Incoming {
     Renewal { from: NodeId, renewal: Renewal, reply_to: ReplyTo },
     Promise { from: NodeId, promise: Promise },
+    Fork { has_lost: bool },
 }
 
 pub(crate) enum ReplyTo {
     Datagram { path: Path, path_id: u32, key: Box<Key> },
-    Call(oneshot::Sender<Promise>),
+    Call(oneshot::Sender<VoterPromise>),
 }
 
-/// Passes the renewals that arrive over TLS to the lease loop.
+/// A message that a member has sent over TLS.
+enum Call {
+    Renewal(VoterRenewal, oneshot::Sender<VoterPromise>),
+    Statement(SignedStatement),
+}
+
+/// Passes the messages that arrive over TLS to the lease loop.
 #[derive(Clone)]
 pub struct VoterCalls {
     secret: Secret,
-    queue: mpsc::Sender<Incoming>,
+    queue: mpsc::Sender<(NodeId, Call)>,
 }
 
 impl VoterCalls {
     pub(crate) async fn reply(&self, from: NodeId, renewal: VoterRenewal) -> VoterReply {
         let (reply, promise) = oneshot::channel();
-        let (renewal, reply_to) = (decode_renewal(renewal), ReplyTo::Call(reply));
         // If the queue is full, the reply has no promise.
-        drop(self.queue.try_send(Incoming::Renewal { from, renewal, reply_to }));
-        let promise = promise.await.ok().map(encode_promise);
+        drop(self.queue.try_send((from, Call::Renewal(renewal, reply))));
+        let promise = promise.await.ok();
         VoterReply { promise, datagram_key: self.secret.key_of(from).into() }
+    }
+
+    pub(crate) fn deliver(&self, from: NodeId, statement: SignedStatement) {
+        drop(self.queue.try_send((from, Call::Statement(statement))));
     }
 }
 
@@ -80,7 +101,8 @@ pub struct ToVoters<D> {
     connections: Arc<Connections>,
     /// Each call returns its voter, its path id and the reply.
     calls: JoinSet<(NodeId, u32, Option<VoterReply>)>,
-    called: mpsc::Receiver<Incoming>,
+    called: mpsc::Receiver<(NodeId, Call)>,
+    forks: LeaseEnd,
     status: watch::Sender<Vec<PathStatus>>,
 }
 
@@ -98,32 +120,53 @@ impl<D: Datagrams> ToVoters<D> {
         channels: Arc<dyn Channels>,
         datagrams: D,
         status: watch::Sender<Vec<PathStatus>>,
-    ) -> (Self, VoterCalls) {
+    ) -> (Self, VoterCalls, ForkChannels) {
         let (secret, (queue, called)) = (Secret::draw(), mpsc::channel(QUEUE));
         let handle = VoterCalls { secret: secret.clone(), queue };
         let connections = Arc::new(Connections::new(channels, tuned_for_reports));
         let (last_sent, voters, calls) = Default::default();
+        let (forks, fork_channels) = forks::channels();
         (
-            Self { raft, datagrams, secret, last_sent, voters, connections, calls, called, status },
+            Self {
+                raft,
+                datagrams,
+                secret,
+                last_sent,
+                voters,
+                connections,
+                calls,
+                called,
+                forks,
+                status,
+            },
             handle,
+            fork_channels,
         )
     }
 
     pub(crate) fn renew(&mut self, renewal: &Renewal, voters: &BTreeSet<NodeId>) {
         let (from, now) = (self.raft.node(), renewal.id.sent);
+        let history = Some(self.raft.histories().own_position());
         self.last_sent = renewal.id;
         self.voters.retain(|voter, _| voters.contains(voter));
-        self.connections.forget(|voter| !voters.contains(&voter));
+        let histories = self.raft.histories();
+        self.connections.forget(|node| !voters.contains(&node) && !histories.is_forked(node));
         for &voter in voters {
             let peer = self.voters.entry(voter).or_default();
             for (path_id, path) in peer.paths.choose(&self.datagrams.paths(voter), now) {
                 if path == Path::Tls && peer.calls < CALLS_MAX {
                     peer.calls += 1;
-                    let reply = call(&self.raft, &self.connections, voter, renewal);
+                    let reply = call(
+                        &self.raft,
+                        &self.connections,
+                        voter,
+                        encode_renewal(renewal, history),
+                    );
                     self.calls.spawn(async move { (voter, path_id, reply.await) });
                 } else if let Some(key) = peer.key.as_ref().filter(|_| path != Path::Tls) {
                     let message = Message::Renewal(renewal.clone());
-                    self.datagrams.send(path, &Datagram { from, path_id, message }.seal(key));
+                    self.datagrams
+                        .send(path, &Datagram { from, path_id, history, message }.seal(key));
                 }
             }
         }
@@ -135,30 +178,39 @@ impl<D: Datagrams> ToVoters<D> {
     }
 
     pub(crate) fn reply(&mut self, to: ReplyTo, promise: Promise) {
+        let history = Some(self.raft.histories().own_position());
         match to {
             ReplyTo::Datagram { path, path_id, key } => {
                 let (from, message) = (self.raft.node(), Message::Promise(promise));
-                self.datagrams.send(path, &Datagram { from, path_id, message }.seal(&key));
+                self.datagrams.send(path, &Datagram { from, path_id, history, message }.seal(&key));
             }
             // The caller may have given up.
-            ReplyTo::Call(reply) => _ = reply.send(promise),
+            ReplyTo::Call(reply) => _ = reply.send(encode_promise(promise, history)),
         }
     }
 
-    /// Waits for the next message. `None` for an invalid datagram or a failed call. Dropping the
+    /// Waits for the next message. `None` if the message is invalid, or not for the lease loop. Dropping the
     /// future loses no message.
     pub(crate) async fn receive(&mut self) -> Option<Incoming> {
         let mut buffer = [0; DATAGRAM_MAX];
         // Datagrams come last, so that a flood of them can't hold up the TLS path.
         tokio::select! {
             biased;
-            Some(called) = self.called.recv() => Some(called),
+            Ok(()) = self.forks.has_lost.changed() => {
+                Some(Incoming::Fork { has_lost: *self.forks.has_lost.borrow_and_update() })
+            }
+            Some((from, call)) = self.called.recv() => self.handle_call(from, call),
             Some(Ok((voter, path_id, reply))) = self.calls.join_next() => {
                 let peer = self.voters.get_mut(&voter)?;
                 peer.calls = peer.calls.saturating_sub(1);
                 let VoterReply { promise, datagram_key } = reply?;
                 peer.key = Some(Key::new(&datagram_key));
+                self.check_history(voter, promise?.history)?;
                 self.handle_promise(voter, path_id, decode_promise(promise?))
+            }
+            Some((route, statement)) = self.forks.to_send.recv() => {
+                self.send_statement(route, statement);
+                None
             }
             received = self.datagrams.receive(&mut buffer) => {
                 let (path, length) = received.ok()?;
@@ -167,10 +219,58 @@ impl<D: Datagrams> ToVoters<D> {
         }
     }
 
+    /// `None` if the sender is known to have another history.
+    fn check_history(&self, from: NodeId, history: Option<HistoryPosition>) -> Option<()> {
+        let (histories, state) = (self.raft.histories(), self.raft.state().borrow().clone());
+        histories.compare(from, history);
+        if histories.is_forked(from) {
+            return None;
+        }
+        let position = decode_position(history.unwrap_or_default());
+        self.forks
+            .contacts
+            .send_modify(|all| all.handle_message(from, position, &state, boot_now()));
+        Some(())
+    }
+
+    fn send_statement(&mut self, route: Route, statement: SignedStatement) {
+        let paths = match route {
+            Route::Datagram(path) => vec![path],
+            Route::Member(node) => self.datagrams.paths(node),
+            Route::Broadcast => self.datagrams.broadcast_paths(),
+            Route::Tls(node) => {
+                let Some(mut client) = client(&self.raft, &self.connections, node) else { return };
+                let call = async move { client.deliver_statement(statement).await };
+                return drop(tokio::spawn(tokio::time::timeout(self.raft.timing().ttl, call)));
+            }
+        };
+        let bytes = encode_statement(&statement);
+        paths.into_iter().for_each(|path| self.datagrams.send(path, &bytes));
+    }
+
+    fn handle_call(&self, from: NodeId, call: Call) -> Option<Incoming> {
+        match call {
+            Call::Renewal(renewal, reply) => {
+                self.check_history(from, renewal.history)?;
+                let (renewal, reply_to) = (decode_renewal(renewal), ReplyTo::Call(reply));
+                Some(Incoming::Renewal { from, renewal, reply_to })
+            }
+            Call::Statement(statement) => {
+                drop(self.forks.received.try_send((Route::Tls(from), statement)));
+                None
+            }
+        }
+    }
+
     fn open(&mut self, path: Path, bytes: &[u8]) -> Option<Incoming> {
+        if let Some(statement) = decode_statement(bytes) {
+            drop(self.forks.received.try_send((Route::Datagram(path), statement)));
+            return None;
+        }
         let key_from = |voter| self.voters.get(&voter)?.key.clone();
-        let (Datagram { from, path_id, message }, key) =
+        let (Datagram { from, path_id, history, message }, key) =
             Datagram::open(bytes, &self.secret, key_from)?;
+        self.check_history(from, history)?;
         match message {
             Message::Renewal(renewal) => {
                 let reply_to = ReplyTo::Datagram { path, path_id, key: Box::new(key) };
@@ -194,14 +294,11 @@ fn call(
     raft: &RaftNode,
     connections: &Arc<Connections>,
     voter: NodeId,
-    renewal: &Renewal,
+    request: VoterRenewal,
 ) -> impl Future<Output = Option<VoterReply>> + use<> {
-    let (raft, connections, request) = (raft.clone(), connections.clone(), encode_renewal(renewal));
+    let (raft, connections) = (raft.clone(), connections.clone());
     async move {
-        let mut members = raft.members();
-        let peer = members.voters.remove(&voter).or_else(|| members.learners.remove(&voter))?;
-        let channel = connections.to(voter, &peer.address, raft.connection_timeout()).ok()?;
-        let mut client = LeaseClient::new(channel);
+        let mut client = client(&raft, &connections, voter)?;
         let reply = tokio::time::timeout(raft.timing().ttl, client.renew_with_voter(request)).await;
         if reply.is_err() {
             // The connection may be hung. Drop it, so that the next call reconnects.
@@ -209,4 +306,14 @@ fn call(
         }
         Some(reply.ok()?.ok()?.into_inner())
     }
+}
+
+fn client(
+    raft: &RaftNode,
+    connections: &Connections,
+    node: NodeId,
+) -> Option<LeaseClient<Transport>> {
+    let mut members = raft.members();
+    let peer = members.voters.remove(&node).or_else(|| members.learners.remove(&node))?;
+    connections.to(node, &peer.address, raft.connection_timeout()).ok().map(LeaseClient::new)
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_proto::peer::{VoterPromise, VoterRenewal};
+use leasehold_proto::peer::{HistoryPosition, VoterPromise, VoterRenewal};
 use leasehold_raft::lease::{Clearance, Promise, Renewal, RenewalId};
 
-pub(crate) fn encode_renewal(renewal: &Renewal) -> VoterRenewal {
+pub(crate) fn encode_renewal(renewal: &Renewal, history: Option<HistoryPosition>) -> VoterRenewal {
     let ago_ms = |node| u64::try_from(renewal.last_heard.get(node)?.as_millis()).ok();
     VoterRenewal {
         incarnation: renewal.id.incarnation,
@@ -17,6 +17,7 @@ pub(crate) fn encode_renewal(renewal: &Renewal) -> VoterRenewal {
         is_well: renewal.is_well,
         suspects: renewal.suspects.iter().map(|node| node.0).collect(),
         last_heard_ms: renewal.suspects.iter().map(|node| ago_ms(node).unwrap_or(0)).collect(),
+        history,
     }
 }
 
@@ -34,14 +35,14 @@ pub(crate) fn decode_renewal(renewal: VoterRenewal) -> Renewal {
     }
 }
 
-pub(crate) fn encode_promise(promise: Promise) -> VoterPromise {
+pub(crate) fn encode_promise(promise: Promise, history: Option<HistoryPosition>) -> VoterPromise {
     let Promise { renewal, must_know, clearance: Clearance { waited, cleared } } = promise;
     let RenewalId { incarnation, sent } = renewal;
-    VoterPromise { incarnation, sent: sent.0, waited, cleared, must_know }
+    VoterPromise { incarnation, sent: sent.0, waited, cleared, must_know, history }
 }
 
 pub(crate) fn decode_promise(promise: VoterPromise) -> Promise {
-    let VoterPromise { incarnation, sent, waited, cleared, must_know } = promise;
+    let VoterPromise { incarnation, sent, waited, cleared, must_know, .. } = promise;
     let renewal = RenewalId { incarnation, sent: BootNanos(sent) };
     Promise { renewal, must_know, clearance: Clearance { waited, cleared } }
 }

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Maintain", &["move", "unpin", "drain", "undrain", "silence"]),
     ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),
-    ("Repair", &["doctor", "close", "recover"]),
+    ("Repair", &["doctor", "close", "recover", "rejoin"]),
     ("Other", &["demo", "completion", "manual", "help"]),
 ];
 

@@ -95,7 +95,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
 }
 
 /// The process that has locked the data directory, by its number in its own PID namespace.
-fn locking_pid(data_dir: &Path) -> Option<String> {
+pub(super) fn locking_pid(data_dir: &Path) -> Option<String> {
     let Err(Error::InUse { pid, .. }) = Directory::open(data_dir) else { return None };
     Some(pid)
 }
@@ -170,7 +170,7 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
 }
 
 /// Stops the daemon, and locks the data directory before a service manager can restart the daemon.
-fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
+pub(super) fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
     let until = Instant::now() + STOP_TIMEOUT;
     let mut signalled = None;
     let directory = loop {
@@ -199,7 +199,7 @@ fn stop(data_dir: &Path) -> anyhow::Result<Directory> {
 }
 
 /// Whether this command would die with the daemon, or is outside the daemon's PID namespace.
-fn runs_in_container(pid: &str) -> bool {
+pub(super) fn runs_in_container(pid: &str) -> bool {
     let program = |pid: &str| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
     !pid.parse().is_ok_and(is_daemon) || program("1") == program(pid)
 }

@@ -72,12 +72,15 @@ pub(super) fn quorum(
         let status = show::fetch(target)?;
         let kind = status["cluster"]["quorum"].as_str().unwrap_or("fixed");
         return out::data(&if output.json {
-            json!({ "quorum": kind }).to_string()
+            json!({ "quorum": kind, "auto": status["cluster"]["quorum_auto"] == true }).to_string()
         } else {
             kind.into()
         });
     };
-    let request = SetQuorumRequest { dynamic: matches!(kind, QuorumKind::Dynamic) };
+    let request = SetQuorumRequest {
+        dynamic: matches!(kind, QuorumKind::Dynamic),
+        automatic: matches!(kind, QuorumKind::Auto),
+    };
     request_change(target, "asking the leader", output, async |mut client| {
         client.set_quorum(request).await
     })

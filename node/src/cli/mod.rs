@@ -31,6 +31,7 @@ mod overview;
 mod progress;
 mod realserver;
 mod recover;
+mod rejoin;
 mod revisions;
 mod rs;
 mod run;
@@ -79,6 +80,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Bfd(args) => bfd::bfd(&args),
         Command::Close(args) => close::close(&arguments.data_dir, &args),
         Command::Leave => leave::leave(&target),
+        Command::Rejoin => rejoin::rejoin(&target),
         Command::Realserver { command } => realserver::realserver(&command),
         Command::Rs { command } => rs::rs(&target, &command),
         Command::Vs { command } => edit::vs(&target, &command),

@@ -1,16 +1,17 @@
 //! `recover`: creates a new cluster from one member's data, after a majority is permanently lost.
 //!
-//! The new cluster has its own CA and id, so a lost member that returns can't disturb the new
-//! cluster. But if enough lost members return to make a majority, they form the old cluster again.
-//! This node can't prevent that. Therefore nothing is changed until the operator has typed the
-//! names of the lost members.
+//! The new cluster has its own CA and id, so a lost member that returns can't change it. It keeps a proof
+//! of its succession, by which one of the two clusters yields when they meet. Until they meet, both may
+//! serve. Therefore nothing is changed until the operator has typed the names of the lost members.
 
+mod survivors;
+
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufRead;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -18,19 +19,15 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_model::{NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::identity::{Directory, Identity, Settings, check_address, found};
-use leasehold_raft::state::{Member, State};
+use leasehold_raft::state::{Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
 
 use super::setup::how_to_start;
 use crate::director::guard;
 use crate::director::leftovers;
-use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;
 use crate::support::paths::pin_dir;
-
-/// The timeout of the TLS handshake that tests whether a member is up.
-const HANDSHAKE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct Recover {
@@ -80,11 +77,12 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         guard::wait_for_predecessor(data_dir).await?;
         let survey = store::inspect(&directory.store()).await?;
         let others = others(directory.settings(), &survey.state)?;
-        refuse_if_any_reachable(&directory.identity(), &others).await?;
+        let found = survivors::ask(&directory.identity(), &survey.state, &others).await?;
         print_summary(directory.settings(), &survey, &others);
+        found.notes.iter().for_each(|note| out::note(note));
         warn_if_address_missing(&listen, &survey.state);
-        confirm(&others)?;
-        let made = rebuild(data_dir, &directory, &survey, listen)?;
+        confirm(&others, &survey.state)?;
+        let made = rebuild(data_dir, &directory, &survey, found.newer.as_ref(), listen)?;
         remove_old_fence(&pin_dir(&directory.identity())).await?;
         swap(data_dir, &made)
     })
@@ -107,7 +105,8 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMemb
     if settings.role == Role::Witness {
         bail!(
             "{name} is a witness, which can't hold VIPs or sign certificates; run recover on a \
-             director"
+             director; if none is left, start this witness, save the output of `leasehold export \
+             --local`, and apply it to a new cluster"
         );
     }
     if !state.members.contains_key(node) {
@@ -122,33 +121,13 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMemb
         .filter(|(id, _)| *id != node)
         .map(|(id, member)| (*id, member))
         .collect();
-    if others.is_empty() {
+    if others.is_empty() && state.yielded_to.is_none() {
         bail!(
             "{name} is the cluster's only member, so there is nothing to recover; start it with \
              `leasehold run`"
         );
     }
     Ok(others)
-}
-
-/// Fails if another member is reachable, because it may be part of a working cluster.
-async fn refuse_if_any_reachable(
-    identity: &Arc<Identity>,
-    others: &OtherMembers<'_>,
-) -> anyhow::Result<()> {
-    for (id, member) in others {
-        let endpoint = identity.endpoint(*id, &member.address)?;
-        if let Ok(Ok(_)) = tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await {
-            bail!(
-                "{} is still running at {}; if the old cluster can still reach a majority, \
-                 start its other members instead of recovering; otherwise stop the daemon on {} first",
-                member.name,
-                member.address,
-                member.name
-            );
-        }
-    }
-    Ok(())
 }
 
 fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMembers<'_>) {
@@ -158,9 +137,9 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
     out::note(&format!(
         "{} has the log of cluster {} up to entry {}; entries up to {committed} are known to be \
          committed.\nConfiguration: revision {}, instances: {}.\nMembers to be removed \
-         permanently: {}.\nChanges that were made while this node was down or cut off are \
-         lost.\nIf a majority of the old cluster runs again, both clusters will hold \
-         the same VIPs.",
+         permanently: {}.\nChanges that only the unreachable members have are lost.\nIf the old \
+         cluster runs again, both clusters serve the same VIPs until they hear each other. The new \
+         cluster then yields if the old one has a majority of its machines.",
         settings.name,
         settings.cluster,
         last.index,
@@ -168,12 +147,15 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
         state.config.instances.len(),
         list.join(", ")
     ));
-    let is_sole_voter = |(id, _): &&(NodeId, &Member)| state.voters == [[*id].into()];
-    if let Some((_, Member { name, .. })) = others.iter().find(is_sole_voter) {
-        out::note(&format!(
-            "{name} has the only vote, so it is a majority by itself: wipe its data directory before \
-             its daemon starts again."
-        ));
+    // The vote may have moved after this node's last entry.
+    let directors = others.iter().filter(|(_, member)| member.role == Role::Director);
+    for (id, Member { name, .. }) in directors {
+        if state.dynamic_quorum || state.sole_voter() == Some(*id) {
+            out::note(&format!(
+                "{name} may have the only vote, and would then serve by itself: switch it off, or \
+                 wipe its data directory."
+            ));
+        }
     }
 }
 
@@ -194,13 +176,14 @@ fn warn_if_address_missing(listen: &str, state: &State) {
 }
 
 /// Asks the operator to type the names of the lost members, and fails if they do not match.
-fn confirm(others: &OtherMembers<'_>) -> anyhow::Result<()> {
-    let names: Vec<_> = others.iter().map(|(_, member)| member.name.as_str()).collect();
-    let expected = names.join(" ");
+fn confirm(others: &OtherMembers<'_>, state: &State) -> anyhow::Result<()> {
+    let names = others.iter().map(|(_, member)| member.name.as_str());
+    let names: BTreeSet<_> = names.chain(state.yielded_to.as_deref()).collect();
+    let expected = Vec::from_iter(names.clone()).join(" ");
     out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
     let mut typed = String::new();
     std::io::stdin().lock().read_line(&mut typed).context("reading the names")?;
-    if typed.split_whitespace().ne(names) {
+    if typed.split_whitespace().collect::<BTreeSet<_>>() != names {
         bail!("you typed `{}` instead of `{expected}`; nothing was changed", typed.trim());
     }
     Ok(())
@@ -224,6 +207,7 @@ fn rebuild(
     data_dir: &Path,
     old: &Directory,
     survey: &StoreContents,
+    newer: Option<&State>,
     listen: String,
 ) -> anyhow::Result<NewNode> {
     let path = data_dir.with_added_extension("recovering");
@@ -236,14 +220,31 @@ fn rebuild(
     let addresses = if known.listen == listen { known } else { listen.as_str().into() };
     let peer = Peer { name: name.clone(), address: addresses.public().to_owned() };
     let mut founded = found(&path, &name, addresses, timing)?;
-    let state = survey.state.clone().recovered(node, &founded.cluster);
-    let state = state.context("this node is not a member")?;
+    let mut state = survey.state.clone();
+    newer.inspect(|newer| state.adopt_config(newer));
+    let mut state = state.recovered(node, &founded.cluster).context("this node is not a member")?;
+    let proof = predecessor(&old.identity(), &survey.state, &founded.directory.identity());
+    state.predecessor = Some(Arc::new(proof));
     let store = founded.directory.store();
     store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
     Ok(NewNode { path, cluster: founded.cluster, old_cluster, name })
+}
+
+/// What the cluster of `new` keeps of the cluster in which this node was `old`.
+fn predecessor(old: &Identity, state: &State, new: &Identity) -> Predecessor {
+    let mut succession = Succession::new(state, old.node(), new.ca_keys().concat());
+    let text = succession.signed_text();
+    succession.by_ca = old.sign_as_director(text.as_bytes()).unwrap_or_default();
+    succession.by_survivor = old.sign_as_node(text.as_bytes()).unwrap_or_default();
+    let addresses = state.members.iter().map(|(node, member)| {
+        let hosts = state.spare_addresses_of(*node).iter().chain([&member.address]);
+        let known = hosts.filter_map(|host| old.host_addresses().get(host));
+        (member.name.clone(), known.flatten().collect())
+    });
+    Predecessor { succession, ca_keys: old.ca_keys(), addresses: addresses.collect() }
 }
 
 /// Renames the old data directory to keep it, and moves the new directory into its place.
@@ -263,7 +264,7 @@ fn swap(data_dir: &Path, made: &NewNode) -> anyhow::Result<()> {
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
         "{} is node 1 of the new cluster {}; the old data is kept in {}; next: {}, then \
-         join the other nodes again, each with an empty data directory",
+         run `leasehold rejoin` on each other member that still runs, or empty its data directory",
         made.name,
         made.cluster,
         kept.display(),

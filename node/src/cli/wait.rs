@@ -14,7 +14,8 @@ use crate::support::out;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 9] = [
+const NOT_READY: [Code; 10] = [
+    Code::Fork,
     Code::NoQuorum,
     Code::NotReached,
     Code::ClusterFile,

@@ -10,7 +10,7 @@ use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
-    LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, governor, membership,
+    LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor, membership,
 };
 use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
@@ -168,11 +168,17 @@ struct Daemon {
 }
 
 impl Daemon {
+    /// Also starts the task that looks for forks, which shares the sockets.
     fn to_voters(&self, address: &address::Handle) -> (ToVoters<Sockets>, VoterCalls) {
         let Self { channels, raft, dialer, .. } = self;
         let links = (self.settings.role == Role::Director).then(|| channels.links.reader());
         let sockets = Sockets::new(raft.clone(), dialer.clone(), address.listening(), links);
-        ToVoters::new(raft.clone(), dialer.clone(), sockets, channels.paths.writer())
+        let (to_voters, calls, channels) =
+            ToVoters::new(raft.clone(), dialer.clone(), sockets, channels.paths.writer());
+        let Settings { name, incarnation, .. } = self.settings.clone();
+        let (raft, keys, report) = (raft.clone(), dialer.identity.clone(), self.report.clone());
+        tokio::spawn(forks::run(forks::Inputs { raft, name, incarnation, keys, channels, report }));
+        (to_voters, calls)
     }
 
     fn start_lease(

@@ -20,7 +20,7 @@ use crate::director::notify::Tallies;
 use crate::director::services::Loads;
 use crate::director::tracking::{Numbers, ScriptResults};
 use crate::director::vrrp::VrrpView;
-use crate::member::datagrams::PathsByPeer;
+use crate::member::datagrams::LinkPaths;
 
 /// All channels. This struct is dropped once the threads run, so that a channel closes when its
 /// writer exits.
@@ -63,7 +63,7 @@ pub(super) struct Channels {
     /// lease → status, events: which paths to the voters work.
     pub(super) paths: Latest<Vec<PathStatus>>,
     /// connectivity → lease: the links that this director shares with the others.
-    pub(super) links: Latest<PathsByPeer>,
+    pub(super) links: Latest<LinkPaths>,
     /// events → status: since when this node has had no quorum.
     pub(super) no_quorum: Latest<Option<NoQuorum>>,
     /// notify → metrics: each instance's state and transitions.

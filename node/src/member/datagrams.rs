@@ -31,11 +31,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The datagram paths to each peer.
 pub(crate) type PathsByPeer = BTreeMap<NodeId, Vec<Path>>;
 
+/// The paths over the VIPs' links.
+#[derive(Default)]
+pub(crate) struct LinkPaths {
+    pub(crate) to_peers: PathsByPeer,
+    pub(crate) broadcast: Vec<Path>,
+}
+
 pub(crate) struct Sockets {
     /// The addresses of this member's TCP listeners.
     listen: watch::Receiver<Vec<SocketAddr>>,
     addresses: watch::Receiver<PathsByPeer>,
-    links: watch::Receiver<PathsByPeer>,
+    links: watch::Receiver<LinkPaths>,
     has_links: bool,
     /// Opened at the first `receive`, because a socket belongs to the runtime that opens it.
     opened: Option<Opened>,
@@ -53,12 +60,12 @@ impl Sockets {
         raft: RaftNode,
         dialer: Arc<Dialer>,
         listen: watch::Receiver<Vec<SocketAddr>>,
-        links: Option<watch::Receiver<PathsByPeer>>,
+        links: Option<watch::Receiver<LinkPaths>>,
     ) -> Self {
         let (resolved, addresses) = watch::channel(PathsByPeer::new());
         tokio::spawn(publish_peers(raft, dialer, resolved));
         let has_links = links.is_some();
-        let links = links.unwrap_or_else(|| watch::channel(PathsByPeer::new()).1);
+        let links = links.unwrap_or_else(|| watch::channel(LinkPaths::default()).1);
         Self { listen, addresses, links, has_links, opened: None }
     }
 
@@ -82,7 +89,17 @@ impl Sockets {
 impl Datagrams for Sockets {
     fn paths(&self, node: NodeId) -> Vec<Path> {
         let (addresses, links) = (self.addresses.borrow(), self.links.borrow());
-        addresses.get(&node).into_iter().chain(links.get(&node)).flatten().copied().collect()
+        addresses
+            .get(&node)
+            .into_iter()
+            .chain(links.to_peers.get(&node))
+            .flatten()
+            .copied()
+            .collect()
+    }
+
+    fn broadcast_paths(&self) -> Vec<Path> {
+        self.links.borrow().broadcast.clone()
     }
 
     fn send(&mut self, path: Path, bytes: &[u8]) {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use leasehold_model::NodeId;
 use leasehold_node_core::events::{
     Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Voters, describe_event,
 };
@@ -11,8 +12,8 @@ use leasehold_node_core::renewals::PathStatus;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::{ReportSender, governor};
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord};
+use leasehold_raft::node::{Members, RaftNode};
+use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord, LINEAGE};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -114,6 +115,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             collect(news, reporter),
             watch_leases(raft, open, reporter),
             watch_rollbacks(raft, reporter),
+            watch_forks(raft, reporter, &report),
             watch_paths(raft, paths, reporter, &report),
             watch_quorum(raft, reporter, &no_quorum),
         );
@@ -148,6 +150,18 @@ async fn watch_rollbacks(raft: &RaftNode, reporter: &Reporter) {
         let node = found.borrow_and_update().clone();
         let repair = "its log was rolled back, and gets the lost entries again".to_owned();
         reporter.report(|_| EventKind::Repaired { node, repair });
+    }
+}
+
+async fn watch_forks(raft: &RaftNode, reporter: &Reporter, report: &ReportSender) {
+    let (mut reports, mut known) = (report.subscribe(), None);
+    while reports.changed().await.is_ok() {
+        let fork = reports.borrow_and_update().conditions.fork().map(|fork| fork.reason.clone());
+        let is_news = std::mem::replace(&mut known, fork.clone()) != fork;
+        let is_read = raft.state().borrow().common_format() >= LINEAGE;
+        if let Some(finding) = fork.filter(|_| is_news && is_read) {
+            reporter.report(|node| EventKind::Fork { node, finding });
+        }
     }
 }
 
@@ -214,7 +228,15 @@ async fn watch_quorum(
 }
 
 fn voters(raft: &RaftNode) -> Voters {
-    let (voters, silent) = (raft.members().voters, raft.unreachable_peers());
-    let silent = voters.iter().filter(|(node, _)| silent.contains(node));
-    Voters { voters: voters.len(), silent: silent.map(|(_, peer)| peer.name.clone()).collect() }
+    let (voters, silent) = (raft.latest_known_voters(), raft.unreachable_peers());
+    let Members { voters: mut peers, learners, .. } = raft.members();
+    peers.extend(learners);
+    let name =
+        |node| peers.get(node).map_or_else(|| format!("node {node}"), |peer| peer.name.clone());
+    let is_silent = |node: &&NodeId| silent.contains(node) || !peers.contains_key(node);
+    Voters {
+        voters: voters.len(),
+        silent: voters.iter().filter(is_silent).map(name).collect(),
+        sole_voter: voters.first().filter(|_| voters.len() == 1).map(name),
+    }
 }

@@ -64,9 +64,10 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             return;
         }
         let is_founder = settings.node == NodeId(1);
-        let is_new_cluster = is_founder && recorded == Some(0) && now.revision.0 == 0;
+        let is_new_cluster =
+            is_founder && recorded == Some(0) && now.revision.0 == 0 && now.predecessor.is_none();
         let command = if is_new_cluster && !now.dynamic_quorum {
-            Command::DynamicQuorum(true)
+            Command::AutoQuorum
         } else if !now.cluster.is_empty() || !is_founder {
             Command::Started { node: settings.node, incarnation, format: FORMAT }
         } else {

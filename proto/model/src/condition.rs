@@ -175,6 +175,12 @@ impl Conditions {
         self.of(instance).iter().find(|condition| condition.code == code)
     }
 
+    /// What the member knows of a fork of the history.
+    #[must_use]
+    pub fn fork(&self) -> Option<&Condition> {
+        self.find(None, Code::ForkLost).or_else(|| self.find(None, Code::Fork))
+    }
+
     /// The condition in this scope that has the code and subject of `other`.
     #[must_use]
     pub fn find_same(&self, instance: Option<&str>, other: &Condition) -> Option<&Condition> {

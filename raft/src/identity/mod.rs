@@ -39,5 +39,6 @@ pub use renewal::Expiry;
 pub use rights::Rights;
 pub use secret::{Purpose, SharedSecret};
 pub use settings::{Addresses, KnownPeer, Moved, Settings, check_address, check_name};
+pub use signature::is_signed_by;
 pub use tls::{anonymous_server_config, any_node_endpoint, node_endpoint, unverified_endpoint};
 pub use token::{Fingerprint, Token, TokenError};

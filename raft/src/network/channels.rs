@@ -17,6 +17,7 @@ use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
 use super::{ChunkedUpload, Pace};
+use crate::histories::Histories;
 use crate::identity::Identity;
 use crate::node::RaftSettings;
 
@@ -131,15 +132,18 @@ pub(crate) struct Peers {
     /// Indexed by [`Lane`].
     lanes: [Connections; 4],
     settings: watch::Receiver<RaftSettings>,
+    pub(crate) histories: Arc<Histories>,
 }
 
 impl Peers {
     pub(crate) fn new(
         channels: Arc<dyn Channels>,
         settings: watch::Receiver<RaftSettings>,
+        histories: Arc<Histories>,
     ) -> Arc<Self> {
         let lane = |_| Connections::new(channels.clone(), tuned);
-        Arc::new(Self { runtime: Handle::current(), lanes: std::array::from_fn(lane), settings })
+        let lanes = std::array::from_fn(lane);
+        Arc::new(Self { runtime: Handle::current(), lanes, settings, histories })
     }
 
     pub(crate) fn pace(&self) -> Pace {

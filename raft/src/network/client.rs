@@ -16,9 +16,8 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
 use super::{ChunkedUpload, Lane, Peers, Signatures, Transport};
@@ -27,6 +26,7 @@ use crate::rollback::RollbackCheck;
 use crate::types::Peer;
 use crate::{Entry, TypeConfig};
 
+type Service = RaftClient<Transport>;
 type RpcError = RPCError<TypeConfig>;
 
 /// The pause between probes of a member that is down and needs a snapshot.
@@ -100,7 +100,7 @@ impl Client {
         transport.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    fn service(&self, lane: Lane) -> Result<RaftClient<Transport>, RpcError> {
+    fn service(&self, lane: Lane) -> Result<Service, RpcError> {
         Ok(RaftClient::new(self.transport(lane)?)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT))
@@ -136,8 +136,9 @@ impl Client {
         limit: Duration,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let message = self.upload_if_large(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
-        let mut service = self.service(self.lane)?;
-        self.await_reply(RPCTypes::AppendEntries, limit, service.append_entries(message)).await
+        let send = |mut peer: Service, message| async move { peer.append_entries(message).await };
+        self.exchange((RPCTypes::AppendEntries, rpc.vote.leader_id.term), limit, message, send)
+            .await
     }
 
     /// Warns if the peer lacks an entry that it had confirmed.
@@ -193,6 +194,9 @@ impl Client {
     /// Checks whether the peer responds, by uploading an empty piece.
     async fn probe(&self) -> Result<(), RpcError> {
         let (action, limit) = (RPCTypes::InstallSnapshot, self.append_limit);
+        if self.peers.histories.is_forked(self.target) {
+            return Err(self.rpc_error(action, limit, &another_history()));
+        }
         let mut service = self.service(self.lane)?;
         match tokio::time::timeout(limit, service.upload(Piece::default())).await {
             Ok(Ok(_)) => Ok(()),
@@ -203,22 +207,40 @@ impl Client {
         }
     }
 
-    /// Awaits `call` for at most `limit` and decodes the reply.
-    async fn await_reply<A, F>(
+    /// Sends `message` by `send`, waits for at most `limit`, and decodes the reply. The peer may first
+    /// ask for a [comparison of the histories](crate::histories).
+    async fn exchange<A, F>(
         &self,
-        action: RPCTypes,
+        (action, term): (RPCTypes, u64),
         limit: Duration,
-        call: F,
+        message: RaftMessage,
+        send: impl Fn(Service, RaftMessage) -> F,
     ) -> Result<A, RpcError>
     where
         A: DeserializeOwned,
         F: Future<Output = Result<Response<RaftMessage>, Status>>,
     {
-        let Ok(response) = tokio::time::timeout(limit, call).await else {
+        let is_urgent = matches!(action, RPCTypes::Vote | RPCTypes::TransferLeader);
+        let service = self.service(if is_urgent { Lane::Urgent } else { self.lane })?;
+        let histories = &self.peers.histories;
+        let attempts = async {
+            // An upload is used up by the first attempt.
+            for _ in 0..if message.parcel.is_some() { 1 } else { 2 } {
+                let request = histories.request(self.target, term, message.clone());
+                let reply = send(service.clone(), request).await?;
+                if !histories.accepts_reply(self.target, term, reply.get_ref()) {
+                    return Err(another_history());
+                }
+                if !reply.get_ref().payload.is_empty() {
+                    return Ok(reply.into_inner().payload);
+                }
+            }
+            Err(Status::aborted("the histories were not compared yet"))
+        };
+        let Ok(payload) = tokio::time::timeout(limit, attempts).await else {
             return Err(RPCError::Timeout(self.timeout(action, limit)));
         };
-        let payload = response.map_err(|status| self.rpc_error(action, limit, &status))?;
-        wire::decode(&payload.into_inner().payload)
+        wire::decode(&payload.map_err(|status| self.rpc_error(action, limit, &status))?)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -250,20 +272,17 @@ impl Client {
         }
     }
 
-    async fn vote_request(
-        &self,
-        rpc: &VoteRequest<TypeConfig>,
-    ) -> Result<Request<RaftMessage>, RpcError> {
+    async fn vote_request(&self, rpc: &VoteRequest<TypeConfig>) -> Result<RaftMessage, RpcError> {
         if self.rollbacks.is_incomplete(rpc.last_log_id).await {
             let why = Status::unavailable("this node lacks committed entries");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
-        Ok(self.request(rpc))
+        Ok(self.message(wire::encode(rpc)))
     }
+}
 
-    fn request<T: Serialize>(&self, message: &T) -> Request<RaftMessage> {
-        Request::new(self.message(wire::encode(message)))
-    }
+fn another_history() -> Status {
+    Status::failed_precondition("the member has another history")
 }
 
 impl RaftNetworkV2<TypeConfig> for Client {
@@ -298,9 +317,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let mut service = self.service(Lane::Urgent)?;
-        let call = service.vote(self.vote_request(&rpc).await?);
-        self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
+        let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        let send = |mut peer: Service, message| async move { peer.vote(message).await };
+        self.exchange((RPCTypes::Vote, term), option.hard_ttl(), message, send).await
     }
 
     async fn pre_vote(
@@ -308,9 +327,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let mut service = self.service(Lane::Urgent)?;
-        let call = service.pre_vote(self.vote_request(&rpc).await?);
-        self.await_reply(RPCTypes::Vote, option.hard_ttl(), call).await
+        let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        let send = |mut peer: Service, message| async move { peer.pre_vote(message).await };
+        self.exchange((RPCTypes::Vote, term), option.hard_ttl(), message, send).await
     }
 
     async fn transfer_leader(
@@ -318,9 +337,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let mut service = self.service(Lane::Urgent)?;
-        let call = service.transfer_leader(self.request(&rpc));
-        self.await_reply(RPCTypes::TransferLeader, option.hard_ttl(), call).await
+        let (term, message) = (rpc.from_leader().leader_id.term, self.message(wire::encode(&rpc)));
+        let send = |mut peer: Service, message| async move { peer.transfer_leader(message).await };
+        self.exchange((RPCTypes::TransferLeader, term), option.hard_ttl(), message, send).await
     }
 
     async fn full_snapshot(
@@ -350,14 +369,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 return Err(absent);
             }
             let body = self.upload_if_large(RPCTypes::InstallSnapshot, bytes).await?;
-            let mut all = vec![self.message(head)];
-            all.extend(
-                body.payload.chunks(SNAPSHOT_CHUNK).map(|chunk| self.message(chunk.to_vec())),
-            );
-            all.extend(Some(body).filter(|body| body.parcel.is_some()));
-            let mut service = self.service(Lane::Snapshot)?;
-            let call = service.snapshot(stream::iter(all));
-            self.await_reply(RPCTypes::InstallSnapshot, option.hard_ttl(), call).await
+            let send = |mut peer: Service, head| {
+                let mut all = vec![head];
+                let chunks = body.payload.chunks(SNAPSHOT_CHUNK);
+                all.extend(chunks.map(|chunk| self.message(chunk.to_vec())));
+                all.extend(body.parcel.map(|_| body.clone()));
+                async move { peer.snapshot(stream::iter(all)).await }
+            };
+            let call = (RPCTypes::InstallSnapshot, vote.leader_id.term);
+            self.exchange(call, option.hard_ttl(), self.message(head), send).await
         };
         tokio::select! {
             closed = cancel => Err(closed.into()),

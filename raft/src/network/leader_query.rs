@@ -1,5 +1,6 @@
 //! Asks a peer which leader it follows.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
@@ -16,13 +17,14 @@ use crate::TypeConfig;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderReply {
     /// The peer's current vote. A committed vote names an elected leader. Earlier versions omit the
-    /// applied index.
-    Follows { vote: VoteOf<TypeConfig>, applied: Option<u64> },
+    /// applied index and the voters.
+    Follows { vote: VoteOf<TypeConfig>, applied: Option<u64>, voters: BTreeSet<NodeId> },
     /// The node that asked has been removed from the cluster.
     Removed,
 }
 
-/// Asks `peer` which leader it follows. Returns `None` if the peer does not reply.
+/// Asks `peer` which leader it follows. Returns `None` if the peer does not reply, or has another
+/// history.
 ///
 /// The query is a pre-vote in term 0, a term that no candidate uses. A pre-vote changes no Raft
 /// state. In every version, the reply carries the peer's vote.
@@ -35,8 +37,8 @@ pub(crate) async fn query_leader(
 ) -> Option<LeaderReply> {
     let channel = peers.channel(peer, address, Lane::Urgent).ok()?;
     let question = VoteRequest::<TypeConfig>::new(VoteOf::<TypeConfig>::new(0, me.0), None);
-    let message =
-        RaftMessage { to: peer.0, payload: wire::encode(&question), ..RaftMessage::default() };
+    let message = RaftMessage { payload: wire::encode(&question), ..RaftMessage::default() };
+    let message = peers.histories.request(peer, 0, message);
     let mut service = RaftClient::new(channel);
     let answer = match tokio::time::timeout(limit, service.pre_vote(message)).await.ok()? {
         Ok(answer) => answer.into_inner(),
@@ -45,6 +47,10 @@ pub(crate) async fn query_leader(
         }
         Err(_) => return None,
     };
+    if !peers.histories.accepts_reply(peer, 0, &answer) {
+        return None;
+    }
+    let voters = answer.voters.into_iter().map(NodeId).collect();
     let response: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
-    Some(LeaderReply::Follows { vote: response.vote, applied: answer.applied })
+    Some(LeaderReply::Follows { vote: response.vote, applied: answer.applied, voters })
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::raft_server::{Raft as RaftRpc, RaftServer};
 use leasehold_proto::peer::{
-    CopySnapshotRequest, CopySnapshotResponse, Piece, RaftMessage, Received,
+    CopyLogRequest, CopyLogResponse, CopySnapshotRequest, CopySnapshotResponse, Piece, RaftMessage,
+    Received,
 };
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -16,7 +17,7 @@ use openraft::raft::{
 use openraft::type_config::alias::VoteOf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -27,6 +28,7 @@ use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::blocking::blocking;
 use crate::clock::boot_now;
+use crate::histories::Histories;
 use crate::identity::Caller;
 use crate::node::{Engine, LeaderDiscovery};
 use crate::rollback::RollbackCheck;
@@ -63,6 +65,7 @@ pub struct RaftHandler {
     pub(crate) discovery: Arc<LeaderDiscovery>,
     pub(crate) signatures: Arc<Signatures>,
     pub(crate) rollbacks: Arc<RollbackCheck>,
+    pub(crate) histories: Arc<Histories>,
     pub(crate) caller: Option<CallerLookup>,
 }
 
@@ -129,8 +132,25 @@ impl RaftHandler {
     }
 
     fn reply<T: Serialize>(&self, message: &T) -> Response<RaftMessage> {
-        Response::new(RaftMessage { payload: wire::encode(message), ..RaftMessage::default() })
+        Response::new(self.histories.reply(wire::encode(message)))
     }
+
+    /// Refuses to replace an applied entry by an entry of a later term. A restored leader sends its first
+    /// entry before it has applied that entry, so its position does not show the fork yet.
+    fn protect_applied(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+        let applied = self.engine().raft.data_metrics().borrow_watched().last_applied;
+        let mut ids = rpc.entries.iter().map(|entry| entry.log_id).chain(rpc.prev_log_id);
+        match applied {
+            Some(applied) if ids.any(|id| id.index <= applied.index && id > applied) => {
+                Err(Status::failed_precondition("the request conflicts with applied entries"))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn sender(vote: &VoteOf<TypeConfig>) -> NodeId {
+    NodeId(vote.leader_id.voted_for)
 }
 
 fn is_witness(extensions: &Extensions) -> bool {
@@ -173,6 +193,15 @@ impl RaftRpc for RaftHandler {
         Ok(Response::new(CopySnapshotResponse { parcel }))
     }
 
+    async fn copy_log(
+        &self,
+        _: Request<CopyLogRequest>,
+    ) -> Result<Response<CopyLogResponse>, Status> {
+        let (reply, copy) = oneshot::channel();
+        self.engine().log_requests.send(reply).await.map_err(stopped)?;
+        Ok(Response::new(copy.await.map_err(stopped)??))
+    }
+
     async fn append_entries(
         &self,
         mut request: Request<RaftMessage>,
@@ -180,10 +209,14 @@ impl RaftRpc for RaftHandler {
         self.resolve_upload(request.get_mut()).await?;
         let mut rpc: AppendEntriesRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
+        if let Some(refusal) = self.histories.refusal(sender(&rpc.vote), request.get_ref(), false) {
+            return Ok(Response::new(refusal));
+        }
         if is_witness(request.extensions()) {
             let committed = self.engine().raft.data_metrics().borrow_watched().local_committed;
             self.signatures.check_append(&mut rpc, committed)?;
         }
+        self.protect_applied(&rpc)?;
         if let Some(committed) = rpc.leader_commit {
             self.rollbacks.record_committed(committed.index);
             self.rollbacks.end_wait();
@@ -204,6 +237,9 @@ impl RaftRpc for RaftHandler {
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
+        if let Some(refusal) = self.histories.refusal(sender(&rpc.vote), request.get_ref(), false) {
+            return Ok(Response::new(refusal));
+        }
         self.may_vote(&rpc).await?;
         Ok(self.reply(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
     }
@@ -214,15 +250,21 @@ impl RaftRpc for RaftHandler {
     ) -> Result<Response<RaftMessage>, Status> {
         let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
+        if let Some(refusal) = self.histories.refusal(sender(&rpc.vote), request.get_ref(), true) {
+            return Ok(Response::new(refusal));
+        }
         // No candidate uses term 0, so this request comes from `query_leader`.
         if rpc.vote.leader_id.term == 0 {
-            self.discovery.record_query(NodeId(rpc.vote.leader_id.voted_for), boot_now());
+            self.discovery.record_query(sender(&rpc.vote), boot_now());
         } else {
             self.may_vote(&rpc).await?;
         }
         let raft = &self.engine().raft;
         let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
         reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
+        let members = raft.server_metrics().borrow_watched().membership_config.clone();
+        let voters = members.membership().get_joint_config().last();
+        reply.get_mut().voters.extend(voters.into_iter().flatten());
         Ok(reply)
     }
 
@@ -232,6 +274,11 @@ impl RaftRpc for RaftHandler {
     ) -> Result<Response<RaftMessage>, Status> {
         let rpc: TransferLeaderRequest<TypeConfig> = self.read(request.get_ref())?;
         self.check(request.extensions(), rpc.from_leader())?;
+        if let Some(refusal) =
+            self.histories.refusal(sender(rpc.from_leader()), request.get_ref(), false)
+        {
+            return Ok(Response::new(refusal));
+        }
         let answer = self.engine().raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
         Ok(self.reply(&answer))
     }
@@ -246,6 +293,9 @@ impl RaftRpc for RaftHandler {
         };
         let head: SnapshotHead = self.read(&first)?;
         self.check(&extensions, &head.vote)?;
+        if let Some(refusal) = self.histories.refusal(sender(&head.vote), &first, false) {
+            return Ok(Response::new(refusal));
+        }
         if head.length > SNAPSHOT_LIMIT {
             return Err(Status::resource_exhausted("the snapshot is larger than the 4 GiB limit"));
         }

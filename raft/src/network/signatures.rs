@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::Channels;
-use crate::identity::NodeRights;
+use crate::identity::{Identity, NodeRights};
 use crate::state::State;
 use crate::store::frame;
 use crate::{Entry, LogId, Proposal, TypeConfig};
@@ -80,23 +80,29 @@ impl Signatures {
         if index(request.prev_log_id) <= index(committed) {
             request.prev_log_id = committed;
         }
-        request.entries.iter().try_for_each(|entry| {
-            protected_json(entry).map_or(Ok(()), |json| self.check(&position(entry), json))
-        })
+        request.entries.iter().try_for_each(|entry| check_entry(self.channels.identity(), entry))
     }
 
     pub(super) fn check_snapshot(&self, snapshot: &[u8]) -> Result<(), Status> {
-        self.check(SNAPSHOT, frame::json_of(snapshot).unwrap_or_default())
+        check_snapshot(self.channels.identity(), snapshot)
     }
+}
 
-    fn check(&self, position: &str, json: &str) -> Result<(), Status> {
-        let (body, signature) = split(json);
-        match self.channels.identity() {
-            Some(own) if own.is_signed_by_director(&digest(position, body), signature) => Ok(()),
-            Some(_) | None => Err(Status::permission_denied(format!(
-                "the {position} comes from a witness, and no director has signed it"
-            ))),
-        }
+pub(super) fn check_entry(own: Option<&Identity>, entry: &Entry) -> Result<(), Status> {
+    protected_json(entry).map_or(Ok(()), |json| check(own, &position(entry), json))
+}
+
+pub(super) fn check_snapshot(own: Option<&Identity>, snapshot: &[u8]) -> Result<(), Status> {
+    check(own, SNAPSHOT, frame::json_of(snapshot).unwrap_or_default())
+}
+
+fn check(own: Option<&Identity>, position: &str, json: &str) -> Result<(), Status> {
+    let (body, signature) = split(json);
+    match own {
+        Some(own) if own.is_signed_by_director(&digest(position, body), signature) => Ok(()),
+        Some(_) | None => Err(Status::permission_denied(format!(
+            "the {position} comes from a witness, and no director has signed it"
+        ))),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::VoteOf;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -16,7 +16,8 @@ use super::{Inner, Leadership, Raft, RaftSettings, StartError, compact, election
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::confirm::Confirmer;
-use crate::network::{Channels, Network, Peers, Signatures};
+use crate::histories::Histories;
+use crate::network::{Channels, LogRequest, Network, Peers, Signatures, serve_log};
 use crate::rollback::RollbackCheck;
 use crate::store::{LogStore, StateMachine};
 
@@ -26,6 +27,7 @@ pub(crate) struct Engine {
     /// has forgotten which leader it just acknowledged. A vote could help to depose that leader.
     pub(crate) votes_from: Instant,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) log_requests: mpsc::Sender<LogRequest>,
     pub(super) confirmer: Confirmer,
     /// The vote that was on disk when this engine started.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
@@ -44,6 +46,7 @@ pub(super) struct EngineContext {
     pub(super) acks: Arc<Acks>,
     pub(super) signatures: Arc<Signatures>,
     pub(super) rollbacks: Arc<RollbackCheck>,
+    pub(super) histories: Arc<Histories>,
     pub(super) last_round: LastRound,
 }
 
@@ -73,7 +76,11 @@ impl EngineContext {
             Some(vote) if vote.committed => Instant::now() + timing.election_max,
             Some(_) | None => Instant::now(),
         };
-        let peers = Peers::new(Arc::clone(&self.channels), self.settings.subscribe());
+        let peers = Peers::new(
+            Arc::clone(&self.channels),
+            self.settings.subscribe(),
+            Arc::clone(&self.histories),
+        );
         let network = Network {
             me: settings.node,
             peers: Arc::clone(&peers),
@@ -99,15 +106,25 @@ impl EngineContext {
             let round = round.clone();
             async move { round.run().await }
         });
+        let (log_requests, requested) = mpsc::channel(1);
         let tasks = vec![
+            tokio::spawn(serve_log(raft.clone(), self.log.clone(), requested)).abort_handle(),
             tokio::spawn(watch_leadership).abort_handle(),
             tokio::spawn(watch_progress).abort_handle(),
             tokio::spawn(compact::run(raft.clone(), self.compact.clone())).abort_handle(),
             tokio::spawn(serve_confirms).abort_handle(),
         ];
         let is_replaced = AtomicBool::new(false);
-        let engine =
-            Engine { raft, votes_from, peers, confirmer, vote_at_start, is_replaced, tasks };
+        let engine = Engine {
+            raft,
+            votes_from,
+            peers,
+            log_requests,
+            confirmer,
+            vote_at_start,
+            is_replaced,
+            tasks,
+        };
         Ok((Arc::new(engine), returned))
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct LeaderDiscovery {
     pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not reply to the last query. Queries repeat until these peers reply.
     unresponsive: watch::Sender<BTreeSet<NodeId>>,
+    /// The applied index and the voters of the most advanced peer that replied to the last query.
+    newest_voters: watch::Sender<(Option<u64>, BTreeSet<NodeId>)>,
     /// Notified when this node must query its peers immediately.
     query_requested: Notify,
 }
@@ -91,9 +93,10 @@ pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Opt
             continue;
         }
         let (mut asking, mut unresponsive) = (node.ask_all(), BTreeSet::new());
+        let mut newest = (None, BTreeSet::new());
         while let Some(answer) = asking.join_next().await {
             match answer {
-                Ok((_, Some(LeaderReply::Removed))) => {
+                Ok((peer, Some(LeaderReply::Removed))) if node.believes_removal_by(peer) => {
                     tracing::error!(
                         "this node was removed from the cluster, and holds no VIP and no vote; \
                          stop the daemon and wipe its data directory, which contains the \
@@ -102,14 +105,16 @@ pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Opt
                     removed.send_replace(true);
                     return None;
                 }
-                Ok((peer, Some(LeaderReply::Follows { vote, applied }))) => {
+                Ok((peer, Some(LeaderReply::Follows { vote, applied, voters }))) => {
+                    newest = newest.max((applied.filter(|_| !voters.is_empty()), voters));
                     node.inner.rollbacks.record_committed(applied.unwrap_or_default());
                     node.follow(peer, vote).await
                 }
-                Ok((peer, None)) => drop(unresponsive.insert(peer)),
+                Ok((peer, None | Some(LeaderReply::Removed))) => drop(unresponsive.insert(peer)),
                 Err(_) => {}
             }
         }
+        discovery.newest_voters.send_replace(newest);
         discovery.unresponsive.send_replace(unresponsive);
     }
 }
@@ -121,6 +126,23 @@ impl RaftNode {
             return self.has_leader();
         }
         boot_now().since(self.inner.acks.latest_before(u64::MAX)) < self.leader_silence_limit()
+    }
+
+    /// A peer with another history may have removed this node there. A removal in this node's own
+    /// history soon ends its renewals.
+    fn believes_removal_by(&self, peer: NodeId) -> bool {
+        !self.histories().is_forked(peer) && !self.liveness().borrow().has_quorum
+    }
+
+    /// The voters, by this node's log or by a peer that has a longer log. The votes may have moved
+    /// while this node was down.
+    #[must_use]
+    pub fn latest_known_voters(&self) -> BTreeSet<NodeId> {
+        let (applied, voters) = self.inner.discovery.newest_voters.borrow().clone();
+        if applied > self.status().last_log {
+            return voters;
+        }
+        self.members().voters.into_keys().collect()
     }
 
     fn ask_all(&self) -> JoinSet<(NodeId, Option<LeaderReply>)> {
@@ -151,6 +173,7 @@ impl RaftNode {
         let silence = boot_now().since(self.inner.acks.latest_before(u64::MAX));
         (!has_replies && silence < IDLE_INTERVAL + self.settings().connection_timeout())
             || self.lacks_committed_entries().await
+            || *self.inner.removed.borrow()
     }
 
     pub(super) async fn lacks_committed_entries(&self) -> bool {
@@ -171,7 +194,7 @@ impl RaftNode {
         _ = raft.with_raft_state(|_| ()).await;
         let mut has_replies = false;
         for (peer, reply) in self.ask_all().join_all().await {
-            let Some(LeaderReply::Follows { vote, applied }) = reply else { continue };
+            let Some(LeaderReply::Follows { vote, applied, .. }) = reply else { continue };
             has_replies = true;
             let is_news = rollbacks.record_committed(applied.unwrap_or_default());
             if !status::votes_alone(raft) {

@@ -39,5 +39,6 @@ pub use self::machine::{SnapshotBuilder, StateMachine, StoredSnapshot};
 pub use self::open::{Opened, exists, open, open_existing, open_on};
 pub use self::panics::take_damage_behind_panic;
 pub use self::probe::Probe;
+pub(crate) use self::recover::replay;
 pub use self::recover::{StoreContents, create_recovered, inspect, last_state};
 pub use self::redb::RedbEngine;

@@ -1,19 +1,20 @@
 //! Builds a new cluster's store from the store of a member that survived the loss of its cluster.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 
 use leasehold_raft_core::model::NodeId;
 use leasehold_raft_core::state::State;
-use openraft::Membership;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
+use openraft::{EntryPayload, Membership};
 
 use super::engine::{Engine, Meta, Op};
 use super::error::StoreError;
 use super::open::{create, log_path, open_engine, open_existing, open_read_only};
 use super::snapshot::{Content, SnapshotFile};
 use super::{frame, machine};
-use crate::{LogId, Peer, SnapshotMeta, StoredMembership, Vote};
+use crate::{Entry, LogId, Peer, SnapshotMeta, StoredMembership, Vote};
 
 /// The contents of a stopped member's store.
 #[derive(Clone, Debug)]
@@ -58,6 +59,21 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     let committed = opened.log.read_committed().await.map_err(unreadable)?;
     let committed = committed.max(applied).map_or(0, |id| id.index);
     Ok((state, last, committed))
+}
+
+/// The state after another member's snapshot and entries.
+pub(crate) fn replay(snapshot: Option<&[u8]>, entries: &[Entry]) -> io::Result<State> {
+    let content = snapshot.map(Content::decode).transpose()?;
+    let first = content.as_ref().map_or(0, |content| content.state.applied + 1);
+    let mut state = content.map(|content| content.state).unwrap_or_default();
+    for (entry, index) in entries.iter().zip(first..) {
+        let is_command = matches!(entry.payload, EntryPayload::Normal(_));
+        if entry.log_id.index != index || (index == 0 && is_command) {
+            return Err(io::Error::other(format!("the log lacks entry {index}")));
+        }
+        machine::apply_entry(&mut state, entry);
+    }
+    Ok(state)
 }
 
 /// Creates a store with `state` as its snapshot, an empty log, and `node` as the only voter. `last`

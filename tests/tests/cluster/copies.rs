@@ -6,7 +6,7 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Host, Program, Result, Returns, Scratch, find_binary, until};
 use leasehold_tests::{INSTANCE, serving};
 
-fn copy(cluster: &Cluster, from: &std::path::Path, to: &std::path::Path) -> Result<()> {
+pub(crate) fn copy(cluster: &Cluster, from: &std::path::Path, to: &std::path::Path) -> Result<()> {
     let line = format!("rm -rf {1} && cp -a {0} {1}", from.display(), to.display());
     cluster.client.run("sh", &["-c", &line]).map(drop)
 }
@@ -40,7 +40,6 @@ fn a_member_that_was_rolled_back_is_named_and_catches_up() -> Result<()> {
 #[test]
 fn a_rolled_back_member_elects_no_leader_that_lacks_an_acknowledged_change() -> Result<()> {
     let ((mut cluster, vip), scratch) = (serving()?, Scratch::new()?);
-    cluster.fix_quorum()?;
     let dir = cluster.nodes()[2].data_dir.clone();
     cluster.stop(2)?;
     copy(&cluster, &dir, &scratch.join("snapshot"))?;

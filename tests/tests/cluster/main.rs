@@ -8,6 +8,7 @@ mod copies;
 mod credentials;
 mod damaged_log;
 mod durability;
+mod forks;
 mod full_disk;
 mod large_changes;
 mod membership;

@@ -1,4 +1,4 @@
-//! The dynamic quorum: a pair, and the last director that runs.
+//! Who votes: three members, a pair, and the last director of a dynamic quorum.
 
 use std::net::IpAddr;
 
@@ -60,7 +60,12 @@ fn a_pair_serves_through_clean_stops_a_crash_of_the_standby_and_a_partition() ->
         }
         cluster.daemon(1)?.kill_tree()?;
         cluster.mark_down(1);
-        cluster.cli(0, &["instance", "set", INSTANCE, "advert_int_ms=2000"])?;
+        let said =
+            cluster.cli(0, &["instance", "set", INSTANCE, "advert_int_ms=2000", "--json"])?;
+        assert!(
+            said.contains("ds1 has the only vote, and only its disk has this change"),
+            "{said}"
+        );
         cluster.run(1)?;
         cluster.cli(1, &["wait"])?;
         cluster.lan.partition(&[&cluster.nodes()[0].host], &[&cluster.nodes()[1].host])?;
@@ -102,6 +107,10 @@ fn the_voter_of_a_pair_can_leave() -> Result<()> {
 #[test]
 fn the_last_director_serves_when_two_stop_together() -> Result<()> {
     let (mut cluster, vip) = serving()?;
+    assert!(cluster.cli(0, &["quorum", "dynamic"])?.contains("can leave a single vote"));
+    (0..3).try_for_each(|member| {
+        cluster.eventually_prints(member, &["status"], "leasehold quorum auto").map(drop)
+    })?;
     assert_served(&mut cluster, vip, |cluster| {
         (0..2).try_for_each(|member| cluster.daemon(member)?.kill(Signal::SIGTERM))?;
         for member in 0..2 {
@@ -126,5 +135,19 @@ fn with_a_fixed_quorum_both_members_of_a_pair_vote() -> Result<()> {
     assert!(cluster.cli(1, &["quorum", "fixed", "--json"])?.contains(r#""changed":true"#));
     wait_for_voters(&cluster, &["ds1", "ds2"])?;
     assert!(cluster.cli(1, &["quorum", "fixed", "--json"])?.contains(r#""changed":false"#));
-    Ok(())
+    cluster.cli(1, &["quorum", "auto"])?;
+    wait_for_voters(&cluster, &["ds1"])
+}
+
+#[test]
+fn any_two_of_three_serve_after_a_shutdown_and_a_removal_makes_them_a_pair() -> Result<()> {
+    let (mut cluster, vip) = serving()?;
+    assert_eq!(cluster.cli(0, &["quorum"])?, "fixed\n");
+    (0..3).try_for_each(|member| cluster.stop(member))?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    (0..2).try_for_each(|member| cluster.run(member))?;
+    observer.wait_for(vip, None, SOON)?;
+    cluster.cli(0, &["member", "remove", "ds3"])?;
+    cluster.cli(0, &["move", INSTANCE, "--to", "ds2"])?;
+    wait_for_voters(&cluster, &["ds2"])
 }

@@ -80,13 +80,13 @@ fn a_survivor_becomes_a_new_cluster_after_confirmation() -> Result<()> {
     assert!(error.contains("ds2 is still running at 192.168.1."), "{error}");
     cluster.daemon(1)?.kill_tree()?;
     cluster.mark_down(1);
-    for typed in ["", "yes\n", "ds2\n", "ds3 ds2\n"] {
+    for typed in ["", "yes\n", "ds2\n", "ds1 ds2 ds3\n"] {
         let error = refused(&recover(&cluster, 0, typed));
         assert!(error.ends_with("instead of `ds2 ds3`; nothing was changed"), "{error}");
         assert_eq!(settings(&data_dir), lost);
     }
 
-    let done = recover(&cluster, 0, "ds2 ds3\n");
+    let done = recover(&cluster, 0, "ds3 ds2\n");
     assert_eq!(done.status.code(), Some(0), "{done:?}");
     let new = settings(&data_dir);
     let name = |settings: &Value| settings["cluster"].as_str().expect("a name").to_owned();

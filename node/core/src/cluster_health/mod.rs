@@ -208,11 +208,10 @@ fn headline(
     let down = || conditions.iter().filter(|condition| condition.severity == Severity::Down);
     // Such a member does not know what the others serve.
     if let Some(condition) = down().find(|condition| condition.instances.is_empty()) {
-        let is_removed = condition.code == Code::Removed;
-        return format!(
-            "DOWN: this member {}",
-            if is_removed { "was removed" } else { "has no quorum" }
-        );
+        let known =
+            [(Code::Removed, "was removed"), (Code::ForkLost, "has lost a fork of the history")];
+        let found = known.into_iter().find(|(code, _)| *code == condition.code);
+        return format!("DOWN: this member {}", found.map_or("has no quorum", |(_, text)| text));
     }
     let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
     let served = instances.saturating_sub(unserved.len());

@@ -12,7 +12,8 @@ use super::{Collector, LeaderFindings};
 use crate::placement::{Candidacy, Director, Lag, Slot, member_conditions};
 
 /// The codes that concern a whole member. They are listed once, and not for each instance.
-const OF_MEMBER: [Code; 6] = [
+const OF_MEMBER: [Code; 7] = [
+    Code::ForkLost,
     Code::Witness,
     Code::MemberUnreachable,
     Code::Drained,

@@ -16,6 +16,9 @@ pub struct Voters {
     pub voters: usize,
     /// The names of the voters that do not respond to this member.
     pub silent: Vec<String>,
+    /// The name of the only voter, if there is just one.
+    #[serde(skip)]
+    pub sole_voter: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -106,6 +109,10 @@ impl Voters {
 
 impl fmt::Display for Voters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(name) = &self.sole_voter {
+            let fault = if self.silent.is_empty() { "lead" } else { "answer" };
+            return write!(f, "{name} has the only vote, and does not {fault}");
+        }
         let (reached, voters) = (self.reached(), self.voters);
         match &self.silent[..] {
             [] => write!(f, "{reached} of {voters} voters reachable, but no leader is elected"),

@@ -114,9 +114,10 @@ impl Filter {
             | EventKind::QuorumLost { .. }
             | EventKind::QuorumBack { .. }
             | EventKind::Asked { .. } => true,
-            EventKind::Path { .. } | EventKind::Repaired { .. } | EventKind::Omitted { .. } => {
-                false
-            }
+            EventKind::Path { .. }
+            | EventKind::Repaired { .. }
+            | EventKind::Fork { .. }
+            | EventKind::Omitted { .. } => false,
         };
         passes.then_some(event)
     }

@@ -75,6 +75,7 @@ pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
             (Level::Warning, format!("{node} does not reach {voter} over {path}"))
         }
         EventKind::Repaired { node, repair } => (Level::Warning, format!("{node}: {repair}")),
+        EventKind::Fork { node, finding } => (Level::Error, format!("{node}: {finding}")),
         EventKind::Omitted { node, count } => {
             (Level::Warning, format!("{node}: events came too fast to record; {count} omitted"))
         }
@@ -175,6 +176,7 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         OperatorAction::Silence { until_unix_ms, message } => {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
+        OperatorAction::AutoQuorum => format!("{author} made the quorum automatic"),
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
         OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),
         OperatorAction::Issue { credential } => format!("{author} issued {credential}"),

@@ -135,6 +135,8 @@ pub struct Member {
     via_leader: Option<via_leader::Renewer>,
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
+    /// Another history serves instead, although the log may not say so yet.
+    has_lost_fork: bool,
     delivery: Delivery,
     /// The state that this member acts on. It lags while a revocation is not cleared.
     state: Arc<State>,
@@ -173,6 +175,7 @@ impl Member {
             renewals: None,
             via_leader: Some(via_leader::Renewer::new(settings.timing.for_control())),
             extended: None,
+            has_lost_fork: false,
             delivery: Delivery::default(),
             settings,
             state: Arc::default(),

@@ -27,6 +27,12 @@ impl Member {
         }
     }
 
+    /// Keeps every lease closed for as long as this member has [lost a fork](crate::forks).
+    pub fn handle_fork(&mut self, has_lost: bool, now: BootNanos) {
+        self.has_lost_fork = has_lost;
+        self.advance(false, now);
+    }
+
     #[must_use]
     pub fn liveness(&self, now: BootNanos) -> Liveness {
         self.renewals.as_ref().map(|renewals| renewals.liveness(now)).unwrap_or_default()
@@ -77,6 +83,10 @@ impl Member {
     pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
         let Some(renewals) = &self.renewals else { return false };
         let (deadline, newest) = (renewals.deadline(), renewals.state());
+        if self.has_lost_fork || newest.yielded_to.is_some() {
+            self.holder.handle_fork_lost();
+            return self.extended.take().is_some();
+        }
         if self.extended.replace((deadline, self.reflected)) == Some((deadline, self.reflected)) {
             return false;
         }

@@ -124,6 +124,7 @@ impl Candidacy {
 #[expect(clippy::wildcard_enum_match_arm, reason = "most reasons need no prefix")]
 pub fn describe_bar(Condition { code, reason, .. }: &Condition) -> String {
     let prefix = match code {
+        Code::ForkLost => return "it has lost a fork of the history".to_owned(),
         Code::Yielding => "it yields to routers outside the cluster: ",
         Code::BindFailed | Code::OtherCluster => "it can't serve the instance: ",
         Code::ClientNetwork => "clients do not reach it: ",

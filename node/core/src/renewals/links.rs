@@ -8,7 +8,7 @@ use super::Path;
 
 /// The most links that carry renewals to one director. Each link costs a test every second, and a
 /// director may have hundreds of VLANs.
-const LINKS_MAX: usize = 2;
+pub const LINKS_MAX: usize = 2;
 
 /// The links to each other director.
 #[derive(Clone, Debug, Default)]

@@ -22,7 +22,7 @@ use leasehold_raft_core::state::State;
 use detector::FailureDetector;
 
 pub use leasehold_raft_core::lease::Liveness;
-pub use links::SharedLinks;
+pub use links::{LINKS_MAX, SharedLinks};
 pub use paths::{Path, PathStatus, PeerPaths};
 
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Renewals {
         if from != self.node && !self.state.accepts(from) {
             return None;
         }
-        self.renewer.handle_clearance(from, renewal.clearance, &self.state);
+        self.renewer.handle_clearance(from, self.limited(renewal.clearance), &self.state);
         let must_know = self.voter.must_know(from);
         let answered = self.answered.entry(from).or_default();
         if renewal.id.incarnation < answered.incarnation {
@@ -128,7 +128,8 @@ impl Renewals {
     pub fn handle_promise(&mut self, from: NodeId, promise: &Promise, now: BootNanos) {
         // Notice a gap in this member's own quorum before the promise closes it.
         self.update_detector(now);
-        self.renewer.handle_promise(from, promise, &self.state);
+        let promise = Promise { clearance: self.limited(promise.clearance), ..*promise };
+        self.renewer.handle_promise(from, &promise, &self.state);
     }
 
     /// The machine was suspended or its clocks were stopped.
@@ -212,6 +213,11 @@ impl Renewals {
 
     fn clearance(&self) -> Clearance {
         Clearance { waited: self.voter.waited(), cleared: self.renewer.cleared() }
+    }
+
+    /// A peer that is ahead may have another history, whose indexes must not clear future entries.
+    fn limited(&self, clearance: Clearance) -> Clearance {
+        Clearance { cleared: clearance.cleared.min(self.state.applied), ..clearance }
     }
 
     fn update_detector(&mut self, now: BootNanos) {

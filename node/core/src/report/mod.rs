@@ -81,6 +81,7 @@ pub enum Fact {
     WitnessSecret(Option<String>),
     /// One line for each path that is down while another path reaches the same voter.
     PathsDown(Vec<String>),
+    Fork(Option<Condition>),
     Stopping,
 }
 
@@ -164,6 +165,9 @@ impl ReportWriter {
             Fact::PathsDown(lines) => {
                 let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
                 self.replace(&[Code::PathDown], lines.iter().map(condition))
+            }
+            Fact::Fork(fork) => {
+                self.replace(&[Code::Fork, Code::ForkLost], fork.map(|fork| (None, fork)))
             }
             Fact::Stopping => set(&mut report.stopping, true),
         }

@@ -10,6 +10,7 @@ use super::*;
 
 const HOLDER: NodeId = NodeId(7);
 const VOTER: NodeId = NodeId(9);
+const HISTORY: HistoryPosition = HistoryPosition { applied: 5, digest: Some(6), incarnation: 1 };
 
 fn renewal(values: [u64; 5], suspects: &[u64]) -> Datagram {
     let [incarnation, sent, waited, cleared, applied] = values;
@@ -21,13 +22,18 @@ fn renewal(values: [u64; 5], suspects: &[u64]) -> Datagram {
         suspects: suspects.iter().copied().map(NodeId).collect(),
         last_heard: suspects.iter().map(|node| (NodeId(*node), Duration::from_secs(9))).collect(),
     };
-    Datagram { from: HOLDER, path_id: 3, message: Message::Renewal(renewal) }
+    Datagram {
+        from: HOLDER,
+        path_id: 3,
+        history: Some(HISTORY),
+        message: Message::Renewal(renewal),
+    }
 }
 
 fn promise([incarnation, sent, waited, cleared, must_know]: [u64; 5]) -> Datagram {
     let renewal = RenewalId { incarnation, sent: BootNanos(sent) };
     let promise = Promise { renewal, must_know, clearance: Clearance { waited, cleared } };
-    Datagram { from: VOTER, path_id: 3, message: Message::Promise(promise) }
+    Datagram { from: VOTER, path_id: 3, history: Some(HISTORY), message: Message::Promise(promise) }
 }
 
 /// Opens `bytes` as the voter with `secret` would, or as the holder would.
@@ -45,7 +51,7 @@ fn every_flipped_bit_and_every_cut_is_refused() {
     let secret = Secret::draw();
     for datagram in [renewal([1, 2, 3, 4, 5], &[6]), promise([1, 2, 3, 4, 5])] {
         let sealed = datagram.seal(&key(&secret));
-        assert!(sealed.len() <= 60, "{}", sealed.len());
+        assert!(sealed.len() <= 75, "{}", sealed.len());
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);

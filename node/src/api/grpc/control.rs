@@ -189,7 +189,7 @@ impl Control for ControlService {
         request: Request<SetQuorumRequest>,
     ) -> Result<Response<Done>, Status> {
         let author = self.authors.of(&request, "").await?;
-        self.change_quorum(request.into_inner().dynamic, &author).await
+        self.change_quorum(request.into_inner(), &author).await
     }
 
     async fn create_token(

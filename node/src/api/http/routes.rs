@@ -101,6 +101,8 @@ impl Site {
             .is_some_and(|member| member.incarnation >= view.incarnation);
         let why = if *view.raft.removed().borrow() {
             "removed from the cluster".to_owned()
+        } else if view.has_lost_fork() {
+            "lost a fork of the history".to_owned()
         } else if *self.control.watching.stopping.borrow() {
             "stopping".to_owned()
         } else if let Some(lost) = view.no_quorum() {

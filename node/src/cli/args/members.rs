@@ -65,6 +65,8 @@ pub(crate) enum Role {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum QuorumKind {
+    /// Dynamic for a pair, and fixed from three members on. The default.
+    Auto,
     /// Votes move, so that a clean stop never costs the quorum. In a pair, the holder has the vote.
     Dynamic,
     /// Every member votes, unless it was demoted.

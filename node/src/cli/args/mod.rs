@@ -235,6 +235,11 @@ pub(super) enum Command {
     Close(Close),
     /// Leave the cluster: hand over the VIPs, stop the daemon, delete its data.
     Leave,
+    /// End a fork of the history, on a member of the side that lost.
+    ///
+    /// Saves this member's configuration, stops the daemon and deletes its data. With a cluster file, the
+    /// member then joins the side that serves.
+    Rejoin,
     /// Configure this machine as a real server, or undo that.
     Realserver {
         #[command(subcommand)]

@@ -21,14 +21,14 @@ use leasehold_dataplane::hello::{HelloSocket, ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
-    Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId, OtherClusters,
-    Revision, Role,
+    Code, Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId,
+    OtherClusters, Revision, Role,
 };
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::hello::HelloMonitor;
 use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
-use leasehold_node_core::renewals::SharedLinks;
+use leasehold_node_core::renewals::{LINKS_MAX, Path, SharedLinks};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
 use leasehold_node_lease::ReportSender;
@@ -38,7 +38,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::director::services::forwarding;
-use crate::member::datagrams::PathsByPeer;
+use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
 use client_routes::Needs;
 
@@ -54,7 +54,7 @@ pub(crate) struct Inputs {
     pub(crate) state: Paced<Arc<State>>,
     pub(crate) report: ReportSender,
     pub(crate) clearance: watch::Sender<Clearance>,
-    pub(crate) links: watch::Sender<PathsByPeer>,
+    pub(crate) links: watch::Sender<LinkPaths>,
     pub(crate) orders: mpsc::Sender<Order>,
 }
 
@@ -188,7 +188,13 @@ impl ConnectivityThread {
             used.any(|link| link.index == index)
         };
         self.shared_links.retain(is_director, is_used);
-        self.inputs.links.send_replace(self.shared_links.paths());
+        let used = self.interfaces.union(&self.untracked).filter_map(|name| links.get(name));
+        let used = used.filter(|link| link.up && link.carries_hellos()).take(LINKS_MAX);
+        let broadcast =
+            used.map(|link| Path::Link { interface: link.index, mac: [0xff; 6] }).collect();
+        self.inputs
+            .links
+            .send_replace(LinkPaths { to_peers: self.shared_links.paths(), broadcast });
         self.connectivity.hearing.clear();
         for (name, monitor) in &mut self.monitors {
             // An interface that is down is reported as a fault already.
@@ -338,6 +344,10 @@ impl ConnectivityThread {
     }
 
     fn send_hellos(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
+        // A recovered cluster would take these hellos for another cluster's, and wait with its VIPs.
+        if self.inputs.report.borrow().conditions.find(None, Code::ForkLost).is_some() {
+            return Ok(());
+        }
         let mut outcome = Ok(());
         for name in self.interfaces.union(&self.untracked) {
             if let Some(link) = links.get(name).filter(|link| link.up && link.has_neighbours) {

@@ -50,6 +50,10 @@ macro_rules! codes {
 codes! {
     InstanceUnserved, "instance_unserved", Down,
         "run `leasehold explain` with the instance's name";
+    ForkLost, "fork_lost", Down,
+        "run `leasehold rejoin` on this member";
+    Fork, "fork", Warning,
+        "run `leasehold rejoin` on the members of the other side";
     NoQuorum, "no_quorum", Down,
         "start or reconnect a majority of the voters, or run `leasehold recover` if they are \
          lost for good";
@@ -63,6 +67,8 @@ codes! {
         "to end the silence, run `leasehold silence --end`";
     NeedsWitness, "needs_witness", Notice,
         "add a witness to the cluster file, or with `leasehold token create --role witness`";
+    DynamicQuorum, "dynamic_quorum", Notice,
+        "to let any majority serve, run `leasehold quorum auto` or `leasehold quorum fixed`";
     ClusterFile, "cluster_file", Warning,
         "start Leasehold on every listed host, or correct the file";
     Witness, "witness", Ineligible,

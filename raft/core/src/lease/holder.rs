@@ -33,6 +33,8 @@ pub enum Closed {
     Surrendered,
     /// The machine was suspended, or its clocks were stopped.
     ClockJump,
+    /// Another history of the cluster serves instead.
+    ForkLost,
 }
 
 /// The local state of one lease on its holder.
@@ -180,6 +182,11 @@ impl Holder {
     /// leases close until they are renewed.
     pub fn handle_clock_jump(&mut self) {
         self.close_open(|_| true, Closed::ClockJump);
+    }
+
+    /// Closes every lease until the next [`handle_deadline`](Self::handle_deadline).
+    pub fn handle_fork_lost(&mut self) {
+        self.close_open(|_| true, Closed::ForkLost);
     }
 
     pub fn handle_timeout(&mut self, now: BootNanos) {

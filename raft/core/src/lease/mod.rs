@@ -100,7 +100,8 @@
 //!
 //! * The clock *rates* of any two members differ by at most `max_clock_drift_ppm`.
 //! * All members begin with the same timing.
-//! * Raft's log is safe, and no two daemons run as one member.
+//! * Raft's log is safe, and no two daemons run as one member. A restore can break the former; members
+//!   whose [histories differ](crate::state::Lineage) drop each other's messages.
 //! * A promise can't be forged. It may be lost, delayed or repeated.
 //! * One thread executes the holder's commands in order, and the fence compares absolute times, so
 //!   a delayed write cannot open a lease whose deadline has passed.

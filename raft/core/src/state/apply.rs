@@ -7,8 +7,8 @@ use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revisi
 
 use super::shares::{self, Shares};
 use super::{
-    CREDENTIALS, Cause, Command, Entry, JournalRecord, Lease, Member, Note, Outcome, Retiring,
-    RevisionView, State, Token,
+    CREDENTIALS, Cause, Command, Entry, JournalRecord, LINEAGE, Lease, Member, Note, Outcome,
+    Retiring, RevisionView, State, Token,
 };
 
 impl State {
@@ -17,7 +17,11 @@ impl State {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
         let before = self.event_context(&entry.command);
-        let outcome = self.change(index, entry.at_unix_ms, &entry.command);
+        let outcome = self
+            .refuse_after_yield(&entry.command)
+            .unwrap_or_else(|| self.change(index, entry.at_unix_ms, &entry.command));
+        self.follow_membership();
+        self.extend_lineage(entry.at_unix_ms);
         self.record_events(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
         outcome
     }
@@ -29,10 +33,7 @@ impl State {
                 .conflict(*if_revision)
                 .unwrap_or_else(|| self.apply_config(index, at, config, note.as_ref(), None)),
             Command::Revise(part) => self.apply_part(index, at, part),
-            Command::Discard => {
-                self.draft = None;
-                Outcome::Done
-            }
+            Command::Discard => set(&mut self.draft, None),
             Command::Grant { group, holder, replaces, cause } => {
                 self.grant(index, at, *group, *holder, *replaces, *cause)
             }
@@ -69,10 +70,10 @@ impl State {
                 self.enrol(index, at, Member::new(name, address, *role), *replaces)
             }
             Command::Stopping { node, incarnation } => self.stopping(*node, *incarnation),
-            Command::DynamicQuorum(is_dynamic) => {
-                self.dynamic_quorum = *is_dynamic;
-                Outcome::Done
-            }
+            Command::DynamicQuorum(is_dynamic) => self.set_quorum(Some(*is_dynamic)),
+            Command::AutoQuorum => self.set_quorum(None),
+            Command::CaughtUp { node, key } => self.caught_up(*node, key.as_ref()),
+            Command::Yield { to } => set(&mut self.yielded_to, to.clone()),
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
             Command::OwnRealServers { node, addresses } => {
@@ -87,10 +88,7 @@ impl State {
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
             Command::Shortened { index } => self.shorten(*index),
             Command::RenewWithVoters => self.renew_with_voters(index),
-            Command::Silence(silence) => {
-                self.silence.clone_from(silence);
-                Outcome::Done
-            }
+            Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
     }
 
@@ -104,6 +102,7 @@ impl State {
     pub fn skip(&mut self, index: u64) {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
+        self.extend_lineage(0);
     }
 
     /// Records a new leader's blank entry, and drops the previous leader's unfinished draft.
@@ -335,6 +334,7 @@ impl State {
     ) -> Outcome {
         // A witness must not block revocations by announcing a format that could not read the log.
         let format = if self.restricts_witnesses() { format.max(CREDENTIALS) } else { format };
+        let format = if self.lineage.is_some() { format.max(LINEAGE) } else { format };
         let Some(member) = self.members.get_mut(&node) else {
             return Outcome::Refused(format!("node {node} is not a member"));
         };
@@ -363,4 +363,9 @@ impl State {
         self.retiring.retain(|item| item.holder != node);
         Outcome::Done
     }
+}
+
+fn set<T>(field: &mut T, value: T) -> Outcome {
+    *field = value;
+    Outcome::Done
 }

@@ -188,6 +188,18 @@ pub enum Command {
     },
     /// Issue or revoke a token or a client certificate. Since format 8.
     Credentials(CredentialChange),
+    /// Let the quorum follow the number of members. Since format 9.
+    AutoQuorum,
+    /// The member has applied its own start. A director adds its public key. Since format 9.
+    CaughtUp {
+        node: NodeId,
+        key: Option<String>,
+    },
+    /// Stop serving in favour of the history that the director `to` has, or serve again if `None`.
+    /// Since format 9.
+    Yield {
+        to: Option<String>,
+    },
 }
 
 /// The result of applying an entry.

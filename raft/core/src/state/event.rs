@@ -70,6 +70,11 @@ pub enum EventKind {
         node: String,
         repair: String,
     },
+    /// `node` has met another history. Since format 9.
+    Fork {
+        node: String,
+        finding: String,
+    },
     /// `count` events were not recorded, because they came too fast. They were real server changes
     /// or repairs.
     Omitted {
@@ -172,6 +177,8 @@ pub enum OperatorAction {
     Quorum {
         dynamic: bool,
     },
+    /// Since format 9.
+    AutoQuorum,
     /// `credential` describes a join token or a client certificate.
     Issue {
         credential: String,
@@ -241,6 +248,7 @@ impl EventKind {
             | Self::VirtualServer { .. }
             | Self::Path { .. }
             | Self::Repaired { .. }
+            | Self::Fork { .. }
             | Self::Omitted { .. }
             | Self::Asked { .. } => &[],
         }

@@ -22,8 +22,13 @@ use crate::lease::Timing;
 ///    election;
 /// 7. [`Command::DynamicQuorum`] and [`Command::Stopping`];
 /// 8. [`Command::Credentials`], [`Command::Enrol`], [`Command::OwnRealServers`], signed entries for
-///    witnesses, and the settings in `config_format.rs`.
-pub const FORMAT: u8 = 8;
+///    witnesses, and the settings in `config_format.rs`;
+/// 9. [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
+///    predecessor, and events about forks.
+pub const FORMAT: u8 = 9;
+
+/// The first format with a [`Lineage`](super::Lineage).
+pub const LINEAGE: u8 = 9;
 
 /// The first format with revocable credentials and restricted witnesses.
 pub const CREDENTIALS: u8 = 8;
@@ -64,6 +69,8 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::AutoQuorum | Self::CaughtUp { .. } | Self::Yield { .. } => LINEAGE,
+            Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,
@@ -140,6 +147,11 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        let knows_forks =
+            self.lineage.is_some() || self.predecessor.is_some() || self.yielded_to.is_some();
+        if knows_forks || self.auto_quorum {
+            return LINEAGE;
+        }
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let documents: Vec<_> =
             self.history.documents().chain(draft).chain([&*self.config]).collect();

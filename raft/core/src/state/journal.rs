@@ -112,6 +112,7 @@ impl Journal {
             | EventKind::VirtualServer { .. }
             | EventKind::Path { .. }
             | EventKind::Repaired { .. }
+            | EventKind::Fork { .. }
             | EventKind::Omitted { .. } => self.events().any(|known| **known == *event),
         };
         !is_known
@@ -257,12 +258,13 @@ impl State {
                 OperatorAction::Join { node: name.clone() }
             }
             // The founder's own entry comes before its start, and is no operator's command.
-            Command::DynamicQuorum(_)
+            Command::DynamicQuorum(_) | Command::AutoQuorum
                 if self.members.values().all(|member| member.incarnation == 0) =>
             {
                 return None;
             }
             Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
+            Command::AutoQuorum => OperatorAction::AutoQuorum,
             Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
             Command::Override { real_server, word } => OperatorAction::RealServer {
@@ -296,6 +298,8 @@ impl State {
             | Command::SpareAddresses { .. }
             | Command::OwnRealServers { .. }
             | Command::Stopping { .. }
+            | Command::CaughtUp { .. }
+            | Command::Yield { .. }
             | Command::Record { .. } => return None,
         })
     }

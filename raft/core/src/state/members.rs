@@ -122,6 +122,7 @@ impl State {
         if self.members.remove(&node).is_none() {
             return Outcome::Refused(format!("node {node} is not a member"));
         }
+        self.record_removal(node);
         self.drop_tokens_of(node);
         self.spare_addresses.remove(&node);
         self.own_real_servers.remove(&node);

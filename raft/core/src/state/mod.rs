@@ -14,9 +14,12 @@ mod format;
 mod history;
 mod journal;
 mod lease;
+mod lineage;
 mod members;
 mod own_real_servers;
 mod packed;
+mod predecessor;
+mod quorum;
 mod recover;
 mod revocations;
 mod shares;
@@ -38,13 +41,16 @@ pub use command::{Command, Entry, Outcome};
 pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
-pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, VOTER_RENEWALS};
+pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VOTER_RENEWALS};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
 pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
+pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, describe_lost_fork};
+pub use predecessor::{Predecessor, Succession};
+pub use quorum::FAULT_TOLERANT;
 pub use recover::RECOVERY_GAP;
 pub use revocations::Revocations;
 pub use shares::Shares;
@@ -117,6 +123,17 @@ pub struct State {
     /// Whether the leader moves votes, so that a clean stop never costs the quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dynamic_quorum: bool,
+    /// Whether `dynamic_quorum` follows the number of members.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub auto_quorum: bool,
+    /// `None` until the first [`Command::CaughtUp`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Arc<Lineage>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<Arc<Predecessor>>,
+    /// After a lost fork: a director of the side that won. No lease opens meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub yielded_to: Option<String>,
     /// The members that announced a clean stop, and have not started since. Each has the log index
     /// of its announcement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -62,6 +62,21 @@ impl State {
         self.tokens.clear();
         self.clients = self.clients.map(|_| Arc::default());
         Arc::make_mut(&mut self.journal).absent.clear();
+        self.lineage = self.lineage.map(|lineage| Arc::new(lineage.restarted(self.applied)));
+        (self.predecessor, self.yielded_to) = (None, None);
+        self.follow_membership();
         Some(self)
+    }
+
+    /// Before a recovery: takes over the configuration of `newer`, another member's state. The
+    /// revision keeps its number, unless this log has already used that index.
+    pub fn adopt_config(&mut self, newer: &Self) {
+        let origin = newer.current_revision().origin;
+        let at = origin.map_or(0, |origin| origin.at_unix_ms);
+        self.applied = newer.revision.0.max(self.applied + 1);
+        self.apply_config(self.applied, at, &newer.config, origin.map(|origin| &origin.note), None);
+        if let Some((own, newer)) = self.lineage.as_mut().zip(newer.lineage.as_ref()) {
+            Arc::make_mut(own).revisions = newer.revisions;
+        }
     }
 }

@@ -117,13 +117,12 @@ impl State {
 
     /// Whether messages from `node` are accepted.
     ///
-    /// A node's id is the log index of its admission. An id above the applied index is accepted,
-    /// because otherwise a lagging member would reject a newer leader. Any lower id must be a
-    /// member's; if not, the node was removed. Until the founding entry is applied, every node is
-    /// accepted, because node 1 gets its id before that entry exists.
+    /// An unknown node is accepted, because otherwise a lagging member would reject a newer leader.
+    /// Until the founding entry is applied, every node is accepted, because node 1 gets its id before
+    /// that entry exists.
     #[must_use]
     pub fn accepts(&self, node: NodeId) -> bool {
-        self.cluster.is_empty() || self.members.contains_key(&node) || node.0 > self.applied
+        self.cluster.is_empty() || !self.has_removed(node)
     }
 
     #[must_use]

@@ -14,6 +14,7 @@ impl Command {
     pub fn needs_director(&self) -> bool {
         match self {
             Self::Leases { changes } => changes.iter().any(Self::needs_director),
+            Self::CaughtUp { key, .. } => key.is_some(),
             Self::Grant { .. }
             | Self::Release { .. }
             | Self::Handover { .. }
@@ -43,6 +44,8 @@ impl Command {
             | Self::Silence(_)
             | Self::Retime { .. }
             | Self::DynamicQuorum(_)
+            | Self::AutoQuorum
+            | Self::Yield { .. }
             | Self::Credentials(_) => true,
         }
     }
@@ -51,6 +54,7 @@ impl Command {
     #[must_use]
     pub fn may_come_from_witness(&self, witness: NodeId) -> bool {
         if let Self::Started { node, .. }
+        | Self::CaughtUp { node, key: None }
         | Self::Stopping { node, .. }
         | Self::Address { node, .. }
         | Self::SpareAddresses { node, .. } = self

@@ -48,12 +48,12 @@ impl ControlService {
     async fn commit_whole(&self, proposal: Proposal) -> Attempt {
         let Proposal { config, if_revision, author, message } = proposal;
         let shared = self.writers.read().await;
-        let answer = self.prepare_response(&config)?;
+        let mut answer = self.prepare_response(&config)?;
         let awaited = Awaited::of(&self.state().config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
         let proposed = check_proposal(self.raft.propose(command).await)?;
         drop(shared);
-        self.wait_for_standbys(proposed.index).await?;
+        answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
         self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
     }
 
@@ -71,7 +71,7 @@ impl ControlService {
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
             return Err(conflict(expected, base.revision, base.current_revision().origin));
         }
-        let answer = self.prepare_response(&config)?;
+        let mut answer = self.prepare_response(&config)?;
         let awaited = Awaited::of(&base.config, &config);
         let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
@@ -89,7 +89,7 @@ impl ControlService {
             }
             proposed => {
                 let proposed = check_proposal(proposed)?;
-                self.wait_for_standbys(proposed.index).await?;
+                answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
                 self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
             }
         }

@@ -41,6 +41,9 @@ impl ControlService {
                 return Ok(None);
             }
             let why = match (now.leader, now.leader_address) {
+                (Some(node), _) if self.raft.histories().is_forked(node) => {
+                    "the history has forked; see `leasehold status`".to_owned()
+                }
                 (Some(node), _)
                     if among == Leaders::OnlyDirectors
                         && let Some(why) = self.raft.replace_witness(node).await =>

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::votes::standbys;
-use leasehold_proto::control::Done;
+use leasehold_node_core::votes::{PRICE_OF_DYNAMIC, replicas_without_vote};
+use leasehold_proto::control::{Done, SetQuorumRequest};
 use leasehold_raft::state::Command;
 use tonic::{Response, Status};
 
@@ -15,11 +15,22 @@ const STORED_WITHIN: Duration = Duration::from_secs(15);
 impl ControlService {
     pub(crate) async fn change_quorum(
         &self,
-        is_dynamic: bool,
+        SetQuorumRequest { dynamic, automatic }: SetQuorumRequest,
         author: &str,
     ) -> Result<Response<Done>, Status> {
-        let (state, command) = (self.state(), Command::DynamicQuorum(is_dynamic));
-        let changed = state.dynamic_quorum != is_dynamic;
+        let state = self.state();
+        let (command, message) = match (automatic, dynamic) {
+            (true, _) => (
+                Command::AutoQuorum,
+                "dynamic for a pair, and fixed from three members on".to_owned(),
+            ),
+            (false, true) => {
+                (Command::DynamicQuorum(true), format!("dynamic; warning: {PRICE_OF_DYNAMIC}"))
+            }
+            (false, false) => (Command::DynamicQuorum(false), "fixed".to_owned()),
+        };
+        let changed =
+            state.auto_quorum != automatic || (!automatic && state.dynamic_quorum != dynamic);
         if let Some(why) = state.unsupported_reason(&command) {
             if changed {
                 return Err(Status::failed_precondition(why));
@@ -27,29 +38,37 @@ impl ControlService {
         } else {
             self.propose_for(author, command).await?;
         }
-        let word = if is_dynamic { "dynamic" } else { "fixed" };
-        Ok(done_if(changed, format!("the quorum is {word}")))
+        Ok(done_if(changed, format!("the quorum is {message}")))
     }
 
-    /// While one director has the only vote, waits until the other running directors have stored the
-    /// entry at `index`. `recover` then finds every acknowledged change there.
-    pub(crate) async fn wait_for_standbys(&self, index: u64) -> Result<(), Status> {
-        let mut liveness = self.raft.liveness();
+    /// While one director has the only vote, waits until the other running members have stored the
+    /// entry at `index`. `recover` then finds every acknowledged change there. Returns a warning if no
+    /// other member has stored it.
+    pub(crate) async fn wait_for_standbys(&self, index: u64) -> Result<Option<String>, Status> {
+        let (state, mut liveness) = (self.state(), self.raft.liveness());
         let failed = liveness.borrow().failed_members();
-        for node in standbys(&self.state(), &failed) {
+        let has_peers = state.members.values().filter(|member| member.votes).count() > 1;
+        let mut only_copy = state.sole_voter().filter(|_| has_peers);
+        for node in replicas_without_vote(&state, &failed) {
             tokio::select! {
                 // If this node no longer leads, the standby has got the vote, and so the entry.
-                _ = self.raft.wait_until_stored(node, index) => {}
+                _ = self.raft.wait_until_stored(node, index) => only_copy = None,
                 _ = liveness.wait_for(|now| now.failed.contains_key(&node)) => {}
                 () = tokio::time::sleep(STORED_WITHIN) => {
                     let name = self.state().name_of(node);
                     return Err(Status::deadline_exceeded(format!(
                         "the change is active, but {name} has not stored it, and `leasehold \
-                         recover` there would lose it; check that member's disk"
+                         recover` would lose it; check that member's disk"
                     )));
                 }
             }
         }
-        Ok(())
+        Ok(only_copy.map(|voter| {
+            format!(
+                "warning: {} has the only vote, and only its disk has this change; start the other \
+                 members, or save the output of `leasehold export`",
+                state.name_of(voter)
+            )
+        }))
     }
 }

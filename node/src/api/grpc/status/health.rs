@@ -6,7 +6,6 @@ use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::votes;
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::State;
 
 use super::presence::Presence;
 use super::view::View;
@@ -34,8 +33,8 @@ impl View {
             let why = format!("alerts are silenced until {until} by {author}: {}", silence.message);
             found.add(None, [], Condition::new(Code::AlertsSilenced, why));
         }
-        if votes::is_pair(&presence.state) {
-            found.add(None, [], Condition::new(Code::NeedsWitness, pair_risk(&presence.state)));
+        if let Some(notice) = votes::risk(&presence.state) {
+            found.add(None, [], notice);
         }
         if presence.no_quorum.is_none() || presence.liveness.has_quorum {
             add_unserved(&mut found, presence, preview);
@@ -67,15 +66,6 @@ impl View {
         let why = "the other members' conditions are unknown: the leader is being elected, is slow \
                    or runs an older version";
         (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
-    }
-}
-
-fn pair_risk(state: &State) -> &'static str {
-    match state.dynamic_quorum {
-        true => "a pair needs a witness to survive the death of the director that has the vote",
-        false => {
-            "a pair with a fixed quorum needs a witness to survive the loss of either director"
-        }
     }
 }
 

@@ -134,6 +134,7 @@ impl View {
                 "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
                 "term": leadership.term, "revision": state.revision, "applied": state.applied,
                 "quorum": if state.dynamic_quorum { "dynamic" } else { "fixed" },
+                "quorum_auto": state.auto_quorum,
                 "voters_settled": self.raft.voters_are_settled()
                     && state.voters == [wanted_voters(state, &presence.liveness.failed_members())],
                 "no_quorum": no_quorum, "timing": self.timing(state),
@@ -142,6 +143,8 @@ impl View {
             },
             "node": {
                 "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
+                "fork_lost": self.has_lost_fork(),
+                "has_quorum": presence.liveness.has_quorum,
                 "started": state.members.get(&self.node).map(|own| own.incarnation)
                     == Some(self.incarnation),
                 "unreached": self.is_unreached(&leadership),
@@ -153,6 +156,10 @@ impl View {
             },
             "nodes": self.nodes(presence, witnesses, outlook),
         })
+    }
+
+    pub(crate) fn has_lost_fork(&self) -> bool {
+        self.eligibility.borrow().conditions.find(None, Code::ForkLost).is_some()
     }
 
     /// If this machine lacks the member's address: a message with the remedy.

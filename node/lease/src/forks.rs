@@ -1,0 +1,220 @@
+//! The task that feeds events to the [`ForkResolver`], and carries out its decisions.
+//!
+//! Statements share the sockets of the renewals. The lease loop only passes them on, because signatures
+//! are too slow for its thread.
+
+mod signed;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{NodeId, Role};
+use leasehold_node_core::forks::{Contacts, ForkResolver, OwnView, Search, Statement};
+use leasehold_node_core::renewals::Path;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::STATEMENT_INTERVAL;
+use leasehold_proto::peer::SignedStatement;
+use leasehold_raft::clock::boot_now;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::{Command, LINEAGE, State};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::ReportSender;
+
+pub use signed::Keys;
+
+/// The capacity of the queues of statements. The excess is dropped, as statements repeat.
+const QUEUE: usize = 32;
+
+/// The pause after each received statement, which bounds the CPU time that a flood can take.
+const VERIFY_PAUSE: Duration = Duration::from_millis(1);
+
+/// Where a statement goes, or where the reply to it goes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Route {
+    Datagram(Path),
+    /// Every datagram path to this member.
+    Member(NodeId),
+    Tls(NodeId),
+    Broadcast,
+}
+
+type Routed = (Route, SignedStatement);
+
+/// The lease loop's ends of the channels.
+pub(crate) struct LeaseEnd {
+    pub(crate) received: mpsc::Sender<Routed>,
+    pub(crate) to_send: mpsc::Receiver<Routed>,
+    pub(crate) contacts: watch::Sender<Contacts>,
+    pub(crate) has_lost: watch::Receiver<bool>,
+}
+
+/// This task's ends of the channels to the lease loop.
+pub struct ForkChannels {
+    received: mpsc::Receiver<Routed>,
+    to_send: mpsc::Sender<Routed>,
+    contacts: watch::Receiver<Contacts>,
+    has_lost: watch::Sender<bool>,
+}
+
+pub(crate) fn channels() -> (LeaseEnd, ForkChannels) {
+    let (received, to_send) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+    let (contacts, has_lost) = (watch::channel(Contacts::default()), watch::channel(false));
+    (
+        LeaseEnd {
+            received: received.0,
+            to_send: to_send.1,
+            contacts: contacts.0,
+            has_lost: has_lost.1,
+        },
+        ForkChannels {
+            received: received.1,
+            to_send: to_send.0,
+            contacts: contacts.1,
+            has_lost: has_lost.0,
+        },
+    )
+}
+
+pub struct Inputs {
+    pub raft: RaftNode,
+    pub name: String,
+    pub incarnation: u64,
+    pub keys: Arc<dyn Keys>,
+    pub channels: ForkChannels,
+    pub report: ReportSender,
+}
+
+/// Runs until the lease loop ends.
+pub async fn run(inputs: Inputs) {
+    let resolver = ForkResolver::new(inputs.raft.node(), inputs.name.clone(), inputs.incarnation);
+    let caught_up =
+        record_caught_up(inputs.raft.clone(), inputs.incarnation, inputs.keys.node_key());
+    let mut recording = JoinSet::new();
+    recording.spawn(caught_up);
+    Task { inputs, resolver, proposals: JoinSet::new() }.run().await;
+}
+
+/// Logs, once in a member's life, that it has applied its own start.
+async fn record_caught_up(raft: RaftNode, incarnation: u64, key: Option<String>) -> Option<()> {
+    let (node, mut states) = (raft.node(), raft.state());
+    let is_ready =
+        |state: &Arc<State>| state.has_start(node, incarnation) && state.common_format() >= LINEAGE;
+    loop {
+        let state = states.wait_for(is_ready).await.ok()?.clone();
+        let key = key.clone().filter(|_| state.role_of(node) == Some(Role::Director));
+        if state.lineage.as_ref().is_some_and(|known| known.caught_up.get(&node) == Some(&key))
+            || raft.propose(Command::CaughtUp { node, key }).await.is_ok()
+        {
+            return Some(());
+        }
+        tokio::time::sleep(STATEMENT_INTERVAL).await;
+    }
+}
+
+struct Task {
+    inputs: Inputs,
+    resolver: ForkResolver,
+    /// The proposal in flight, if any.
+    proposals: JoinSet<()>,
+}
+
+impl Task {
+    async fn run(mut self) -> Option<()> {
+        let raft = self.inputs.raft.clone();
+        let (mut liveness, mut forked) = (raft.liveness(), raft.histories().forked());
+        loop {
+            let has_quorum = self.refresh();
+            let is_searching = self.search(&forked.borrow_and_update().clone());
+            let round = async {
+                match is_searching {
+                    true => tokio::time::sleep(STATEMENT_INTERVAL).await,
+                    false => raft.pause(STATEMENT_INTERVAL).await,
+                }
+            };
+            tokio::pin!(round);
+            loop {
+                self.act();
+                let quorum_changed =
+                    async { drop(liveness.wait_for(|now| now.has_quorum != has_quorum).await) };
+                tokio::select! {
+                    biased;
+                    () = &mut round => break,
+                    () = quorum_changed => break,
+                    _ = forked.changed(), if !is_searching => break,
+                    received = self.inputs.channels.received.recv() => {
+                        self.handle(received?);
+                        tokio::time::sleep(VERIFY_PAUSE).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives the resolver the newest view. Returns whether this member has a quorum.
+    fn refresh(&mut self) -> bool {
+        let Inputs { raft, channels, .. } = &self.inputs;
+        let state = raft.state().borrow().clone();
+        let has_quorum = raft.liveness().borrow().has_quorum;
+        let contacts = channels.contacts.borrow().clone();
+        let (forked, ttl) = (raft.histories().forked().borrow().clone(), raft.timing().ttl);
+        self.resolver.handle_view(OwnView { state, has_quorum, contacts, forked, ttl }, boot_now());
+        has_quorum
+    }
+
+    /// Sends this round's statement. Returns false if there is none.
+    fn search(&self, forked: &BTreeSet<NodeId>) -> bool {
+        let Some(Search { statement, members, former_members }) = self.resolver.search(boot_now())
+        else {
+            return false;
+        };
+        let mut routes = vec![Route::Broadcast];
+        routes.extend(members.iter().copied().map(Route::Member));
+        routes.extend(members.intersection(forked).copied().map(Route::Tls));
+        routes.extend(former_members.into_iter().map(Path::Udp).map(Route::Datagram));
+        self.send(statement, &routes);
+        true
+    }
+
+    fn handle(&mut self, (route, signed): Routed) {
+        let (state, keys) = (self.inputs.raft.state().borrow().clone(), &*self.inputs.keys);
+        let Some(statement) = signed::open(&signed, &state, keys) else { return };
+        let has_wrong_key = signed::has_wrong_key(&statement.side, &state, keys);
+        self.refresh();
+        if let Some(reply) = self.resolver.handle_statement(statement, has_wrong_key, boot_now()) {
+            self.send(reply, &[route]);
+        }
+    }
+
+    fn send(&self, statement: Statement, routes: &[Route]) {
+        let Some(signed) = signed::seal(statement, &*self.inputs.keys) else { return };
+        for route in routes {
+            drop(self.inputs.channels.to_send.try_send((*route, signed.clone())));
+        }
+    }
+
+    /// Passes the resolver's decision to the fence, the report and the log.
+    fn act(&mut self) {
+        let Inputs { raft, channels, report, .. } = &self.inputs;
+        let has_lost = self.resolver.winner().is_some();
+        channels.has_lost.send_if_modified(|had| std::mem::replace(had, has_lost) != has_lost);
+        let condition = self.resolver.condition();
+        if report.borrow().conditions.fork().map(|known| &known.reason)
+            != condition.as_ref().map(|new| &new.reason)
+        {
+            condition.as_ref().inspect(|fork| tracing::error!("{}", fork.reason));
+            report.send(Fact::Fork(condition));
+        }
+        drop(self.proposals.try_join_next());
+        if let Some(command) = self.resolver.proposal().filter(|_| self.proposals.is_empty()) {
+            let raft = raft.clone();
+            self.proposals.spawn(async move {
+                if let Err(error) = raft.propose(command).await {
+                    tracing::debug!(%error, "cannot log the outcome of the fork yet");
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Before a recovery, asks the members that still answer whether the cluster is really lost, and whether
+//! they have a newer configuration.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use futures::future::join_all;
+use leasehold_model::{NodeId, Role};
+use leasehold_proto::control::StatusRequest;
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_raft::identity::Identity;
+use leasehold_raft::lease::reached_by_quorum;
+use leasehold_raft::network::fetch_state;
+use leasehold_raft::state::{Member, State};
+use serde_json::Value;
+use tonic::transport::Channel;
+
+use super::OtherMembers;
+use crate::member::dial;
+
+/// The timeout of the TLS handshake that tests whether a member is up.
+const HANDSHAKE: Duration = Duration::from_secs(2);
+
+/// The timeout of each call. The longest copies a whole log.
+const CALL: Duration = Duration::from_secs(120);
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The state with the newest configuration, unless that is this node's own.
+    pub(super) newer: Option<State>,
+    /// What the operator must know before confirming.
+    pub(super) notes: Vec<String>,
+}
+
+/// Fails if the old cluster works, or would work with this node.
+pub(super) async fn ask(
+    identity: &Identity,
+    own: &State,
+    others: &OtherMembers<'_>,
+) -> anyhow::Result<Findings> {
+    let connecting = others.iter().map(async |(node, member)| {
+        Some((*node, *member, connect(identity, *node, member).await?))
+    });
+    let answering: Vec<_> = join_all(connecting).await.into_iter().flatten().collect();
+    let (mut findings, mut states) = (Findings::default(), Vec::new());
+    for (_, member @ Member { name, .. }, channel) in &answering {
+        let status = fetch_status(channel.clone()).await.with_context(|| still_running(member))?;
+        if !status["cluster"]["leader"].is_null() || status["node"]["has_quorum"] == true {
+            bail!(still_running(member));
+        }
+        let verifier = (member.role == Role::Witness).then_some(identity);
+        match fetch_state(channel.clone(), verifier).await {
+            Ok(state) => states.push((name, state)),
+            Err(why) => findings.notes.push(format!(
+                "{name} has revision {}, but its log can't be used ({}). If that revision is \
+                 newer, it is lost: first save it there with `leasehold export --local`.",
+                status["cluster"]["revision"],
+                why.message()
+            )),
+        }
+    }
+    let running: BTreeSet<_> =
+        answering.iter().map(|(node, ..)| *node).chain([identity.node()]).collect();
+    let longest =
+        states.iter().map(|(_, state)| state).chain([own]).max_by_key(|state| state.applied);
+    let is_quorum =
+        |state: &State| reached_by_quorum(&state.voters, |node| running.get(&node)).is_some();
+    if let Some((_, member, _)) = answering.first().filter(|_| longest.is_some_and(is_quorum)) {
+        bail!(still_running(member));
+    }
+    let newest = states.into_iter().max_by_key(|(_, state)| state.revision);
+    if let Some((name, state)) = newest.filter(|(_, state)| state.revision > own.revision) {
+        let revision = state.revision;
+        findings
+            .notes
+            .push(format!("{name} has the newer revision {revision}; the new cluster takes it."));
+        findings.newer = Some(state);
+    }
+    Ok(findings)
+}
+
+fn still_running(Member { name, address, .. }: &Member) -> String {
+    format!(
+        "{name} is still running at {address}; if the old cluster can still reach a majority, start \
+         its other members instead of recovering; otherwise stop the daemon on {name} first"
+    )
+}
+
+async fn connect(identity: &Identity, node: NodeId, member: &Member) -> Option<Channel> {
+    let endpoint = identity.endpoint(node, &member.address).ok()?.timeout(CALL);
+    tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await.ok()?.ok()
+}
+
+async fn fetch_status(channel: Channel) -> anyhow::Result<Value> {
+    let reply = ControlClient::new(channel).status(StatusRequest { members_only: true }).await;
+    let reply = reply.map_err(|refusal| anyhow::anyhow!("{}", refusal.message()))?;
+    Ok(serde_json::from_str(&reply.into_inner().json)?)
+}

@@ -1,0 +1,68 @@
+//! `rejoin`: ends a fork on a member of the side that lost. The member's configuration is saved, and its
+//! data directory is emptied, so that it can join the side that serves.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use leasehold_node_config::document::to_toml;
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::identity::{Identity, Settings};
+use leasehold_raft::state::State;
+use leasehold_raft::store;
+
+use super::client::Target;
+use super::{close, leave, show};
+use crate::support::out;
+
+pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
+    if target.is_remote() {
+        bail!("rejoin does not work with --connect; run it on the member that lost the fork");
+    }
+    if !nix::unistd::geteuid().is_root() {
+        bail!("rejoin needs root: it stops the daemon and deletes its data");
+    }
+    let data_dir = target.data_dir();
+    let (Settings { name, .. }, _) = Identity::read(data_dir)?;
+    let status = show::fetch(target).context("only the daemon knows whether it has lost a fork")?;
+    if status["node"]["fork_lost"] != true {
+        bail!(
+            "{name} has not lost a fork, so nothing was changed; `leasehold status` names any \
+             member that has"
+        );
+    }
+    if leave::locking_pid(data_dir).as_deref().is_some_and(leave::runs_in_container) {
+        bail!(
+            "rejoin can't stop a container; save the output of `leasehold export --local`, stop the \
+             container, empty {}, and start it again",
+            data_dir.display()
+        );
+    }
+    let directory = leave::stop(data_dir)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(close::finish(&directory))?;
+    let saved = save_config(data_dir, &runtime.block_on(store::last_state(&directory.store()))?)?;
+    directory.wipe()?;
+    out::data(&format!(
+        "the data of {name} is wiped, and its configuration is saved in {}; with a cluster file, it \
+         joins at its next start; otherwise remove {name} from the cluster that serves, and run \
+         `leasehold join` here",
+        saved.display()
+    ))
+}
+
+/// Writes the configuration to a new file beside the data directory. It may contain passwords.
+fn save_config(data_dir: &Path, state: &State) -> anyhow::Result<PathBuf> {
+    let data_dir = data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
+    let path = data_dir.with_added_extension(format!("fork-{}.toml", unix_ms()));
+    let write = || {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+        file.write_all(to_toml(&state.config).as_bytes())?;
+        file.sync_all()?;
+        File::open(data_dir.join(".."))?.sync_all()
+    };
+    write().with_context(|| format!("writing {}", path.display()))?;
+    Ok(path)
+}

@@ -1,0 +1,212 @@
+//! Two histories after a restore or `recover`: one side serves, and `rejoin` ends the fork. The clusters
+//! form from a file, and have the default timing.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
+use leasehold_lab::{Observer, Result, Scratch, find_binary, nanos, now_ns};
+use leasehold_tests::INSTANCE;
+
+use crate::copies::copy;
+
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+const CLOSED_WITHIN: Duration = Duration::from_secs(2);
+const CHANGE: &str = "advert_int_ms = 3000";
+
+struct Site {
+    observer: Observer,
+    cluster: Cluster,
+    backups: Scratch,
+}
+
+impl Site {
+    /// ds1 is the preferred director.
+    fn start(directors: usize, witness: bool) -> Result<Self> {
+        let plan =
+            Plan { directors, witness, cluster_file: true, ..Plan::as_shipped(find_binary()?) };
+        let cluster = Cluster::start(&plan)?;
+        let preferred = format!("[instance.{INSTANCE}.director.ds1]\npriority = 150\n");
+        cluster.apply("toml", &(instance(INSTANCE, 88, &[VIP]) + &preferred))?;
+        cluster.settled_on(INSTANCE, 0)?;
+        let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
+        Ok(Self { observer, cluster, backups: Scratch::new()? })
+    }
+
+    /// Shuts the site down host by host, copies the last host's data, and starts all again.
+    fn back_up_last(&mut self) -> Result<()> {
+        let count = self.cluster.nodes().len();
+        (0..count).try_for_each(|member| self.cluster.stop(member))?;
+        copy(&self.cluster, &self.cluster.nodes()[count - 1].data_dir, &self.backups.join("last"))?;
+        (0..count).try_for_each(|member| self.cluster.run(member))?;
+        self.cluster.cli(0, &["wait"])?;
+        self.cluster.settled_on(INSTANCE, 0)
+    }
+
+    /// Restores that copy. The host is stopped, and cut off from the other members.
+    fn restore(&mut self, member: usize) -> Result<()> {
+        self.cluster.stop(member)?;
+        self.cut_off(member)?;
+        copy(&self.cluster, &self.backups.join("last"), &self.cluster.nodes()[member].data_dir)
+    }
+
+    fn cut_off(&self, member: usize) -> Result<()> {
+        let mut others: Vec<_> = self.cluster.nodes().iter().map(|node| &node.host).collect();
+        let lone = others.remove(member);
+        self.cluster.lan.partition(&[lone], &others)
+    }
+
+    fn change(&self, member: usize) -> Result<String> {
+        self.cluster.cli(member, &["instance", "set", INSTANCE, &CHANGE.replace(' ', "")])
+    }
+
+    fn recover(&mut self, member: usize, lost: &str) -> Result<()> {
+        self.cluster.member_cli(member).feed(&["recover"], lost)?;
+        self.cluster.adopt_pins(member)?;
+        self.cluster.run(member)
+    }
+
+    fn wait_for_answer(&self, member: usize) -> Result<()> {
+        self.observer.wait_for(VIP, Some(self.cluster.nodes()[member].port.mac), SOON).map(drop)
+    }
+
+    /// Heals the network while both directors answer. Returns from when on the loser must be silent.
+    fn heal(&self, winner: usize, loser: usize) -> Result<u64> {
+        [winner, loser].into_iter().try_for_each(|member| self.wait_for_answer(member))?;
+        self.cluster.lan.heal_all()?;
+        let closed_by = now_ns() + nanos(CLOSED_WITHIN);
+        for (member, code) in [(winner, r#""code":"fork""#), (loser, r#""code":"fork_lost""#)] {
+            self.cluster.eventually_prints(member, &["status", "--json"], code)?;
+            self.cluster.eventually_prints(member, &["events"], "leasehold rejoin")?;
+        }
+        Ok(closed_by)
+    }
+
+    fn assert_only_answerer(&self, winner: usize, since_ns: u64) -> Result<()> {
+        let until_ns = since_ns.max(now_ns()) + nanos(CLOSED_WITHIN);
+        while now_ns() < until_ns {
+            self.wait_for_answer(winner)?;
+        }
+        let (seen, mac) = (self.observer.snapshot(), self.cluster.nodes()[winner].port.mac);
+        let mut others = seen.reply_runs(VIP).into_iter().filter(|run| run.mac != mac);
+        assert_eq!(others.find(|run| run.last_ns > since_ns), None);
+        Ok(())
+    }
+
+    /// Ends the fork. Returns the loser's saved configuration.
+    fn rejoin(&mut self, loser: usize) -> Result<String> {
+        let said = self.cluster.cli(loser, &["rejoin"])?;
+        self.cluster.mark_down(loser);
+        self.cluster.launch_again(loser)?;
+        self.cluster.wait_until_joined(loser)?;
+        self.cluster.cli(loser, &["wait"])?;
+        assert!(self.cluster.cli(loser, &["export", "--local"])?.contains(CHANGE));
+        let saved = said.split([' ', ';']).find(|word| word.ends_with(".toml")).expect("a path");
+        self.cluster.client.run("cat", &[saved])
+    }
+}
+
+#[test]
+fn one_of_three_that_is_restored_from_a_cold_backup_catches_up() -> Result<()> {
+    let mut site = Site::start(3, false)?;
+    site.back_up_last()?;
+    site.change(0)?;
+    site.restore(2)?;
+    site.cluster.run(2)?;
+    site.cluster.eventually_prints(2, &["status"], "1 of 3 voters reachable")?;
+    site.cluster.lan.heal_all()?;
+    site.cluster.cli(2, &["wait"])?;
+    assert!(site.cluster.cli(2, &["export", "--local"])?.contains(CHANGE));
+    assert!(!site.cluster.cli(0, &["events"])?.contains("fork"));
+    Ok(())
+}
+
+#[test]
+fn a_restored_sole_voter_yields_to_a_majority_and_keeps_its_configuration() -> Result<()> {
+    let mut site = Site::start(3, false)?;
+    site.cluster.cli(0, &["quorum", "dynamic"])?;
+    site.back_up_last()?;
+    site.change(0)?;
+    site.cluster.cli(0, &["drain", "ds2"])?;
+    site.restore(2)?;
+    site.cluster.run(2)?;
+    site.wait_for_answer(2)?;
+    for setting in ["advert_int_ms=4000", "advert_int_ms=5000"] {
+        site.cluster.cli(2, &["instance", "set", INSTANCE, setting])?;
+    }
+    site.assert_only_answerer(0, site.heal(0, 2)?)?;
+    let refused = |result: Result<String>| result.expect_err("a refusal").to_string();
+    assert!(refused(site.change(2)).contains("leasehold rejoin"));
+    assert!(refused(site.cluster.cli(0, &["rejoin"])).contains("has not lost a fork"));
+    assert!(site.rejoin(2)?.contains("advert_int_ms = 5000"));
+    Ok(())
+}
+
+#[test]
+fn a_forked_pair_prefers_the_side_with_changes_even_if_only_the_link_connects_them() -> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.back_up_last()?;
+    site.restore(1)?;
+    site.cluster.run(1)?;
+    site.wait_for_answer(1)?;
+    site.change(1)?;
+    let rules = "table ip cut { chain c { type filter hook input priority 0; ip saddr 192.168.1.2 drop; }; }";
+    site.cluster.nodes()[0].host.feed("nft", &["-f", "-"], rules)?;
+    site.assert_only_answerer(1, site.heal(1, 0)?)
+}
+
+#[test]
+fn the_old_voter_yields_to_the_recovered_cluster_for_good() -> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.cut_off(0)?;
+    site.cluster.stop(1)?;
+    site.recover(1, "ds1\n")?;
+    site.wait_for_answer(1)?;
+    site.change(1)?;
+    let closed_by = site.heal(1, 0)?;
+    site.cut_off(0)?;
+    site.cluster.stop(0)?;
+    site.cluster.run(0)?;
+    site.cluster.eventually_prints(0, &["status", "--json"], r#""has_quorum":true"#)?;
+    site.assert_only_answerer(1, closed_by)?;
+    site.cluster.lan.heal_all()?;
+    assert!(!site.rejoin(0)?.contains(CHANGE));
+    site.wait_for_answer(0)
+}
+
+#[test]
+fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.back_up_last()?;
+    site.restore(1)?;
+    site.recover(1, "ds1\n")?;
+    site.assert_only_answerer(0, site.heal(0, 1)?)?;
+    assert!(!site.cluster.cli(0, &["events"])?.contains("serves instead"));
+    Ok(())
+}
+
+#[test]
+fn recover_takes_a_newer_configuration_from_the_witness() -> Result<()> {
+    let mut site = Site::start(2, true)?;
+    site.cluster.cli(0, &["quorum", "dynamic"])?;
+    (1..3).try_for_each(|member| site.cluster.stop(member))?;
+    site.cluster.run(2)?;
+    site.cluster.eventually_prints(2, &["status", "--json"], r#""has_quorum":true"#)?;
+    site.change(0)?;
+    site.cluster.eventually_prints(2, &["export", "--local"], CHANGE)?;
+    site.cluster.switch_off(0)?;
+    site.cluster.run(1)?;
+    for member in 1..3 {
+        site.cluster.eventually_prints(
+            member,
+            &["status"],
+            "ds1 has the only vote, and does not answer",
+        )?;
+    }
+    site.cluster.stop(1)?;
+    site.recover(1, "w1 ds1\n")?;
+    site.wait_for_answer(1)?;
+    site.cluster.eventually_prints(2, &["status", "--json"], r#""code":"fork_lost""#)?;
+    assert!(site.cluster.cli(1, &["export"])?.contains(CHANGE));
+    site.cluster.cli(2, &["rejoin"]).map(drop)
+}
