@@ -39,6 +39,7 @@ pub mod cluster;
 pub mod disk;
 mod error;
 mod fault;
+mod files;
 pub mod flows;
 mod link;
 mod mac;

@@ -1,4 +1,5 @@
-//! A host: a network namespace that lives until its last handle is dropped.
+//! A host: a network namespace with its own `/run`, `/etc` and `/var/lib`. It lives until its last
+//! handle is dropped.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -11,6 +12,7 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::files::Files;
 use crate::owner::{Owner, next_number};
 use crate::{LabError, Result, sweep};
 
@@ -46,6 +48,7 @@ impl Host {
         let name = format!("{PREFIX}{}-{}-{label}", Owner::this().tag(), next_number());
         run("ip", &["netns", "add", &name])?;
         let host = Host(Arc::new(Namespace { label: label.to_owned(), name }));
+        Files::of(host.namespace()).create()?;
         host.ip("link set lo up")?;
         Ok(host)
     }
@@ -63,6 +66,11 @@ impl Host {
     /// The namespace's path, for `nsenter --net=`.
     pub fn path(&self) -> PathBuf {
         PathBuf::from(NAMES).join(&self.0.name)
+    }
+
+    /// Where the test finds `path`, which is below this host's `/run`, `/etc` or `/var/lib`.
+    pub fn file(&self, path: impl AsRef<Path>) -> PathBuf {
+        Files::of(self.namespace()).outside(path)
     }
 
     /// Runs `ip` in this host with these space-separated arguments.
@@ -95,7 +103,7 @@ impl Host {
         let network = format!("--net={}", self.path().display());
         let mut all = vec![network.as_str(), "--", program];
         all.extend_from_slice(arguments);
-        run("nsenter", &all)
+        self.with_files(|| run("nsenter", &all))?
     }
 
     /// Runs a program in this host with `input` on its standard input.
@@ -103,19 +111,18 @@ impl Host {
         let network = format!("--net={}", self.path().display());
         let mut all = vec![network.as_str(), "--", program];
         all.extend_from_slice(arguments);
-        feed("nsenter", &all, input)
+        self.with_files(|| feed("nsenter", &all, input))?
     }
 
     /// Runs `work` on a new thread in this host's namespace, so that its sockets belong to the
     /// host.
     pub fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
-        std::thread::scope(|scope| {
-            let inside = scope.spawn(|| {
-                self.move_this_thread()?;
-                Ok(work())
-            });
-            inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        on_new_thread(|| self.move_this_thread().map(|()| work()))
+    }
+
+    /// Runs `work` on a new thread that has this host's directories, as do the programs that it starts.
+    pub fn with_files<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
+        on_new_thread(|| Files::of(self.namespace()).move_this_thread().map(|()| work()))
     }
 
     /// Moves the calling thread permanently into this host's namespace.
@@ -139,10 +146,17 @@ impl Drop for Namespace {
     }
 }
 
+fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| {
+        scope.spawn(work).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 /// Kills the processes in a namespace and removes its name. The kernel then deletes its interfaces.
 pub(crate) fn remove_namespace(name: &str) {
     let path = PathBuf::from(NAMES).join(name);
     end_leftovers(&path);
+    Files::of(name).remove();
     // Both calls fail only if another process removed the namespace first.
     let _ = umount2(&path, MntFlags::MNT_DETACH);
     let _ = std::fs::remove_file(&path);

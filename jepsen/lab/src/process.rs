@@ -33,6 +33,7 @@ pub struct Program {
     environment: Vec<(OsString, OsString)>,
     directory: Option<PathBuf>,
     log: Option<PathBuf>,
+    user: Option<u32>,
 }
 
 impl Program {
@@ -45,6 +46,7 @@ impl Program {
             environment: Vec::new(),
             directory: None,
             log: None,
+            user: None,
         }
     }
 
@@ -78,16 +80,26 @@ impl Program {
         self
     }
 
-    /// Starts the program in `host`, in its own process group.
-    pub fn start(&self, host: &Host) -> Result<Process> {
-        let cookie = format!("{}-{}", Owner::this().tag(), next_number());
+    /// Runs the program with this user and group id, and without capabilities. The program must be
+    /// given by its path.
+    pub fn user(mut self, id: u32) -> Program {
+        self.user = Some(id);
+        self
+    }
+
+    /// The calling thread must have the directories of `host`.
+    fn spawn(&self, host: &Host, cookie: &str) -> Result<Child> {
         // nsenter enters the namespace and execs the program, so the pid is the program's. `ip
         // netns exec` is not used because it would hide the BPF file system.
         let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", host.path().display()));
+        match self.user {
+            None => command.arg("--").arg(&self.program),
+            Some(id) => command
+                .args([format!("--setuid={id}"), format!("--setgid={id}")])
+                .arg(crate::files::expose(self.program.as_ref())?),
+        };
         command
-            .arg(format!("--net={}", host.path().display()))
-            .arg("--")
-            .arg(&self.program)
             .args(&self.arguments)
             .envs(self.environment.iter().map(|(key, value)| (key, value)))
             .env(COOKIE, format!("{cookie}."))
@@ -98,6 +110,12 @@ impl Program {
         if let Some(directory) = &self.directory {
             command.current_dir(directory);
         }
+        command.spawn().map_err(LabError::system(format!("starting {}", self.label)))
+    }
+
+    /// Starts the program in `host`, in its own process group.
+    pub fn start(&self, host: &Host) -> Result<Process> {
+        let cookie = format!("{}-{}", Owner::this().tag(), next_number());
         let log = self
             .log
             .as_ref()
@@ -105,8 +123,7 @@ impl Program {
         let log = log.transpose()?;
         let copy = log.as_ref().map(File::try_clone).transpose();
         let copy = copy.map_err(LabError::system("duplicating the log's descriptor"))?;
-        let mut child =
-            command.spawn().map_err(LabError::system(format!("starting {}", self.label)))?;
+        let mut child = host.with_files(|| self.spawn(host, &cookie))??;
         let output = Capture::default();
         output.follow(child.stderr.take().expect("stderr is piped"), log);
         output.follow(child.stdout.take().expect("stdout is piped"), copy);

@@ -53,7 +53,7 @@ fn refusal(cluster: &Cluster, args: &[&str]) -> Result<String> {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", node.host.path().display())).arg(find_binary()?);
     command.arg("--data-dir").arg(&node.data_dir).args(args).env("RUST_LOG", "off");
-    let output = command.output().expect("nsenter");
+    let output = node.host.with_files(|| command.output())?.expect("nsenter");
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!((output.status.code(), stderr.lines().count()), (Some(1), 1), "{args:?}: {stderr}");
     Ok(stderr)

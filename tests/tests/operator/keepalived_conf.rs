@@ -154,7 +154,8 @@ fn collect(key: &str, value: &Value, names: &mut BTreeSet<String>) {
 fn export(binary: &Path, document: &Path, director: &str) -> Result<String> {
     let mut command = Command::new(binary);
     command.args(["export", "--keepalived", director, "--from"]).arg(document);
-    let output = command.output().map_err(|error| LabError::Argument(error.to_string()))?;
+    let output = host.with_files(|| command.output())?;
+    let output = output.map_err(|error| LabError::Argument(error.to_string()))?;
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{} {director}: {stderr}", document.display());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

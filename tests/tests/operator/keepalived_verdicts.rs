@@ -41,7 +41,7 @@ fn inside(host: &Host, args: &[&str]) -> Result<Output> {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", host.path().display())).args(["timeout", "60"]).args(args);
     command.env("RUST_LOG", "off");
-    command.output().map_err(|error| LabError::Argument(error.to_string()))
+    host.with_files(|| command.output())?.map_err(|error| LabError::Argument(error.to_string()))
 }
 
 fn files() -> Vec<PathBuf> {

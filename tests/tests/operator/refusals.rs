@@ -38,7 +38,8 @@ impl Session {
         command.arg(&self.binary).arg("--data-dir").arg(data_dir).args(args);
         // Colour and log lines would differ from run to run.
         command.env("RUST_LOG", "off");
-        command.output().map_err(|error| LabError::Argument(error.to_string()))
+        let output = self.host().with_files(|| command.output())?;
+        output.map_err(|error| LabError::Argument(error.to_string()))
     }
 
     /// Runs a command, and records its standard error and exit status.

@@ -1,5 +1,6 @@
 //! A Leasehold cluster with one host per member, controlled only through the CLI.
 
+mod cluster_file;
 mod fault;
 mod flows;
 mod grants;
@@ -10,6 +11,7 @@ mod pair;
 mod power;
 mod rejoin;
 mod waits;
+mod witness;
 
 use std::fs;
 use std::io::Write;
@@ -46,6 +48,8 @@ pub struct Plan {
     pub witness: bool,
     /// Whether to turn off the dynamic quorum, so that every member keeps its vote.
     pub fixed_quorum: bool,
+    /// Whether the members form the cluster from a cluster file, instead of `init` and `join`.
+    pub cluster_file: bool,
     /// The timing profile, as passed to `init --profile`.
     pub profile: &'static str,
     /// The subnet of the VIPs, which also carries all other traffic.
@@ -80,6 +84,7 @@ impl Plan {
             directors: 3,
             witness: false,
             fixed_quorum: false,
+            cluster_file: false,
             profile: "relaxed",
             subnet: "192.168.1.0/24",
             subnet6: None,
@@ -101,16 +106,22 @@ pub struct Node {
     pub host: Host,
     pub port: Port,
     pub data_dir: PathBuf,
+    is_witness: bool,
     /// This member's binary, if it differs from the plan's.
     binary: Option<PathBuf>,
     daemon: Option<Process>,
     starts: usize,
-    _pins: Option<PinDir>,
+    pins: Option<PinDir>,
     disk: Option<Disk>,
     wall_clock: Option<WallClock>,
 }
 
 impl Node {
+    fn address(&self) -> Result<String> {
+        let none = || LabError::Argument(format!("{} has no IPv4 address", self.name));
+        self.port.v4.map(|address| address.to_string()).ok_or_else(none)
+    }
+
     /// The daemon's wall clock, if the plan gives each member its own.
     pub fn wall_clock(&self) -> Option<&WallClock> {
         self.wall_clock.as_ref()
@@ -166,11 +177,16 @@ impl Cluster {
             client,
             lan,
         };
-        for nth in 1..=plan.directors {
-            cluster.add(&format!("ds{nth}"), "director", plan.profile)?;
+        let directors = (1..=plan.directors).map(|nth| (format!("ds{nth}"), "director"));
+        for (name, role) in directors.chain(plan.witness.then(|| ("w1".to_owned(), "witness"))) {
+            if plan.cluster_file {
+                cluster.add_host(&name, role)?;
+            } else {
+                cluster.add(&name, role, plan.profile)?;
+            }
         }
-        if plan.witness {
-            cluster.add("w1", "witness", plan.profile)?;
+        if plan.cluster_file {
+            cluster.form_from_file(plan.profile)?;
         }
         if plan.fixed_quorum {
             cluster.fix_quorum()?;
@@ -196,17 +212,13 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Adds a member without starting its daemon. The first member initialises the cluster, and
-    /// later members join through the first.
-    pub fn admit(&mut self, name: &str, role: &str, profile: &str) -> Result<usize> {
+    /// Adds the empty host of a future member.
+    fn add_host(&mut self, name: &str, role: &str) -> Result<usize> {
         let index = self.nodes.len();
         let host = Host::new(name)?;
         let nth =
             u16::try_from(index + 1).map_err(|_| LabError::Argument("too many members".into()))?;
         let port = self.lan.attach(&host, self.interface, nth)?;
-        let address =
-            port.v4.ok_or_else(|| LabError::Argument(format!("{name} has no IPv4 address")))?;
-        let listen = format!("{address}:7400");
         let disk = self.disk.map(|(make, mib)| Disk::make(make, self.directory.join(name), mib));
         let disk = disk.transpose()?;
         // A new file system is not empty (`lost+found`), so use a subdirectory.
@@ -214,13 +226,28 @@ impl Cluster {
         let data_dir = if disk.is_some() { data_dir.join("data") } else { data_dir };
         let wall_clock = self.wall_clocks.then(|| WallClock::make(&self.directory, name));
         let wall_clock = wall_clock.transpose()?;
-        let (name, daemon) = (name.to_owned(), None);
-        let (binary, starts, _pins) = (None, 0, None);
-        let node =
-            Node { name, host, port, data_dir, binary, daemon, starts, _pins, disk, wall_clock };
-        self.nodes.push(node);
-        let name = self.nodes[index].name.clone();
-        let name = name.as_str();
+        self.nodes.push(Node {
+            name: name.to_owned(),
+            host,
+            port,
+            data_dir,
+            is_witness: role == "witness",
+            binary: None,
+            daemon: None,
+            starts: 0,
+            pins: None,
+            disk,
+            wall_clock,
+        });
+        Ok(index)
+    }
+
+    /// Adds a member without starting its daemon. The first member initialises the cluster, and
+    /// later members join through the first.
+    pub fn admit(&mut self, name: &str, role: &str, profile: &str) -> Result<usize> {
+        let index = self.add_host(name, role)?;
+        let address = self.nodes[index].address()?;
+        let listen = format!("{address}:7400");
         let spare = self.spare_port.map(|port| format!("{address}:{port}"));
         let mut own = vec!["--name", name, "--listen", &listen];
         own.extend(spare.iter().flat_map(|spare| ["--listen", spare]));
@@ -231,8 +258,17 @@ impl Cluster {
             let token = self.cli(0, &["token", "create", "--role", role])?;
             self.cli(index, &[&["join", "--token", token.trim(), &peer], &own[..]].concat())?;
         }
-        self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
-        Ok(index)
+        self.adopt_pins(index).map(|()| index)
+    }
+
+    /// Takes over the removal of a member's pins. Call this whenever the member has got a new
+    /// identity. The fence of its former identity is removed at once.
+    pub fn adopt_pins(&mut self, index: usize) -> Result<()> {
+        let (path, pins) = (self.pin_dir(index)?, &mut self.nodes[index].pins);
+        if pins.as_ref().is_none_or(|pins| pins.path() != path) {
+            *pins = Some(PinDir::new(path)?);
+        }
+        Ok(())
     }
 
     /// Starts a member's daemon, which must be down, and waits until `status` succeeds.
@@ -258,6 +294,9 @@ impl Cluster {
             None => program.arg("--data-dir").arg(&node.data_dir).arg("run").args(arguments),
             Some(_) => pair::with_arguments(program, &node.data_dir),
         };
+        if node.is_witness {
+            program = witness::as_its_unit_does(program, &node.data_dir)?;
+        }
         if let Some(clock) = &node.wall_clock {
             program = clock.apply_to(program);
         }

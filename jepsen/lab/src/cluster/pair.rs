@@ -112,10 +112,11 @@ impl Cluster {
                 host,
                 port,
                 data_dir,
+                is_witness: false,
                 binary: None,
                 daemon,
                 starts: 0,
-                _pins: None,
+                pins: None,
                 disk,
                 wall_clock,
             });

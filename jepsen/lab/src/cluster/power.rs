@@ -1,9 +1,8 @@
 //! Simulates a power failure of one member: its kernel state and unsynced writes are lost.
 
-use std::fs;
-
 use super::Cluster;
 use crate::disk::Unsynced;
+use crate::files::remove_directory;
 use crate::{End, LabError, Result, Signal};
 
 impl Cluster {
@@ -25,21 +24,27 @@ impl Cluster {
         Ok(unsynced_bytes)
     }
 
-    /// Like `crash_disk`, and also takes the link down and removes the VIPs, the open flows and
-    /// the fence.
+    /// Like `crash_disk`, followed by `switch_off`.
     pub fn power_off(&mut self, index: usize, unsynced: Unsynced) -> Result<usize> {
         let unsynced_bytes = self.crash_disk(index, unsynced)?;
+        self.switch_off(index).map(|()| unsynced_bytes)
+    }
+
+    /// Kills what is left of a member's processes, takes its link down, and removes its VIPs, open
+    /// flows, fence and files in `/run`. Its disk loses nothing.
+    pub fn switch_off(&mut self, index: usize) -> Result<()> {
+        if let Ok(daemon) = self.daemon(index) {
+            daemon.kill_tree()?;
+        }
         let host = &self.nodes[index].host;
+        remove_directory(&host.file("/run/leasehold"))?;
         self.lan.link_down(host, End::Host)?;
         // Remove the VIPs. Only VIPs have a lifetime, so the addresses that the lab assigned stay.
         host.ip("addr flush dynamic")?;
         self.forget_flows(index)?;
         // Removing the fence is safe here: no VIP is bound, no flow is open, and the link is down.
-        let pins = self.pin_dir(index)?;
-        if pins.exists() {
-            fs::remove_dir_all(&pins).map_err(LabError::system(pins.display().to_string()))?;
-        }
-        Ok(unsynced_bytes)
+        // An empty host has no fence.
+        self.pin_dir(index).map_or(Ok(()), |pins| remove_directory(&pins))
     }
 
     /// Brings the member's link up again; does not start its daemon.

@@ -1,9 +1,8 @@
 //! Brings a removed member back as a new member, with an empty data directory and a new token.
 
-use std::fs;
-
 use super::{Cluster, SOON};
-use crate::{LabError, PinDir, Result, until};
+use crate::files::remove_directory;
+use crate::{Result, until};
 
 impl Cluster {
     /// Kills a member's daemon, deletes its data, and joins it again through member `through`.
@@ -15,23 +14,23 @@ impl Cluster {
         self.mark_down(index);
         self.wait_for_lifetimes(index)?;
         self.forget_flows(index)?;
-        let address = self.nodes[index].port.v4;
-        let address =
-            address.ok_or_else(|| LabError::Argument("the member has no IPv4 address".into()))?;
-        let listen = format!("{address}:7400");
+        let listen = format!("{}:7400", self.nodes[index].address()?);
         let peer = self.peer_address(through)?;
         let token = self.cli(through, &["token", "create", "--role", role])?;
-        let (name, data_dir) = (self.nodes[index].name.clone(), &self.nodes[index].data_dir);
-        if data_dir.exists() {
-            fs::remove_dir_all(data_dir)
-                .map_err(LabError::system(format!("removing {}", data_dir.display())))?;
-        }
+        let name = self.nodes[index].name.clone();
+        self.wipe(index)?;
+        self.nodes[index].is_witness = role == "witness";
         let token = token.trim();
         let arguments = ["join", "--name", &name, "--listen", &listen, "--token", token, &peer];
         self.cli(index, &arguments)?;
         // This drops the old member's pins and fence, which is safe: no VIP or flow is left.
-        self.nodes[index]._pins = Some(PinDir::new(self.pin_dir(index)?)?);
+        self.adopt_pins(index)?;
         self.launch_again(index)
+    }
+
+    /// Deletes the data directory of a member whose daemon is down.
+    pub fn wipe(&self, index: usize) -> Result<()> {
+        remove_directory(&self.nodes[index].data_dir)
     }
 
     /// A killed daemon and guard leave their addresses behind. Waits until these addresses expire.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use fuser::{BackgroundSession, Config, MountOption};
+use fuser::{BackgroundSession, Config, MountOption, SessionACL};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 
@@ -91,6 +91,8 @@ impl Layer {
         let mut config = Config::default();
         let name = MountOption::FSName("leasehold-lab".to_owned());
         config.mount_options = vec![name, MountOption::NoAtime];
+        // A witness does not run as root.
+        config.acl = SessionACL::All;
         let session = fuser::spawn_mount(FuseHandler(Arc::clone(&shared)), at, &config);
         let session =
             session.map_err(LabError::system(format!("mounting FUSE on {}", at.display())))?;

@@ -122,8 +122,8 @@ struct Scripts(PathBuf);
 impl Scripts {
     fn new() -> Result<Scripts> {
         let name = format!("leasehold-removal-{}", std::process::id());
-        // Use `/run`: a script in a world-writable directory is not allowed to run as root.
-        let path = Path::new("/run").join(name);
+        // A script in a world-writable directory may not run as root, and hosts do not share `/run`.
+        let path = Path::new("/var/cache").join(name);
         fs::create_dir_all(&path).map_err(|error| path_error(&path, &error))?;
         Ok(Scripts(path))
     }
@@ -151,7 +151,7 @@ impl Scripts {
 
 impl Drop for Scripts {
     fn drop(&mut self) {
-        // Ignore errors: `/run` is emptied at the next boot.
+        // Ignore errors: the files are small.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
