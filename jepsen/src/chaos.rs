@@ -20,7 +20,10 @@ pub(super) struct Chaos {
     /// How long to inject faults
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Two directors without a witness run with the dynamic quorum
+    /// End before that time, once every kind of fault has been injected this often
+    #[arg(long, conflicts_with = "keepalived")]
+    rounds: Option<std::num::NonZeroUsize>,
+    /// Two directors without a witness are a pair, which has a single vote
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=5))]
     directors: u8,
     /// Add a witness to the cluster
@@ -63,6 +66,7 @@ pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
         witness: args.witness,
         profile: args.profile,
         kinds,
+        rounds: args.rounds.map(usize::from),
         ballast: args.ballast,
         disk: args.disk,
         keep: args.keep.clone(),

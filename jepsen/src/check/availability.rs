@@ -163,7 +163,11 @@ fn events(run: &Run) -> Vec<Event> {
 
 /// The longest gap between replies within a time range. Returns the gap's start, its end, and
 /// whether a reply ended the gap.
-fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, Nanos, bool)> {
+pub(super) fn longest(
+    record: &Record,
+    from_ns: Nanos,
+    until_ns: Nanos,
+) -> Option<(Nanos, Nanos, bool)> {
     if from_ns >= until_ns {
         return None;
     }
@@ -177,7 +181,12 @@ fn longest(record: &Record, from_ns: Nanos, until_ns: Nanos) -> Option<(Nanos, N
 }
 
 /// The time from the first to the last unanswered probe in a gap.
-fn proven(seen: &Observation, record: &Record, from_ns: Nanos, until_ns: Nanos) -> Nanos {
+pub(super) fn proven(
+    seen: &Observation,
+    record: &Record,
+    from_ns: Nanos,
+    until_ns: Nanos,
+) -> Nanos {
     let ending = record.replies.iter().find(|answer| answer.received_ns == until_ns);
     // Leave out the probe whose reply ended the gap, and probes sent after the observation ended.
     let before_ns = ending.map_or(until_ns.min(seen.ended_ns), |answer| answer.sent_ns);

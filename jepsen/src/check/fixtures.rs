@@ -8,8 +8,8 @@ use leasehold_lab::{Mac, Observation};
 
 use super::{Judged, Run, Verdict, Violation};
 use crate::history::{
-    Cas, Director, F, Fault, Kind, LeaseEvent, LeaseReport, Nanos, Observations, Op, Outcome,
-    Process, Read, Setup, Source, Version, Voters, Write,
+    Cas, Director, Effect, F, Fault, Fork, Kind, LeaseEvent, LeaseReport, Nanos, Observations, Op,
+    Outcome, Process, Read, Setup, Source, Version, Voters, Write,
 };
 
 pub(super) const MS: Nanos = 1_000_000;
@@ -137,6 +137,15 @@ impl HistoryBuilder {
         let voters = names.iter().map(|name| (*name).to_owned()).collect();
         self.push(Process::Nemesis, kind, F::Voters(Voters { voters }));
     }
+}
+
+/// ds2 has its own history from 1 s to 9 s, and hears the others from 3 s on.
+pub(super) fn fork_of_ds2() -> Vec<Op> {
+    let fork = Fork { losers: vec!["ds2".to_owned()], from_ns: 1_000 * MS, contact_ns: 3_000 * MS };
+    let fault = Fault::new(1, "restore").with(Effect { fork: Some(fork), ..Effect::default() });
+    let mut builder = HistoryBuilder::default();
+    builder.fault(&fault, 3_000 * MS, 9_000 * MS);
+    builder.history()
 }
 
 pub(super) fn vip() -> IpAddr {

@@ -13,8 +13,11 @@ mod epochs;
 mod faults;
 #[cfg(test)]
 mod fixtures;
+mod forks;
 mod linearizable;
+mod majority;
 mod one_answerer;
+mod one_history;
 mod quorum;
 mod summary;
 mod versions;
@@ -27,6 +30,8 @@ use crate::history::{Final, Folder, FolderError, Nanos, Observations, Op, Setup}
 pub use availability::{Event, Outage, outages};
 pub use calls::{Call, calls};
 pub use faults::{Span, spans};
+pub use forks::{YIELDS_WITHIN, without_losers};
+pub use majority::SERVES_WITHIN;
 pub use one_answerer::{Overlap, overlaps};
 pub use summary::{OverallVerdict, format_verdicts, sum};
 
@@ -84,7 +89,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 8] = [
+pub const CHECKERS: [Checker; 10] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -100,6 +105,16 @@ pub const CHECKERS: [Checker; 8] = [
         guarantee: "every VIP replies in time after each heal, and while the leader is behind a \
              firewall",
         judge: availability::judge,
+    },
+    Checker {
+        name: "majority",
+        guarantee: "any majority of the machines serves every VIP",
+        judge: majority::judge,
+    },
+    Checker {
+        name: "one-history",
+        guarantee: "the same applied index means the same state, and the loser of a fork says so",
+        judge: one_history::judge,
     },
     Checker {
         name: "versions",
@@ -146,7 +161,8 @@ impl Run {
 /// Runs every checker on `run`.
 #[must_use]
 pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
-    CHECKERS.iter().map(|checker| (*checker, run_checker(checker, run))).collect()
+    let run = without_losers(run);
+    CHECKERS.iter().map(|checker| (*checker, run_checker(checker, &run))).collect()
 }
 
 fn run_checker(checker: &Checker, run: &Run) -> Judged {

@@ -47,6 +47,22 @@ pub struct Effect {
     /// fence within this time.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unfenced_ns: u64,
+    /// Nodes that run on healthy machines, and reach each other and the clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fork: Option<Fork>,
+}
+
+/// A second history, which the operator has made. Its members are off when the heal begins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fork {
+    /// The members of the side that must yield.
+    pub losers: Vec<String>,
+    /// Until then, there was one history.
+    pub from_ns: u64,
+    /// From then on, the sides could hear each other.
+    pub contact_ns: u64,
 }
 
 /// A directed path from one node to another.

@@ -27,10 +27,10 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 pub use edn::to_edn;
-pub use fault::{Direction, Effect, Fault, Outcome};
+pub use fault::{Direction, Effect, Fault, Fork, Outcome};
 pub use folder::{Folder, FolderError};
 pub use lines::{LineError, from_lines, to_lines};
-pub use observations::{LeaseEvent, LeaseReport, Observations, Source};
+pub use observations::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateReport};
 pub use recorder::{HistoryFull, Recorder};
 pub use setup::{Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Setup};
 

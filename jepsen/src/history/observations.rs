@@ -22,6 +22,29 @@ pub struct Observations {
     pub echoes: BTreeMap<String, Observation>,
     /// The members' lease reports, in the order in which they were read.
     pub reports: Vec<LeaseReport>,
+    /// The members' applied states, in the order in which they were read.
+    pub states: Vec<StateReport>,
+}
+
+/// A member's applied state, as its status shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateReport {
+    pub seen_ns: Nanos,
+    pub node: String,
+    pub cluster: String,
+    pub applied: u64,
+    /// The parts of the state, by name.
+    pub facts: BTreeMap<String, Fact>,
+    /// Whether the member's health says that it has lost a fork.
+    pub names_a_fork: bool,
+}
+
+/// A part of the replicated state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fact {
+    /// A log index since which the part has not changed.
+    pub since: u64,
+    pub value: String,
 }
 
 /// A member's report about a lease.
@@ -78,6 +101,9 @@ impl Observations {
         for report in &self.reports {
             push(&mut out, &Line::Report(report.clone()));
         }
+        for state in &self.states {
+            push(&mut out, &Line::State(state.clone()));
+        }
         out
     }
 
@@ -130,6 +156,7 @@ impl Observations {
                 });
                 self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
+            Line::State(state) => self.states.push(state),
             Line::Report(report) => self.reports.push(report),
         }
     }
@@ -195,6 +222,7 @@ enum Line {
     },
     #[serde(rename = "told")]
     Report(LeaseReport),
+    State(StateReport),
 }
 
 #[derive(Serialize, Deserialize)]

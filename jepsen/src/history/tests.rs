@@ -182,6 +182,10 @@ fn observations_round_trip() {
         neighbours: BTreeMap::from([("client".to_owned(), seen.clone())]),
         echoes: BTreeMap::from([("client".to_owned(), Observation { frames_lost: 0, ..seen })]),
         reports: vec![report],
+        states: vec![StateReport {
+            facts: [("members".to_owned(), Fact { since: 3, value: "ds1".to_owned() })].into(),
+            ..StateReport::default()
+        }],
     };
     assert_eq!(Observations::from_lines(&all.to_lines()), Ok(all));
     let error = Observations::from_lines("{\"line\":\"x\"}").expect_err("no such line");

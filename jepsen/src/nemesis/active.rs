@@ -101,6 +101,7 @@ impl Active {
 
     fn heal(&mut self, place: usize, world: &mut World) -> Result<(), LabError> {
         let mut active = self.faults.remove(place);
+        active.injector.before_heal(world);
         active.fault.effect = crate::history::Effect::default();
         let begun = world.recorder.invoke(Process::Nemesis, F::Stop(active.fault.clone()));
         let healed = active.injector.heal(world);

@@ -54,7 +54,7 @@ impl Moved {
             Err(why) => return Phase::Failed(why),
         };
         let order = world.cut(&paths).map_err(|error| error.to_string()).and_then(|()| {
-            let orders = world.orders.as_ref();
+            let orders = world.orders();
             let order = orders.and_then(|all| all.push(Change::Wander { to: Some(self.to) }));
             order.ok_or_else(|| "the queue of configuration changes is full".to_owned())
         });
@@ -69,7 +69,7 @@ impl Injector for Moved {
     }
 
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
-        let Some(orders) = &world.orders else {
+        let Some(orders) = world.orders() else {
             return Err(Skipped::because("this run does not change the configuration"));
         };
         match orders.push(Change::Wander { to: Some(self.from) }) {

@@ -76,7 +76,7 @@ impl Injector for Firewall {
 /// Waits until every VIP is configured and every member is up. Otherwise an outage left by an
 /// earlier fault would be blamed on the firewall.
 fn wait_until_healthy(world: &World) -> Result<(), Skipped> {
-    let order = world.orders.as_ref().and_then(|all| all.push(Change::Wander { to: Some(0) }));
+    let order = world.orders().and_then(|all| all.push(Change::Wander { to: Some(0) }));
     let order = order.ok_or_else(|| Skipped::because("the configuration can't be changed"))?;
     let whole = until("every VIP to be configured and every member to be up", STEP_WITHIN, || {
         // Only the leader knows which members are up.

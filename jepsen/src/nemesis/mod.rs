@@ -5,6 +5,7 @@
 //! VIP. All faults are healed at the end of a run.
 
 mod active;
+mod acts;
 mod address_moved;
 mod disk;
 mod firewall;
@@ -94,6 +95,11 @@ pub enum Kind {
     PairStopStandby,
     PairKillStandby,
     PairCut,
+    Shutdown,
+    OffInTurn,
+    Wipe,
+    Restore,
+    Recover,
 }
 
 impl Kind {
@@ -105,7 +111,7 @@ impl Kind {
     #[must_use]
     pub fn for_members(members: usize) -> Vec<Kind> {
         let left_out: &[Kind] =
-            if members == 2 { &[Kind::PartitionBridge] } else { &Kind::OF_A_PAIR };
+            if members == 2 { &[Kind::PartitionBridge, Kind::OffInTurn] } else { &Kind::OF_A_PAIR };
         Kind::all().iter().copied().filter(|kind| !left_out.contains(kind)).collect()
     }
 
@@ -122,7 +128,7 @@ impl Kind {
     }
 
     /// Whether this fault must not overlap with others. The reasons are:
-    /// - An operator changes membership only in a healthy cluster.
+    /// - An operator changes membership, or begins one of the longer acts, only in a healthy cluster.
     /// - No guarantee is left to test if the fence is detached or displaced *and* the processes
     ///   that would restore it are stopped.
     /// - Frames that pass through a relay bypass other partitions.
@@ -146,7 +152,12 @@ impl Kind {
             | Kind::PairStopVoter
             | Kind::PairStopStandby
             | Kind::PairKillStandby
-            | Kind::PairCut => true,
+            | Kind::PairCut
+            | Kind::Shutdown
+            | Kind::OffInTurn
+            | Kind::Wipe
+            | Kind::Restore
+            | Kind::Recover => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -241,6 +252,9 @@ impl Kind {
             Kind::FenceDetached => (FENCE_RESTORED_WITHIN, seconds(3)),
             Kind::AddressRemoved | Kind::Churn | Kind::Move => (seconds(1), seconds(3)),
             Kind::Drain | Kind::Demote | Kind::Rejoin => (seconds(1), seconds(4)),
+            Kind::Shutdown | Kind::OffInTurn | Kind::Wipe | Kind::Restore | Kind::Recover => {
+                (seconds(1), seconds(3))
+            }
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),
         };
@@ -296,6 +310,11 @@ impl Kind {
             Kind::PairStopStandby => pair::at_rest(pair::Event::StopStandby),
             Kind::PairKillStandby => pair::at_rest(pair::Event::KillStandby),
             Kind::PairCut => pair::at_rest(pair::Event::Cut),
+            Kind::Shutdown => acts::shutdown(random, site),
+            Kind::OffInTurn => acts::off_in_turn(random, site),
+            Kind::Wipe => acts::wipe(random, site),
+            Kind::Restore => acts::restore(random, site),
+            Kind::Recover => acts::recover(random, site),
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),
@@ -391,6 +410,9 @@ pub trait Injector: Debug {
 
     /// Does the fault's periodic work.
     fn tick(&mut self, _world: &mut World) {}
+
+    /// Called when the time is up. The fault counts as active until this returns.
+    fn before_heal(&mut self, _world: &mut World) {}
 
     /// Heals the fault. Called once, even if the injection is in doubt.
     ///

@@ -169,7 +169,7 @@ impl Injector for Churn {
     }
 
     fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
-        let Some(orders) = &world.orders else {
+        let Some(orders) = world.orders() else {
             return Err(Skipped::because("this run does not change the configuration"));
         };
         match orders.push(self.first.clone()) {
@@ -180,7 +180,7 @@ impl Injector for Churn {
     }
 
     fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
-        if let (Some(orders), Some(then)) = (&world.orders, self.then.take()) {
+        if let (Some(orders), Some(then)) = (world.orders(), self.then.take()) {
             // If the queue is full, the address is put back at the end of the run.
             self.orders.extend(orders.push(then));
         }

@@ -61,7 +61,7 @@ impl Injector for AtRest {
 }
 
 /// Returns the voter, once it and the epochs have stayed the same for three ttls.
-fn wait_until_at_rest(world: &World) -> Result<usize, LabError> {
+pub(super) fn wait_until_at_rest(world: &World) -> Result<usize, LabError> {
     let (mut last, mut since) = (None, Instant::now());
     until("the vote to rest with a holder", AT_REST_WITHIN, || {
         let now = voter_and_epochs(world);

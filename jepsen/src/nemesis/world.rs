@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use leasehold_lab::cluster::{Cluster, MemberCli};
-use leasehold_lab::{Host, LabError, until};
+use leasehold_lab::cluster::{Cluster, MemberCli, SOON};
+use leasehold_lab::{Host, LabError, Lan, Observer, until};
 use leasehold_random::Random;
 use serde_json::Value;
 
 use super::Site;
 use crate::history::Recorder;
-use crate::workload::document::ChangeQueue;
+use crate::workload::document::{Change, ChangeQueue};
+use crate::workload::register::Shared;
 
 /// Timeout for a member's status. After it, the next member is tried.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
@@ -68,8 +69,11 @@ pub struct World {
     pub runs: Arc<Vec<AtomicU64>>,
     /// Commands, such as `undrain`, that must still be run at the end to restore the cluster.
     pub pending_commands: Vec<Vec<String>>,
-    /// The queue of configuration changes for the clients.
-    pub orders: Option<ChangeQueue>,
+    /// The clients that change the configuration.
+    pub clients: Option<Arc<Shared>>,
+    pub observer: Option<Observer>,
+    /// The network of the directors and real servers.
+    pub back: Option<Lan>,
     /// The stopped processes, once for each fault that keeps them stopped.
     pub(super) stopped: Vec<i32>,
     /// For each member, how many faults keep its daemon from running.
@@ -94,11 +98,56 @@ impl World {
             recorder,
             runs: Arc::new(runs),
             pending_commands: Vec::new(),
-            orders: None,
+            clients: None,
+            observer: None,
+            back: None,
             stopped: Vec::new(),
             held: BTreeMap::new(),
             cuts: BTreeMap::new(),
         }
+    }
+
+    /// The queue of configuration changes for the clients.
+    pub(super) fn orders(&self) -> Option<&ChangeQueue> {
+        self.clients.as_ref().map(|clients| &clients.orders)
+    }
+
+    /// Waits until every member runs and votes, a change is acknowledged, and every VIP replies.
+    ///
+    /// # Errors
+    /// If no attempt that began within `limit` got there.
+    pub fn settle(&mut self, limit: Duration) -> Result<(), LabError> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let settled = self.try_to_settle();
+            if settled.is_ok() || Instant::now() >= deadline {
+                return settled;
+            }
+        }
+    }
+
+    fn try_to_settle(&mut self) -> Result<(), LabError> {
+        (0..self.site.members).try_for_each(|member| self.restart_if_down(member))?;
+        self.cluster.wait_for_voters()?;
+        while let Some(words) = self.pending_commands.last() {
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
+            self.cluster.cli(self.cluster.any_up()?, &words)?;
+            self.pending_commands.pop();
+        }
+        for subject in &self.subjects {
+            self.cluster.wait_for_holder(&subject.name)?;
+        }
+        self.wait_for_a_change()?;
+        self.observer.as_ref().map_or(Ok(()), |observer| observer.wait_for_all(SOON))
+    }
+
+    /// Has a client put the wandering VIP into the first instance, and waits for the acknowledgement.
+    pub(super) fn wait_for_a_change(&self) -> Result<(), LabError> {
+        let Some(orders) = self.orders() else { return Ok(()) };
+        let order = until("room in the queue of changes", SOON, || {
+            orders.push(Change::Wander { to: Some(0) })
+        })?;
+        until("a configuration change to be applied", SOON, || order.is_done().then_some(()))
     }
 
     pub(super) fn name(&self, member: usize) -> String {

@@ -16,7 +16,7 @@ use crate::history::{
     Config, Final, Folder, FolderError, Kernel, Member, Observations, Planned, Setup, Version,
 };
 use crate::nemesis::{Active, World};
-use crate::workload::document::{Change, Document};
+use crate::workload::document::Document;
 
 /// Timeout for recovery. It is many times longer than an election, a join and a first lease
 /// together.
@@ -31,51 +31,11 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 /// How long the cluster took to recover after the last heal, or why it did not recover.
 pub(super) struct Recovery(pub(super) Result<Duration, String>);
 
-/// Waits until every member runs and votes, every instance has a holder, and every VIP replies.
-pub(super) fn wait_for_recovery(world: &mut World, testbed: &Testbed) -> Recovery {
+/// Heals the network, and waits until the cluster has settled.
+pub(super) fn wait_for_recovery(world: &mut World) -> Recovery {
     let begun = Instant::now();
-    Recovery(rest(world, testbed).map(|()| begun.elapsed()).map_err(|error| error.to_string()))
-}
-
-fn rest(world: &mut World, testbed: &Testbed) -> Result<(), LabError> {
-    world.cluster.lan.heal_all()?;
-    let deadline = Instant::now() + REST_WITHIN;
-    let mut last = LabError::Argument("recovery timed out before the first attempt".to_owned());
-    while Instant::now() < deadline {
-        match settle(world, testbed) {
-            Ok(()) => return Ok(()),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-/// Makes one attempt to bring the cluster back to normal. Each wait in it has its own timeout.
-fn settle(world: &mut World, testbed: &Testbed) -> Result<(), LabError> {
-    (0..world.site.members).try_for_each(|member| world.restart_if_down(member))?;
-    world.cluster.wait_for_voters()?;
-    while let Some(words) = world.pending_commands.pop() {
-        let args: Vec<&str> = words.iter().map(String::as_str).collect();
-        if let Err(error) = world.cluster.cli(world.cluster.any_up()?, &args) {
-            world.pending_commands.push(words);
-            return Err(error);
-        }
-    }
-    for subject in &world.subjects {
-        world.cluster.wait_for_holder(&subject.name)?;
-    }
-    restore_wanderer(world)?;
-    testbed.observer().map_or(Ok(()), |observer| observer.wait_for_all(ANSWER_WITHIN))
-}
-
-/// Puts the wandering VIP into the first instance, so that a director must answer for it.
-fn restore_wanderer(world: &World) -> Result<(), LabError> {
-    let Some(orders) = &world.orders else { return Ok(()) };
-    let order = orders.push(Change::Wander { to: Some(0) });
-    let order = order.ok_or_else(|| {
-        LabError::Argument("the queue of configuration changes is full".to_owned())
-    })?;
-    until("a configuration change to be applied", ANSWER_WITHIN, || order.is_done().then_some(()))
+    let settled = world.cluster.lan.heal_all().and_then(|()| world.settle(REST_WITHIN));
+    Recovery(settled.map(|()| begun.elapsed()).map_err(|error| error.to_string()))
 }
 
 /// Exports the cluster's configuration. With `local`, exports the member's applied configuration.
@@ -213,8 +173,12 @@ pub(super) fn judge(
     report.add_outages(&seen.observation);
     let (still, wandering) = split_off_wanderer(seen.observation, testbed.wanderer());
     let neighbours = BTreeMap::from([("client".to_owned(), still)]);
-    let observations =
-        Observations { neighbours, reports: seen.reports, ..Observations::default() };
+    let observations = Observations {
+        neighbours,
+        reports: seen.reports,
+        states: seen.states,
+        ..Observations::default()
+    };
     let run = Run { setup: testbed.setup.clone(), history, observations, end };
     report.judged = check::all(&run);
     let wanderer = Observations {
@@ -244,7 +208,7 @@ fn check_wanderer(run: &Run, wanderer: IpAddr, seen: Observation) -> Judged {
     let setup = Setup { vips, grants_complete: false, ..run.setup.clone() };
     let observations = Observations { neighbours, ..Observations::default() };
     let of_it = Run { setup, history: run.history.clone(), observations, end: None };
-    (check::CHECKERS[0].judge)(&of_it)
+    (check::CHECKERS[0].judge)(&check::without_losers(&of_it))
 }
 
 /// Writes the run's records and its reports to `folder`.

@@ -42,6 +42,8 @@ pub struct Settings {
     pub witness: bool,
     pub profile: Profile,
     pub kinds: Vec<Kind>,
+    /// Ends the run early, once every kind has begun a step this often.
+    pub rounds: Option<usize>,
     pub disk: DiskKind,
     /// The number of virtual servers that only make the configuration large.
     pub ballast: u16,
@@ -71,6 +73,9 @@ impl Settings {
         );
         if self.witness {
             words += " --witness";
+        }
+        if let Some(rounds) = self.rounds {
+            words += &format!(" --rounds {rounds}");
         }
         if self.ballast > 0 {
             words += &format!(" --ballast {}", self.ballast);
@@ -121,7 +126,8 @@ fn inject_faults(
     let end_ns = now_ns() + settings.seconds * 1_000_000_000;
     let over = || stop.load(Ordering::Relaxed) || now_ns() >= end_ns;
     let mut failed = Vec::new();
-    while !over() {
+    let steps = settings.rounds.unwrap_or(usize::MAX).saturating_mul(settings.kinds.len());
+    for _ in (0..steps).take_while(|_| !over()) {
         let step = generator.step();
         pass(step.quiet, &over);
         let begun_ns = now_ns();

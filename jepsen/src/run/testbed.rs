@@ -13,7 +13,9 @@ use leasehold_lab::{Host, LabError, Lan, Observation, Observer, flows, nanos, un
 use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, grant_log};
-use crate::history::{Director, LeaseReport, Limits, Recorder, Setup, Version};
+use crate::history::{
+    Director, LeaseReport, Limits, Observations, Recorder, Setup, StateReport, Version,
+};
 use crate::nemesis::{
     Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max, pair_outage_max,
 };
@@ -106,20 +108,17 @@ impl DiskKind {
     }
 }
 
-/// Everything that runs beside the cluster: the observer, clients and real servers.
+/// Everything that runs beside the cluster: the clients and real servers.
 pub(super) struct Testbed {
     pub(super) folder: PathBuf,
     pub(super) runtime: Runtime,
     pub(super) recorder: Arc<Recorder>,
     pub(super) vips: Vec<IpAddr>,
     pub(super) setup: Setup,
-    pub(super) shared: Option<Arc<Shared>>,
     clients: Option<Clients>,
     poller: Option<StatusPoller>,
-    observer: Option<Observer>,
     browser: Option<WebClient>,
     /// Dropped after the cluster.
-    _back: Option<Lan>,
     _real: Vec<(Host, Web)>,
 }
 
@@ -127,6 +126,7 @@ pub(super) struct Testbed {
 pub(super) struct Collected {
     pub(super) observation: Observation,
     pub(super) reports: Vec<LeaseReport>,
+    pub(super) states: Vec<StateReport>,
     pub(super) failures: Vec<LabError>,
 }
 
@@ -149,12 +149,9 @@ impl Testbed {
             recorder: Arc::clone(recorder),
             vips: vips?,
             setup: Setup::default(),
-            shared: None,
             clients: None,
             poller: None,
-            observer: None,
             browser: None,
-            _back: None,
             _real: Vec::new(),
         })
     }
@@ -172,8 +169,7 @@ impl Testbed {
             logs: Some(self.folder.join(LOGS)),
             disk: Some((settings.disk.make(), DISK_MIB)),
             wall_clocks: true,
-            // Except in a pair, the judges count a quorum among all members that the operator lets vote.
-            fixed_quorum: !settings.is_pair(),
+            cluster_file: true,
             subnet6: Some("fd77::/64"),
             ..Plan::new(settings.binary.clone())
         };
@@ -198,7 +194,6 @@ impl Testbed {
         let directors: Vec<&Host> =
             cluster.nodes()[..settings.directors].iter().map(|node| &node.host).collect();
         back.cut(&directors, &directors, LINK_FRAMES)?;
-        self._back = Some(back);
         cluster.apply("toml", &configuration(settings.ballast, self.settled_vips()))?;
         for (name, ..) in INSTANCES {
             cluster.wait_for_holder(name)?;
@@ -213,7 +208,8 @@ impl Testbed {
             instances: INSTANCES.len(),
             ttl: settings.profile.ttl(),
         };
-        let world = World::new(cluster, subjects, site, Arc::clone(recorder));
+        let mut world = World::new(cluster, subjects, site, Arc::clone(recorder));
+        world.back = Some(back);
         self.describe(settings, &world)?;
         Ok(world)
     }
@@ -223,7 +219,7 @@ impl Testbed {
         let cluster = &world.cluster;
         let observer = cluster.observe_frames(&self.vips)?;
         observer.wait_for_all(SOON)?;
-        self.observer = Some(observer);
+        world.observer = Some(observer);
         let members = addresses(cluster);
         let layout = Layout {
             instances: INSTANCES.iter().map(|(name, ..)| (*name).to_owned()).collect(),
@@ -237,10 +233,9 @@ impl Testbed {
         let values = Values::after(self.setup.first.value);
         let recorder = Arc::clone(&self.recorder);
         let shared = Shared::new(members.clone(), recorder, values, layout);
-        world.orders = Some(shared.orders.clone());
         self.poller = Some(StatusPoller::start(&self.runtime, &members, &world.runs));
         self.clients = Some(Clients::start(&self.runtime, &shared, CLIENTS, settings.seed));
-        self.shared = Some(shared);
+        world.clients = Some(shared);
         // Run the web client on its own host. On the observer's host, replies to the probes would
         // refresh the neighbour cache and hide a lost announcement.
         let web_host = Host::new("surfer")?;
@@ -257,8 +252,8 @@ impl Testbed {
         active: Active,
         unhealed: Vec<LabError>,
     ) -> Result<Report, LabError> {
-        let rest = end::wait_for_recovery(&mut world, &self);
-        let mut seen = self.stop(unhealed);
+        let rest = end::wait_for_recovery(&mut world);
+        let mut seen = self.stop(&mut world, unhealed);
         let last = end::read_final_state(&world, &self, &mut seen.failures);
         // Read the logs after the observer has stopped, so that they cover every observed reply.
         match grant_log::all(&self.folder.join(LOGS)) {
@@ -282,13 +277,13 @@ impl Testbed {
 
     /// Stops the clients, the polling and the observer. Errors are only collected, so that the run
     /// can still be judged.
-    fn stop(&mut self, mut failures: Vec<LabError>) -> Collected {
+    fn stop(&mut self, world: &mut World, mut failures: Vec<LabError>) -> Collected {
         let clients = self.clients.take();
         failures.extend(clients.and_then(|clients| clients.stop(&self.runtime).err()));
         failures.extend(self.browser.take().and_then(|browser| browser.stop().err()));
-        let reports =
+        let Observations { reports, states, .. } =
             self.poller.take().map(|poller| poller.stop(&self.runtime)).unwrap_or_default();
-        let observation = match self.observer.take().map(Observer::stop) {
+        let observation = match world.observer.take().map(Observer::stop) {
             Some(Ok(observation)) => observation,
             Some(Err(error)) => {
                 failures.push(error);
@@ -296,7 +291,7 @@ impl Testbed {
             }
             None => Observation::default(),
         };
-        Collected { observation, reports, failures }
+        Collected { observation, reports, states, failures }
     }
 
     /// The wandering VIP, which is the last in `vips`.
@@ -307,10 +302,6 @@ impl Testbed {
     /// The VIPs that stay in their instances: all except the wandering VIP.
     fn settled_vips(&self) -> &[IpAddr] {
         &self.vips[..self.vips.len() - 1]
-    }
-
-    pub(super) fn observer(&self) -> Option<&Observer> {
-        self.observer.as_ref()
     }
 
     fn describe(&mut self, settings: &Settings, world: &World) -> Result<(), LabError> {

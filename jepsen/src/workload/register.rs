@@ -11,6 +11,7 @@ use leasehold_lab::LabError;
 use leasehold_proto::control::{ApplyRequest, ExportRequest};
 use leasehold_random::Random;
 use tokio::runtime::Runtime;
+use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
@@ -42,6 +43,8 @@ pub struct Shared {
     pub values: Values,
     pub layout: Layout,
     pub orders: ChangeQueue,
+    /// The members that clients call. A client holds the lock during its operation.
+    called: RwLock<Vec<usize>>,
     stopping: AtomicBool,
 }
 
@@ -54,7 +57,13 @@ impl Shared {
         layout: Layout,
     ) -> Arc<Shared> {
         let (orders, stopping) = (ChangeQueue::default(), AtomicBool::new(false));
-        Arc::new(Shared { members, recorder, values, layout, orders, stopping })
+        let called = RwLock::new((0..members.len()).collect());
+        Arc::new(Shared { members, recorder, values, layout, orders, called, stopping })
+    }
+
+    /// Waits for the operations in flight. Later operations go to `members`; with none, they pause.
+    pub fn call_only(&self, members: &[usize]) {
+        *self.called.blocking_write() = members.to_vec();
     }
 }
 
@@ -100,22 +109,29 @@ struct Client {
     shared: Arc<Shared>,
     random: Random,
     me: Process,
+    /// The members that the current operation may call.
+    called: Vec<usize>,
 }
 
 impl Client {
     fn new(shared: Arc<Shared>, random: Random) -> Client {
         let me = shared.recorder.fresh_process();
-        Client { shared, random, me }
+        Client { shared, random, me, called: Vec::new() }
     }
 
     async fn run(mut self) -> Result<(), HistoryFull> {
         while !self.shared.stopping.load(Ordering::Relaxed) {
+            let shared = Arc::clone(&self.shared);
+            let called = shared.called.read().await;
+            self.called.clone_from(&called);
             match self.random.below(20) {
+                _ if called.is_empty() => {}
                 0..=2 => self.read(true).await.map(drop)?,
                 3..=7 => self.read(false).await.map(drop)?,
                 8 => self.write().await?,
                 _ => self.replace().await?,
             }
+            drop(called);
             let pause = self.random.between(PAUSE.0, PAUSE.1);
             tokio::time::sleep(pause).await;
         }
@@ -123,7 +139,7 @@ impl Client {
     }
 
     fn member(&mut self) -> Address {
-        let nth = self.random.below(self.shared.members.len());
+        let nth = self.random.pick(&self.called);
         self.shared.members[nth].clone()
     }
 

@@ -1,4 +1,4 @@
-//! Polls each member's status for the holder and epoch of every instance.
+//! Polls each member's status for its applied state, and the holder and epoch of every instance.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::client::connect;
 use super::register::Address;
-use crate::history::{LeaseEvent, LeaseReport, Source};
+use crate::history::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateReport};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -25,7 +25,7 @@ const REPORTS_MAX: usize = 500_000;
 /// Polls every member's status until stopped.
 #[derive(Debug)]
 pub struct StatusPoller {
-    reports: Arc<Mutex<Vec<LeaseReport>>>,
+    reports: Arc<Mutex<Observations>>,
     stopping: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -47,6 +47,7 @@ impl StatusPoller {
                 reports: Arc::clone(&reports),
                 stopping: Arc::clone(&stopping),
                 last: BTreeMap::new(),
+                last_state: None,
             };
             runtime.spawn(poller.run())
         };
@@ -54,9 +55,9 @@ impl StatusPoller {
         StatusPoller { reports, stopping, tasks }
     }
 
-    /// Stops polling, and returns all lease reports.
+    /// Stops polling, and returns all reports of leases and states.
     #[must_use]
-    pub fn stop(self, runtime: &Runtime) -> Vec<LeaseReport> {
+    pub fn stop(self, runtime: &Runtime) -> Observations {
         self.stopping.store(true, Ordering::Relaxed);
         runtime.block_on(async {
             for task in self.tasks {
@@ -72,10 +73,11 @@ struct MemberPoller {
     member: Address,
     nth: usize,
     runs: Arc<Vec<AtomicU64>>,
-    reports: Arc<Mutex<Vec<LeaseReport>>>,
+    reports: Arc<Mutex<Observations>>,
     stopping: Arc<AtomicBool>,
     /// The last reported epoch and holder, by daemon run and group.
     last: BTreeMap<(u64, String), (u64, String)>,
+    last_state: Option<StateReport>,
 }
 
 impl MemberPoller {
@@ -94,8 +96,18 @@ impl MemberPoller {
                 && self.runs[self.nth].load(Ordering::Relaxed) == run
             {
                 self.record(&status, run);
+                self.record_state(&status);
             }
             tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn record_state(&mut self, status: &Value) {
+        let Some(state) = state_of(&self.member.name, status) else { return };
+        let mut all = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.last_state.as_ref() != Some(&state) && all.states.len() < REPORTS_MAX {
+            all.states.push(StateReport { seen_ns: now_ns(), ..state.clone() });
+            self.last_state = Some(state);
         }
     }
 
@@ -117,8 +129,8 @@ impl MemberPoller {
             let source =
                 Source { node: self.member.name.clone(), run, channel: "status".to_owned() };
             let mut all = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-            if all.len() < REPORTS_MAX {
-                all.push(LeaseReport {
+            if all.reports.len() < REPORTS_MAX {
+                all.reports.push(LeaseReport {
                     seen_ns: now_ns(),
                     source,
                     word: LeaseEvent::Holds,
@@ -129,4 +141,32 @@ impl MemberPoller {
             }
         }
     }
+}
+
+/// The replicated parts of a status, without a time. `None` until the member knows its cluster.
+fn state_of(node: &str, status: &Value) -> Option<StateReport> {
+    let cluster = status["cluster"]["id"].as_str().filter(|id| !id.is_empty())?.to_owned();
+    let applied = status["cluster"]["applied"].as_u64()?;
+    let revision = status["cluster"]["revision"].as_u64()?;
+    let (nodes, instances) = (status["nodes"].as_array()?, status["instances"].as_array()?);
+    let members = columns(nodes, &["id", "name", "role", "address", "drained"]);
+    // One of the VIPs is the document's unique number.
+    let configuration = format!("revision {revision} ({})", columns(instances, &["name", "vips"]));
+    let mut facts = BTreeMap::from([
+        ("members".to_owned(), Fact { since: applied, value: members }),
+        ("configuration".to_owned(), Fact { since: revision, value: configuration }),
+    ]);
+    facts.extend(instances.iter().filter_map(|instance| {
+        let (epoch, holder) = (instance["epoch"].as_u64()?, instance["holder"].as_str()?);
+        let fact = Fact { since: epoch, value: format!("{holder} in epoch {epoch}") };
+        Some((format!("holder of {}", instance["name"].as_str()?), fact))
+    }));
+    let names_a_fork = status["health"].to_string().contains("\"fork_lost\"");
+    Some(StateReport { seen_ns: 0, node: node.to_owned(), cluster, applied, facts, names_a_fork })
+}
+
+fn columns(rows: &[Value], keys: &[&str]) -> String {
+    let line =
+        |row: &Value| keys.iter().map(|key| row[key].to_string()).collect::<Vec<_>>().join(" ");
+    rows.iter().map(line).collect::<Vec<_>>().join(", ").replace('"', "")
 }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
-use leasehold_jepsen::check::OverallVerdict;
+use leasehold_jepsen::check::{OverallVerdict, Verdict};
 use leasehold_jepsen::history::Outcome;
 use leasehold_jepsen::nemesis::Kind;
-use leasehold_jepsen::run::{DiskKind, Profile, Settings, run};
+use leasehold_jepsen::run::{DiskKind, Profile, Report, Settings, run};
 use leasehold_lab::find_binary;
 
 /// The seed fixes the faults and their parameters. Their exact timing still depends on the machine.
@@ -13,61 +13,80 @@ const SEED: u64 = 7;
 
 #[test]
 fn half_a_minute_of_chaos_violates_no_guarantee() {
-    let settings = Settings {
-        binary: find_binary().expect("the program under test is built"),
-        seed: SEED,
-        seconds: 30,
-        directors: 3,
-        witness: false,
-        profile: Profile::Relaxed,
-        kinds: vec![
-            Kind::KillDaemon,
-            Kind::KillBoth,
-            Kind::StopDaemon,
-            Kind::StopBoth,
-            Kind::CleanStop,
-            Kind::ProgramAhead,
-            Kind::PartitionHalves,
-            Kind::IsolateHolder,
-            Kind::AddressRemoved,
-            Kind::Move,
-            Kind::FsyncFailing,
-            Kind::TornWrite,
-            Kind::Reboot,
-        ],
-        disk: DiskKind::Layer,
-        ballast: 40,
-        keep: None,
-    };
-    assert_passes(&settings);
+    let kinds = [
+        Kind::KillDaemon,
+        Kind::KillBoth,
+        Kind::StopDaemon,
+        Kind::StopBoth,
+        Kind::CleanStop,
+        Kind::ProgramAhead,
+        Kind::PartitionHalves,
+        Kind::IsolateHolder,
+        Kind::AddressRemoved,
+        Kind::Move,
+        Kind::FsyncFailing,
+        Kind::TornWrite,
+        Kind::Reboot,
+    ];
+    let report = assert_passes(&Settings { seconds: 30, ballast: 40, ..settings(3, &kinds) });
+    assert!(installed(&report) >= 3, "too few faults were injected");
 }
 
 #[test]
 fn a_pair_serves_through_stops_cuts_and_the_death_of_its_standby() {
-    assert_passes(&Settings {
+    let report = assert_passes(&settings(2, &Kind::OF_A_PAIR));
+    assert_eq!(installed(&report), Kind::OF_A_PAIR.len());
+}
+
+#[test]
+fn two_directors_and_a_witness_serve_after_a_shutdown_and_a_wipe() {
+    assert_acts_pass(&Settings { witness: true, ..settings(2, &[Kind::Shutdown, Kind::Wipe]) });
+}
+
+#[test]
+fn the_old_voter_of_a_recovered_pair_yields() {
+    assert_acts_pass(&settings(2, &[Kind::Recover]));
+}
+
+/// The time is enough for one fault of each kind, even on a slow machine.
+fn settings(directors: usize, kinds: &[Kind]) -> Settings {
+    Settings {
         binary: find_binary().expect("the program under test is built"),
         seed: SEED,
-        seconds: 40,
-        directors: 2,
+        seconds: 300,
+        directors,
         witness: false,
         profile: Profile::Default,
-        kinds: Kind::OF_A_PAIR.to_vec(),
+        kinds: kinds.to_vec(),
+        rounds: Some(1),
         disk: DiskKind::Layer,
         ballast: 0,
         keep: None,
-    });
+    }
+}
+
+fn installed(report: &Report) -> usize {
+    report.faults.iter().filter(|record| record.outcome == Outcome::Installed).count()
+}
+
+fn assert_acts_pass(settings: &Settings) {
+    let report = assert_passes(settings);
+    assert_eq!(installed(&report), settings.kinds.len());
+    for name in ["majority", "one-history"] {
+        let judged = report.judged.iter().find(|(checker, _)| checker.name == name);
+        assert_eq!(judged.expect("a checker").1.verdict, Verdict::Valid, "{name}");
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows the run")]
-fn assert_passes(settings: &Settings) {
+fn assert_passes(settings: &Settings) -> Report {
     let report = run(settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
     println!("{report}");
     assert_ne!(report.sum(), OverallVerdict::Broken, "run saved in {}", report.folder.display());
     assert_eq!(report.failures, Vec::<String>::new());
-    let installed = report.faults.iter().filter(|record| record.outcome == Outcome::Installed);
-    assert!(installed.count() >= 3, "too few faults were injected");
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
     assert!(acknowledged >= 5, "too few changes were acknowledged");
     let _ = std::fs::remove_dir_all(&report.folder);
+    report
 }

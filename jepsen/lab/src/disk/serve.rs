@@ -162,6 +162,8 @@ impl Filesystem for FuseHandler {
         let opened = self.0.lock().image.open(ino.0);
         match opened {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
+            // The file was replaced since its lookup. This makes the kernel look the name up again.
+            Err(nix::errno::Errno::ENOENT) => reply.error(Errno::ESTALE),
             Err(error) => reply.error(to_fuse_errno(error)),
         }
     }
