@@ -9,11 +9,13 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
+use clap::ValueEnum;
 use leasehold_raft::lease::Profile;
 
 use crate::panics;
 use crate::plant::Plant;
-use crate::simulation::{Outcome, Settings, run};
+use crate::shape::Shape;
+use crate::simulation::{Act, Outcome, Settings, run};
 
 /// Simulates a Leasehold cluster under random faults.
 #[derive(Clone, Debug, clap::Args)]
@@ -27,18 +29,27 @@ pub struct Args {
     /// Simulated hours to run each seed for.
     #[arg(long, default_value_t = 0.1)]
     hours: f64,
-    /// Number of directors, from 3 to 5 [default: 3]; with --members from 2, by default by the seed.
+    /// Number of directors, from 2 to 5 [default: by the seed, three, two and a witness, or two].
     #[arg(long, value_parser = clap::value_parser!(u8).range(2..=5))]
     directors: Option<u8>,
+    /// Add a witness to the directors.
+    #[arg(long, requires = "directors", conflicts_with = "placement")]
+    witness: bool,
+    /// Set the quorum, instead of keeping the default.
+    #[arg(long, value_parser = ["dynamic"], conflicts_with = "placement")]
+    quorum: Option<String>,
     /// Timing profile of the cluster.
     #[arg(long, default_value = "default")]
     profile: Profile,
     /// Test placement: inject failing links, binds, scripts and services instead of the usual faults.
     #[arg(long)]
     placement: bool,
-    /// Test membership: start with empty hosts, and add clean stops, wipes and rollbacks to the faults.
-    #[arg(long, conflicts_with = "placement", required_if_eq("directors", "2"))]
+    /// Test membership: add the operator's shutdowns, wipes, restores and `recover` to the faults.
+    #[arg(long, conflicts_with = "placement")]
     members: bool,
+    /// Repeat this act of the operator, instead of drawing from all.
+    #[arg(long, requires = "members")]
+    act: Option<Act>,
     /// Bug to plant on purpose, to test that the simulation detects it.
     #[arg(long)]
     plant: Option<Plant>,
@@ -49,6 +60,31 @@ pub struct Args {
     #[arg(long)]
     trace: bool,
 }
+
+impl Args {
+    fn shape(&self) -> Shape {
+        match self.directors.or(self.placement.then_some(3)) {
+            Some(directors) => Shape { directors: directors.into(), has_witness: self.witness },
+            None => Shape::of_seed(self.seed),
+        }
+    }
+}
+
+/// The events that a run with `--members` counts in its summary.
+const SHOWN: [&str; 12] = [
+    "drilled",
+    "forked",
+    "joined",
+    "majority_served",
+    "recovered",
+    "restored",
+    "restored_with_all",
+    "rolled_back",
+    "shut_down",
+    "stopped",
+    "vote_lost",
+    "wiped",
+];
 
 const HOUR: f64 = 3.6e12;
 
@@ -61,16 +97,17 @@ pub fn main(args: &Args) -> ExitCode {
     if args.seeds != 1 {
         return many(args);
     }
-    let usual = if args.members { 2 + args.seed.to_le_bytes()[0] % 4 } else { 3 };
     let settings = Settings {
         seed: args.seed,
-        directors: args.directors.unwrap_or(usual).into(),
+        shape: args.shape(),
+        is_dynamic: args.quorum.is_some(),
         profile: args.profile,
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "hours")]
         span: (args.hours * HOUR) as u64,
         plant: args.plant,
         tests_placement: args.placement,
         tests_members: args.members,
+        act: args.act,
     };
     let begun = Instant::now();
     panics::watch();
@@ -95,10 +132,11 @@ pub fn main(args: &Args) -> ExitCode {
 fn report(args: &Args, outcome: &Outcome, wall: f64) {
     let seconds = outcome.simulated as f64 / 1e9;
     print_line(&format!(
-        "seed {}: {:.3} h simulated in {wall:.1} s ({:.0}x real time); faults: {}, messages: {}, \
+        "seed {}, {}: {:.3} h simulated in {wall:.1} s ({:.0}x real time); faults: {}, messages: {}, \
          kernel changes checked: {}, configuration changes: {}, recoveries: {} (longest {:.2} s), \
          hash {}",
         args.seed,
+        args.shape(),
         seconds / 3600.0,
         seconds / wall,
         outcome.faults,
@@ -110,8 +148,7 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.hash,
     ));
     if args.members {
-        let shown = ["joined", "rolled_back", "stopped", "wiped"];
-        let tally = outcome.tally().into_iter().filter(|(what, _)| shown.contains(what));
+        let tally = outcome.tally().into_iter().filter(|(what, _)| SHOWN.contains(what));
         let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
         print_line(&format!("  {}", counts.join(", ")));
     }
@@ -139,10 +176,9 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--profile").arg(args.profile.to_string());
         command.arg("--keep").arg(&args.keep);
         command.args(args.placement.then_some("--placement"));
-        if let Some(plant) = args.plant.and_then(|plant| clap::ValueEnum::to_possible_value(&plant))
-        {
-            command.arg("--plant").arg(plant.get_name());
-        }
+        command.args(args.witness.then_some("--witness"));
+        command.args(args.quorum.as_ref().map(|quorum| format!("--quorum={quorum}")));
+        command.args(option("act", args.act)).args(option("plant", args.plant));
         if !command.status().is_ok_and(|status| status.success()) {
             failed.push(seed);
         }
@@ -150,6 +186,10 @@ fn many(args: &Args) -> ExitCode {
     let wall = begun.elapsed().as_secs_f64();
     print_line(&format!("ran {} seeds in {wall:.0} s; failed seeds: {failed:?}", args.seeds));
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn option(name: &str, value: Option<impl ValueEnum>) -> Option<String> {
+    Some(format!("--{name}={}", value?.to_possible_value()?.get_name()))
 }
 
 fn print_line(line: &str) {

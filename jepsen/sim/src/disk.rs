@@ -74,6 +74,19 @@ impl Disk {
         self.cut_power();
     }
 
+    /// Whether the two logs have different entries at an index up to `last`.
+    pub(crate) fn contradicts(&self, other: &Self, last: u64) -> bool {
+        let (own, other) = (self.lock(), other.lock());
+        let differs =
+            |(index, record)| other.written.log.get(index).is_some_and(|theirs| theirs != record);
+        own.written.log.range(..=last).any(differs)
+    }
+
+    /// The index of the first entry that is not purged.
+    pub(crate) fn first_index(&self) -> u64 {
+        self.lock().written.log.first_key_value().map_or(0, |(index, _)| *index)
+    }
+
     /// Sets the minimum and maximum time to write one batch, in milliseconds.
     pub(crate) fn slow(&self, takes: (u64, u64)) {
         self.lock().takes = takes;
@@ -104,6 +117,22 @@ impl Disk {
 }
 
 impl Content {
+    /// A copy of `engine`, whose log is empty.
+    pub(crate) fn without_entries(engine: &impl Engine) -> Result<Self, EngineError> {
+        let mut content = Self::default();
+        for key in [Meta::Format, Meta::Vote, Meta::Committed, Meta::Purged] {
+            content.meta.extend(engine.meta(key)?.map(|record| (key, record)));
+        }
+        Ok(content)
+    }
+
+    /// The batch that gives an empty engine this content.
+    pub(crate) fn as_batch(&self) -> Vec<Op> {
+        let Self { log, meta } = self.clone();
+        let entries = log.into_iter().map(|(index, record)| Op::Append { index, record });
+        entries.chain(meta.into_iter().map(|(key, record)| Op::Put(key, record))).collect()
+    }
+
     fn apply(&mut self, batch: &[Op]) {
         for op in batch {
             match op {

@@ -1,47 +1,55 @@
 //! One host: a clock, a disk, a kernel, and a daemon that may be running, stopped or dead.
 
-use std::fs;
+mod backup;
+
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http_body_util::{BodyExt, Full};
-use leasehold_model::NodeId;
-use leasehold_node_core::bootstrap::HostState;
+use leasehold_model::{Code, NodeId};
+use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{FORMAT, VOTER_RENEWALS};
+use leasehold_raft::state::{FORMAT, State, VOTER_RENEWALS};
+use leasehold_random::Random;
 use prost::bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+pub(crate) use backup::Backup;
+
 use crate::daemon::joining::{self, EmptyHost, json_answer};
 use crate::daemon::{self, Ledger, OperatorRequest, Parts, Services};
-use crate::disk::{Content, Disk};
+use crate::disk::Disk;
 use crate::network::{Answer, Call, DaemonRun, Network};
 use crate::plant::Plant;
+use crate::shape::Shape;
 use crate::sys::set_now;
 use crate::world::Shared;
 
 /// How many times a daemon's tasks are scheduled per tick. Remaining work runs in the next tick.
 const TURNS: usize = 6;
-/// The store's folder in a data directory.
-const STORE: &str = "raft";
+/// The most batches that a disk loses with `Plant::FsyncDropped`.
+const UNSYNCED_BATCHES_MAX: u64 = 40;
 const REQUESTS_MAX: usize = 64;
 const DATAGRAMS_MAX: usize = 256;
 
 /// The settings and state that all hosts share.
 #[derive(Clone)]
 pub(crate) struct Site {
-    pub(crate) hosts: usize,
+    pub(crate) seed: u64,
+    /// The directory for the hosts' files.
+    pub(crate) scratch: PathBuf,
+    pub(crate) shape: Shape,
     pub(crate) timing: Timing,
     /// In this many runs, each daemon claims a version that renews only with the leader.
     pub(crate) old_runs: u64,
-    pub(crate) tests_members: bool,
     pub(crate) plant: Option<Plant>,
     pub(crate) world: Shared,
     pub(crate) network: Network,
@@ -52,17 +60,6 @@ impl Site {
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// A copy of a running member's disk, without its memory.
-pub(crate) struct VmSnapshot {
-    log: Content,
-    files: Vec<(PathBuf, Vec<u8>)>,
-    pub(crate) applied: u64,
-    /// Whether the member may be the only voter in this copy.
-    pub(crate) votes_alone: bool,
-    /// The voters and learners in this copy.
-    pub(crate) nodes: Vec<NodeId>,
 }
 
 struct Daemon {
@@ -89,12 +86,21 @@ pub(crate) struct Host {
     pub(crate) starts_at: Option<u64>,
     /// Whether the host is powered off. Calls are then dropped instead of refused.
     pub(crate) powered_off: bool,
+    /// Whether the daemon starts only after the operator has powered the host on.
+    pub(crate) stays_off: bool,
+    /// The newest state that a daemon has applied from this disk.
+    pub(crate) applied: Arc<State>,
+    /// The voter sets in the log when the last daemon ended.
+    last_voters: Vec<BTreeSet<NodeId>>,
     /// Received calls that are not served yet, for example because the daemon is stopped.
     queued_calls: Vec<Call>,
 }
 
 impl Host {
-    pub(crate) fn new(index: usize, site: Site, disk: Disk, dir: PathBuf) -> Self {
+    pub(crate) fn new(index: usize, site: Site) -> Self {
+        let pretends = (site.plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
+        let disk = Disk::new(Random::for_purpose(site.seed, 100 + index as u64), pretends);
+        let dir = site.scratch.join(format!("host-{index}"));
         Self {
             index,
             site,
@@ -105,6 +111,9 @@ impl Host {
             frozen_until: None,
             starts_at: None,
             powered_off: false,
+            stays_off: false,
+            applied: Arc::default(),
+            last_voters: Vec::new(),
             queued_calls: Vec::new(),
         }
     }
@@ -118,8 +127,11 @@ impl Host {
     }
 
     pub(crate) fn node(&self) -> Option<NodeId> {
-        let ledger = self.site.ledger.lock().ok()?;
-        ledger.nodes.get(&self.index).copied()
+        self.site.ledger().node(self.index)
+    }
+
+    pub(crate) fn identity(&self) -> Option<MemberIdentity> {
+        self.site.ledger().identities.get(&self.index).cloned()
     }
 
     /// Sets the thread's simulated clock to this host's time.
@@ -155,21 +167,19 @@ impl Host {
         self.daemon.as_ref().is_some_and(is_joining) && self.node().is_some()
     }
 
-    pub(crate) fn start(&mut self, node: NodeId) {
+    pub(crate) fn start(&mut self, identity: MemberIdentity) {
+        let node = identity.node;
         self.activate_clock();
         self.incarnation += 1;
-        self.site.ledger().runs.insert(self.life(), node);
+        self.site.ledger().runs.insert(self.life(), identity.clone());
         let is_stopping = watch::Sender::default();
-        let again = self.incarnation > 1;
         (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
         let (errands, queue) = mpsc::channel(REQUESTS_MAX);
         let parts = Parts {
             life: self.life(),
             node,
-            hosts: self.site.hosts,
-            founds: self.index == 0 && !again,
-            tests_members: self.site.tests_members,
+            shape: self.site.shape,
             is_stopping: is_stopping.clone(),
             timing: self.site.timing,
             is_patient: self.site.old_runs == 0,
@@ -192,7 +202,7 @@ impl Host {
         let (services, ended) = (Arc::clone(&parts.services), Arc::clone(&parts.ended));
         let (datagrams, socket) = mpsc::channel(DATAGRAMS_MAX);
         runtime.spawn(daemon::run(parts, queue, socket));
-        let state = watch::Sender::new(joining::member_state(node));
+        let state = watch::Sender::new(HostState::Member(identity));
         self.daemon = Some(Daemon {
             state,
             is_stopping,
@@ -208,6 +218,26 @@ impl Host {
         Some(self.daemon.as_ref()?.services.lock().ok()?.as_ref()?.node.clone())
     }
 
+    /// The condition about a fork that the daemon shows to the operator.
+    pub(crate) fn fork_condition(&self) -> Option<Code> {
+        let services = self.daemon.as_ref()?.services.lock().ok()?;
+        Some(services.as_ref()?.report.borrow().conditions.fork()?.code)
+    }
+
+    /// The daemon's view, for the trace.
+    pub(crate) fn describe(&self) -> Option<Value> {
+        let (raft, state) = (self.raft()?, &self.applied);
+        self.activate_clock();
+        Some(json!({
+            "cluster": state.cluster, "node": raft.node(), "members": Vec::from_iter(state.members.keys()),
+            "voters": raft.members().voter_sets, "leader": raft.leadership().borrow().leader,
+            "term": raft.status().term, "last_log": raft.status().last_log, "applied": state.applied,
+            "has_quorum": raft.liveness().borrow().has_quorum, "is_removed": *raft.removed().borrow(),
+            "forked_peers": *raft.histories().forked().borrow(), "yielded_to": state.yielded_to,
+            "shows": self.fork_condition(),
+        }))
+    }
+
     pub(crate) fn signal_stop(&self) {
         if let Some(daemon) = &self.daemon {
             daemon.is_stopping.send_replace(true);
@@ -218,44 +248,23 @@ impl Host {
         self.daemon.as_ref().is_some_and(|daemon| *daemon.is_stopping.borrow())
     }
 
-    /// `None` unless the host is a running member that has applied something.
-    pub(crate) fn snapshot(&self) -> Option<VmSnapshot> {
-        let raft = self.raft()?;
-        let (state, logged) = (raft.state().borrow().clone(), raft.members().voter_sets);
-        let votes_alone =
-            logged.iter().chain(&state.voters).any(|voters| voters.iter().eq([&raft.node()]));
-        let nodes =
-            raft.members().voters.into_keys().chain(raft.members().learners.into_keys()).collect();
-        let paths = fs::read_dir(self.dir.join(STORE)).ok()?.flatten().map(|entry| entry.path());
-        let files = paths.map(|path| fs::read(&path).ok().map(|bytes| (path, bytes)));
-        let (files, applied) = (files.collect::<Option<_>>()?, state.applied);
-        (applied > 0).then(|| VmSnapshot {
-            log: self.disk.durable(),
-            files,
-            applied,
-            votes_alone,
-            nodes,
-        })
-    }
-
-    /// Rolls the disk of a host that is off back to `snapshot`, or wipes it if there is none.
-    pub(crate) fn restore(&self, snapshot: Option<&VmSnapshot>) {
-        // The directory is missing if the daemon never opened its store.
-        drop(fs::remove_dir_all(&self.dir));
-        let Some(snapshot) = snapshot else {
-            self.site.ledger().nodes.remove(&self.index);
-            return self.disk.replace(Content::default());
-        };
-        self.disk.replace(snapshot.log.clone());
-        fs::create_dir_all(self.dir.join(STORE)).expect("the temporary directory is writable");
-        for (path, bytes) in &snapshot.files {
-            fs::write(path, bytes).expect("the temporary directory is writable");
+    /// Updates `applied`, and returns whether it has changed.
+    pub(crate) fn observe(&mut self) -> bool {
+        let Some(raft) = self.raft() else { return false };
+        let state = raft.state().borrow().clone();
+        let is_new = state.applied >= self.applied.applied && !Arc::ptr_eq(&state, &self.applied);
+        if is_new {
+            self.applied = state;
         }
+        is_new
     }
 
     /// Kills the daemon immediately, without letting its tasks finish.
     pub(crate) fn kill(&mut self) {
         self.activate_clock();
+        if let Some(raft) = self.raft() {
+            self.last_voters = raft.members().voter_sets;
+        }
         self.daemon = None;
         self.frozen_until = None;
         self.queued_calls.clear();
@@ -328,17 +337,21 @@ impl Host {
         let services = daemon.services.lock().ok().and_then(|services| services.clone());
         let Some(services) = services else { return };
         if call.path == joining::ENROL {
+            let site = self.site.clone();
             tokio::spawn(async move {
-                let node = joining::admit(&services.node, &call).await;
+                let node = joining::admit(&site, &services.node, from.0).await;
                 network.answer(here, from, id, json_answer(&json!(node)));
             });
             return;
         }
-        let caller = self.site.ledger().runs.get(&from).copied();
-        let Some(caller) = caller.filter(|node| services.node.state().borrow().accepts(*node))
-        else {
-            return self.refuse(&call, Status::permission_denied("the caller is not a member"));
+        let (own, caller) = (self.identity(), self.site.ledger().runs.get(&from).cloned());
+        let caller = caller.filter(|caller| own.is_some_and(|own| own.cluster == caller.cluster));
+        let Some(MemberIdentity { node: caller, .. }) = caller else {
+            return self.refuse(&call, Status::unavailable("the certificate is another cluster's"));
         };
+        if !services.node.state().borrow().accepts(caller) {
+            return self.refuse(&call, Status::permission_denied("the caller is not a member"));
+        }
         tokio::spawn(async move {
             if let Some(answer) = answer(services, Caller::Node(caller), call).await {
                 network.answer(here, from, id, answer);

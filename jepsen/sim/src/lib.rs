@@ -10,6 +10,7 @@ mod nemesis;
 mod network;
 mod panics;
 mod plant;
+mod shape;
 mod simulation;
 mod sys;
 mod trace;
@@ -17,5 +18,6 @@ mod world;
 
 pub use command::{Args, main};
 pub use plant::Plant;
-pub use simulation::{Outcome, Settings, run};
+pub use shape::Shape;
+pub use simulation::{Act, Outcome, Settings, run};
 pub use world::Violation;

@@ -29,7 +29,7 @@ use crate::world::Shared;
 const SMALL: usize = 600;
 
 /// The faults and the delay in one direction between two hosts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) cut: bool,
     /// Drops requests and datagrams but passes replies, like a firewall that blocks incoming connections.
@@ -116,6 +116,13 @@ impl Network {
 
     pub(crate) fn heal(&self) {
         self.lock().links.clear();
+    }
+
+    /// Whether neither direction between two hosts has a fault.
+    pub(crate) fn is_sound(&self, first: usize, second: usize) -> bool {
+        let inner = self.lock();
+        let is_sound = |ends| inner.links.get(&ends).is_none_or(|link| *link == Link::default());
+        is_sound((first, second)) && is_sound((second, first))
     }
 
     /// Sends a call and ignores its reply.
@@ -218,7 +225,7 @@ pub(crate) struct Wires {
 }
 
 /// The host at an address of the form `http://host-3:7400`.
-fn host_of(address: &str) -> Option<usize> {
+pub(crate) fn host_of(address: &str) -> Option<usize> {
     address.split("host-").nth(1)?.split(':').next()?.parse().ok()
 }
 

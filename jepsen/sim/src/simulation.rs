@@ -1,53 +1,53 @@
 //! One simulation run: steps all hosts every millisecond, injects faults, and checks the
 //! invariants.
 
+mod acts;
+mod faults;
 mod healing;
+mod histories;
 mod members;
 mod placement;
 
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use leasehold_model::NodeId;
 use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_random::Random;
-use serde_json::json;
 
 use crate::clock::Clock;
-use crate::daemon::OperatorRequest;
-use crate::disk::Disk;
 use crate::host::{Host, Site};
-use crate::nemesis::{Bounds, Fault};
-use crate::network::{Link, Network, Packet, framed};
+use crate::nemesis::Bounds;
+use crate::network::{Network, Packet, framed};
 use crate::panics;
 use crate::plant::Plant;
+use crate::shape::Shape;
 use crate::sys;
 use crate::trace::Trace;
 use crate::world::{Shared, Violation};
-use healing::Handicap;
+pub use acts::Act;
+use histories::ForkJudge;
 use members::MemberFaults;
-use placement::Trial;
 
 const TICK: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 /// Long enough for a cluster to form.
 const FORMS_WITHIN: u64 = 60 * SECOND;
-/// The most batches that a disk loses with `Plant::FsyncDropped`.
-const UNSYNCED_BATCHES_MAX: u64 = 40;
 
 /// The settings of one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub seed: u64,
-    pub directors: usize,
+    pub shape: Shape,
+    /// Whether the operator runs `quorum dynamic`.
+    pub is_dynamic: bool,
     pub profile: Profile,
     /// The length of the run, in nanoseconds of simulation time.
     pub span: u64,
     pub plant: Option<Plant>,
     pub tests_placement: bool,
     pub tests_members: bool,
+    /// The only act of a run that tests members.
+    pub act: Option<Act>,
 }
 
 /// The result of a run.
@@ -82,12 +82,10 @@ impl Outcome {
     }
 }
 
-enum Phase {
-    Forming,
-    Chaos { until: u64, next: u64 },
-    Healing { since: u64, asked: u64 },
-    Placement(Trial),
-}
+/// The world has recorded a violation, which ends the run.
+struct Violated;
+
+type Checked<T = ()> = Result<T, Violated>;
 
 /// A deferred action on a host. It applies only to the daemon run for which it was scheduled.
 enum Later {
@@ -104,13 +102,9 @@ struct Simulation {
     hosts: Vec<Host>,
     random: Random,
     now: u64,
-    phase: Phase,
     later: Vec<(u64, Later)>,
-    handicap: Option<Handicap>,
+    judge: ForkJudge,
     members: MemberFaults,
-    /// The last time at which an address was down during a healing phase.
-    last_outage: u64,
-    addresses: Vec<IpAddr>,
     faults: u64,
     longest_heal: u64,
     heals: u64,
@@ -126,43 +120,39 @@ pub fn run(settings: Settings) -> Outcome {
     sys::set_now(SECOND);
     sys::set_entropy(settings.seed);
     let mut simulation = Simulation::new(settings, scratch.path());
-    simulation.run();
+    let (Ok(()) | Err(Violated)) = simulation.run();
     simulation.finish()
 }
 
 impl Simulation {
     fn new(settings: Settings, scratch: &std::path::Path) -> Self {
-        let hosts = settings.directors;
+        let Settings { seed, shape, plant, tests_members, .. } = settings;
+        let hosts = shape.hosts();
         let timing = Timing::profile(settings.profile);
         let stream = |purpose| Random::for_purpose(settings.seed, purpose);
-        // Start the clocks far apart, so that no two hosts have similar readings.
-        let clocks = (1..=hosts as u64).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
+        // Start the clocks far apart, so that no two hosts have similar readings. The last clock is
+        // that of a spare machine.
+        let clocks = (1..=hosts as u64 + 1).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
         let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
         world.lock().tests_placement = settings.tests_placement;
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
-        let Settings { plant, tests_members, .. } = settings;
-        // Every third cluster begins on the previous version, and is upgraded as its daemons restart.
+        // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
+        // host's first run only joins.
+        let can_be_old = !tests_members && !settings.is_dynamic && !shape.is_pair();
         let old_runs = match plant {
             Some(Plant::NoWaitAfterElection) => u64::MAX,
-            Some(_) | None => u64::from(settings.seed.is_multiple_of(3) && !tests_members),
+            Some(_) | None => 2 * u64::from(seed.is_multiple_of(4) && can_be_old),
         };
-        let site = Site { hosts, timing, old_runs, tests_members, plant, world, network, ledger };
-        let pretends = (plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
-        let hosts: Vec<Host> = (0..hosts)
-            .map(|index| {
-                let disk = Disk::new(stream(100 + index as u64), pretends);
-                let dir = scratch.join(format!("host-{index}"));
-                Host::new(index, site.clone(), disk, dir)
-            })
-            .collect();
+        let scratch = scratch.to_owned();
+        let site = Site { seed, scratch, shape, timing, old_runs, plant, world, network, ledger };
+        let hosts: Vec<Host> = (0..hosts).map(|index| Host::new(index, site.clone())).collect();
         let drift = i64::from(timing.max_clock_drift_ppm) * 1_000;
         let beyond = if plant == Some(Plant::ClockBeyondBound) { 12 } else { 1 };
         let ttl_ms = u64::try_from(timing.ttl.as_millis()).unwrap_or(u64::MAX);
         // The drift bound limits the difference between two clocks, so each clock gets just under
         // half.
         let bounds = Bounds { hosts: hosts.len(), ttl_ms, rate: drift * beyond * 49 / 100 };
-        let addresses = [1, 2, 3, 4, 9].map(|last| IpAddr::from([192, 0, 2, last])).to_vec();
         Self {
             settings,
             bounds,
@@ -170,51 +160,111 @@ impl Simulation {
             hosts,
             random: stream(2),
             now: 0,
-            phase: Phase::Forming,
             later: Vec::new(),
-            handicap: None,
+            judge: ForkJudge::default(),
             members: MemberFaults::default(),
-            last_outage: 0,
-            addresses,
             faults: 0,
             longest_heal: 0,
             heals: 0,
         }
     }
 
-    fn run(&mut self) {
+    fn run(&mut self) -> Checked {
+        for host in &mut self.hosts {
+            host.starts_at = Some(self.random.in_range(0, 3 * SECOND));
+        }
         if self.settings.tests_members {
-            self.start_empty_hosts();
-        } else {
-            self.site.ledger().nodes.insert(0, NodeId(1));
-            self.hosts[0].start(NodeId(1));
+            self.inject_with_losses(3, 10)?;
+        } else if !self.wait_until(FORMS_WITHIN, |this| this.unsettled().is_none())? {
+            return self.fail("the cluster did not form".to_owned());
         }
-        loop {
-            self.now += TICK;
-            self.site.world.lock().now = self.now;
-            self.deliver();
-            self.due();
-            let heals = self.heals;
-            self.follow_phase();
-            for host in &mut self.hosts {
-                if !host.is_frozen(self.now) {
-                    host.step();
-                }
-            }
-            self.handle_exits();
-            if self.settings.tests_members && self.now.is_multiple_of(50 * TICK) {
-                self.follow_members();
-            }
-            if self.now.is_multiple_of(SECOND) {
-                self.site.network.sweep();
-            }
-            let over = self.now >= self.settings.span
-                && matches!(self.phase, Phase::Chaos { .. } | Phase::Placement(_))
-                && (!self.settings.tests_members || self.heals > heals);
-            if over || self.site.world.lock().violation.is_some() {
-                return;
+        if self.settings.tests_placement {
+            return self.test_placement();
+        }
+        self.make_whole()?;
+        while self.now < self.settings.span {
+            if self.settings.tests_members {
+                self.perform_any_act()?;
+            } else {
+                self.wait(SECOND)?;
+                self.inject_for(4, 39)?;
+                let handicap = self.draw_handicap();
+                self.serve_after_heal(handicap.as_ref())?;
             }
         }
+        Ok(())
+    }
+
+    /// Advances everything by a millisecond.
+    fn tick(&mut self) -> Checked {
+        self.now += TICK;
+        self.site.world.lock().now = self.now;
+        self.deliver();
+        self.due();
+        for host in 0..self.hosts.len() {
+            if !self.hosts[host].is_frozen(self.now) {
+                self.hosts[host].step();
+            }
+            if self.hosts[host].observe() {
+                self.compare_states(host);
+            }
+        }
+        self.handle_exits();
+        if self.now.is_multiple_of(10 * TICK) {
+            self.judge_forks()?;
+        }
+        if self.settings.tests_members && self.now.is_multiple_of(50 * TICK) {
+            self.follow_members();
+        }
+        if self.now.is_multiple_of(SECOND) {
+            self.site.network.sweep();
+        }
+        if self.site.world.lock().violation.is_some() { Err(Violated) } else { Ok(()) }
+    }
+
+    /// Runs until `is_done`, for at most `limit`. Returns false if the time ran out.
+    fn wait_until(&mut self, limit: u64, mut is_done: impl FnMut(&Self) -> bool) -> Checked<bool> {
+        for _ in 0..limit / TICK {
+            self.tick()?;
+            if is_done(self) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn wait(&mut self, span: u64) -> Checked {
+        self.wait_until(span, |_| false).map(drop)
+    }
+
+    /// Calls `action` at random intervals, for `least` to `most` seconds.
+    fn repeat_for(&mut self, least: u64, most: u64, action: fn(&mut Self)) -> Checked {
+        let until = self.now + self.random.in_range(least * 1_000, most * 1_000 + 1) * TICK;
+        while self.now < until {
+            action(self);
+            let pause = self.random.in_range(20, 1_500) * TICK;
+            self.wait(pause.min(until - self.now))?;
+        }
+        Ok(())
+    }
+
+    fn inject_for(&mut self, least: u64, most: u64) -> Checked {
+        self.repeat_for(least, most, |this| {
+            if this.settings.tests_members {
+                return this.inject_among_members();
+            }
+            let fault = this.bounds.draw(&mut this.random);
+            this.inject(fault);
+        })
+    }
+
+    fn fail(&self, why: String) -> Checked {
+        self.site.world.lock().report_violation(why);
+        Err(Violated)
+    }
+
+    fn ttl(&self) -> u64 {
+        self.bounds.ttl_ms * TICK
     }
 
     fn deliver(&mut self) {
@@ -224,6 +274,8 @@ impl Simulation {
                     let to = call.to;
                     self.hosts[to].receive(call);
                 }
+                // The spare machine is there only during a drill.
+                Packet::Datagram { to, .. } if to == self.hosts.len() => {}
                 Packet::Datagram { from, to, bytes } => {
                     self.hosts[to].receive_datagram(from, bytes)
                 }
@@ -246,16 +298,12 @@ impl Simulation {
                 host.kill();
                 host.starts_at = Some(self.now);
             }
-            let first = host.life().1 == 0 && !self.settings.tests_members;
-            let starts = host.starts_at.is_some_and(|at| at <= self.now) || first;
-            match host.node() {
-                _ if host.runs() || !starts => {}
-                Some(node) => host.start(node),
-                None => {
-                    if self.settings.tests_members {
-                        host.start_empty();
-                    }
-                }
+            if host.runs() || host.stays_off || host.starts_at.is_none_or(|at| at > self.now) {
+                continue;
+            }
+            match host.identity() {
+                Some(identity) => host.start(identity),
+                None => host.start_empty(),
             }
         }
         let now = self.now;
@@ -332,136 +380,8 @@ impl Simulation {
         }
     }
 
-    fn follow_phase(&mut self) {
-        match self.phase {
-            Phase::Forming => {
-                let formed = self.site.ledger.lock().is_ok_and(|ledger| ledger.formed);
-                if formed && self.settings.tests_placement {
-                    self.phase = Phase::Placement(Trial::settling(self.now));
-                } else if formed {
-                    self.phase = Phase::Healing { since: self.now, asked: 0 };
-                } else if self.now > FORMS_WITHIN {
-                    self.site.world.lock().report_violation("the cluster did not form".to_owned());
-                }
-            }
-            Phase::Chaos { until, next } => {
-                if self.now >= until {
-                    self.heal();
-                    self.draw_handicap();
-                    self.phase = Phase::Healing { since: self.now, asked: 0 };
-                } else if self.now >= next {
-                    if self.settings.tests_members {
-                        self.inject_among_members();
-                    } else {
-                        let fault = self.bounds.draw(&mut self.random);
-                        self.inject(fault);
-                    }
-                    let pause = self.random.in_range(20, 1_500) * TICK;
-                    self.phase = Phase::Chaos { until, next: self.now + pause };
-                }
-            }
-            Phase::Healing { since, asked } => self.follow_healing(since, asked),
-            Phase::Placement(trial) => self.follow_trial(trial),
-        }
-    }
-
-    fn inject(&mut self, fault: Fault) {
-        self.faults += 1;
-        self.site.world.lock().note(0, "fault", &json!(format!("{fault:?}")));
-        let hosts = self.hosts.len();
-        match fault {
-            Fault::KillDaemon { host, down } => self.kill(host, down, true),
-            Fault::KillAll { host, down } => self.kill(host, down, false),
-            Fault::CutPower { host, down } => self.cut_power(host, down),
-            Fault::Stop { host, span, guard_too } => self.stop(host, span, guard_too),
-            Fault::Cut { from, to, both } => {
-                self.site.network.change(from, to, |link| link.cut = true);
-                if both {
-                    self.site.network.change(to, from, |link| link.cut = true);
-                }
-            }
-            Fault::Isolate { host, inward, outward } => {
-                for other in (0..hosts).filter(|other| *other != host) {
-                    self.site.network.change(other, host, |link| link.cut |= inward);
-                    self.site.network.change(host, other, |link| link.cut |= outward);
-                }
-            }
-            Fault::Halves { size } => {
-                for (from, to) in (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to))) {
-                    let apart = (from < size) != (to < size);
-                    self.site.network.change(from, to, |link| link.cut |= apart);
-                }
-            }
-            Fault::Degrade { from, to, lost, doubled, late } => {
-                let delay = (Link::default().delay.0, late);
-                self.site.network.change(from, to, |link| {
-                    *link = Link { lost, doubled, delay, ..*link };
-                });
-            }
-            Fault::Late { host, late } => {
-                for from in (0..self.hosts.len()).filter(|from| *from != host) {
-                    let delay = (late / 4 * 3, late);
-                    self.site.network.change(from, host, |link| link.delay = delay);
-                }
-            }
-            Fault::HealNetwork => self.site.network.heal(),
-            Fault::Rate { host, faster } => {
-                let mut world = self.site.world.lock();
-                let now = world.now;
-                world.kernels[host].clock.set_rate(now, faster);
-            }
-            Fault::SlowDisk { host, takes } => self.hosts[host].disk.slow((takes / 2, takes)),
-            Fault::SlowKernel { host, takes } => {
-                self.site.world.lock().kernels[host].binds_in = Duration::from_millis(takes);
-            }
-            Fault::FailDisk { host } => self.hosts[host].disk.fail(),
-            Fault::HealDisk { host } => self.hosts[host].disk.heal(),
-            Fault::Transfer => self.ask_leader(OperatorRequest::Transfer),
-            Fault::Retime { host, profile } => {
-                self.hosts[host].submit(OperatorRequest::Retime(Some(profile)))
-            }
-            Fault::Configure { host } => self.hosts[host].submit(OperatorRequest::Configure),
-            Fault::Drain { host, drained } => {
-                self.hosts[(host + 1) % hosts].submit(OperatorRequest::Drain(host, drained));
-            }
-            Fault::Revoke { group, host } => self.ask_leader(OperatorRequest::Revoke(group, host)),
-            Fault::Vote { host, votes } => self.ask_leader(OperatorRequest::Vote(host, votes)),
-            Fault::Pin { group, host } => {
-                self.hosts[(host + 1) % hosts].submit(OperatorRequest::Pin(group, host));
-            }
-        }
-    }
-
-    fn ask_leader(&self, request: OperatorRequest) {
-        self.hosts.iter().filter(|host| host.is_leader()).for_each(|host| host.submit(request));
-    }
-
-    fn cut_power(&mut self, host: usize, down: u64) {
-        self.kill(host, down, false);
-        self.hosts[host].powered_off = true;
-        self.hosts[host].starts_at = Some(self.now + down * TICK);
-        self.hosts[host].disk.cut_power();
-        self.later
-            .retain(|(_, what)| !matches!(what, Later::Guard { host: of, .. } if *of == host));
-        self.site.world.lock().power_off(host);
-    }
-
-    fn stop(&mut self, host: usize, span: u64, guard_too: bool) {
-        if !self.hosts[host].runs() || self.hosts[host].is_frozen(self.now) {
-            return;
-        }
-        self.hosts[host].frozen_until = Some(self.now + span * TICK);
-        if !guard_too {
-            let planted = self.settings.plant == Some(Plant::GuardKillsNobody);
-            let ttl = self.bounds.ttl_ms;
-            let after = if planted { ttl / 4 } else { ttl };
-            let life = self.hosts[host].life().1;
-            self.later.push((self.now + after * TICK, Later::Hung { host, life }));
-        }
-    }
-
     fn finish(self) -> Outcome {
-        let acknowledged = self.site.ledger.lock().map_or(0, |ledger| ledger.acknowledged.len());
+        (0..self.hosts.len()).for_each(|host| self.note_view(host));
         let world = self.site.world.lock();
         Outcome {
             simulated: self.now,
@@ -472,7 +392,7 @@ impl Simulation {
             faults: self.faults,
             longest_heal: self.longest_heal,
             heals: self.heals,
-            acknowledged: acknowledged as u64,
+            acknowledged: world.tally.get("configured").copied().unwrap_or(0),
             world: self.site.world.clone(),
         }
     }

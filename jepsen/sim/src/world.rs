@@ -49,8 +49,8 @@ pub(crate) struct Kernel {
     /// The addresses behind the fence. Each address maps to its group, and has that group's
     /// deadline.
     pub(crate) vips: BTreeMap<IpAddr, GroupId>,
-    /// Each group's deadline, on the host's own clock.
-    deadlines: BTreeMap<GroupId, BootNanos>,
+    /// Each group's deadline, on the host's own clock, and the epoch of its lease.
+    deadlines: BTreeMap<GroupId, (BootNanos, Epoch)>,
     bound: BTreeSet<IpAddr>,
     pub(crate) binds_in: Duration,
     /// Whether the host's daemon believes that it is the leader.
@@ -79,6 +79,9 @@ pub(crate) struct World {
     pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
     pub(crate) shares: BTreeSet<GroupId>,
+    /// The pairs of hosts whose histories differ, the lower index first. `None` unless the operator
+    /// has done something that can make a fork.
+    pub(crate) forks: Option<BTreeSet<(usize, usize)>>,
     pub(crate) events: u64,
     pub(crate) tally: BTreeMap<&'static str, u64>,
 }
@@ -107,6 +110,7 @@ impl Shared {
             tests_placement: false,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
+            forks: None,
             events: 0,
             tally: BTreeMap::new(),
         })))
@@ -146,11 +150,12 @@ impl World {
         deadline: BootNanos,
     ) {
         let kernel = &mut self.kernels[host];
-        let first = kernel.deadlines.insert(group, deadline).is_none();
+        let first = kernel.deadlines.insert(group, (deadline, epoch)).is_none();
         let (now, until) = (self.now, kernel.clock.when(deadline.0));
         let data = json!({"group": group, "epoch": epoch, "until_us": until / 1000});
         self.note(host, if first { "open" } else { "renew" }, &data);
-        if until > now {
+        // A restore takes the epochs back with the log.
+        if until > now && self.forks.is_none() {
             let latest = self.opened.get(&group).copied();
             if latest.is_some_and(|(last, by)| epoch < last || (epoch == last && by != host)) {
                 self.report_violation(format!(
@@ -193,12 +198,16 @@ impl World {
 
     /// The leases that `host`'s fence has a deadline for.
     pub(crate) fn leases_of(&self, host: usize) -> Vec<(GroupId, Epoch)> {
-        let open = self.kernels[host].deadlines.keys();
-        let epochs = open.filter_map(|group| {
-            let (epoch, by) = self.opened.get(group)?;
-            (*by == host).then_some((*group, *epoch))
-        });
-        epochs.collect()
+        self.kernels[host].deadlines.iter().map(|(group, (_, epoch))| (*group, *epoch)).collect()
+    }
+
+    pub(crate) fn are_forked(&self, first: usize, second: usize) -> bool {
+        let pair = (first.min(second), first.max(second));
+        self.forks.as_ref().is_some_and(|forks| forks.contains(&pair))
+    }
+
+    pub(crate) fn answers_for_any(&self, host: usize) -> bool {
+        self.kernels[host].bound.iter().any(|address| self.answers(host, *address))
     }
 
     fn answers(&self, host: usize, address: IpAddr) -> bool {
@@ -214,7 +223,7 @@ impl World {
             Some(group) => {
                 let skipped = self.plant == Some(Plant::FenceSkipped);
                 let now = kernel.clock.at(self.now);
-                kernel.deadlines.get(group).is_some_and(|until| skipped || until.0 > now)
+                kernel.deadlines.get(group).is_some_and(|(until, _)| skipped || until.0 > now)
             }
         }
     }
@@ -242,9 +251,13 @@ impl World {
                     .get(&address)
                     .is_some_and(|group| self.shares.contains(group))
             };
+            // `histories.rs` judges the hosts of different histories.
+            let has_rival = |host: &usize| {
+                answerers.iter().any(|other| other != host && !self.are_forked(*host, *other))
+            };
             if answerers.len() > 1 && answerers.iter().all(shares) {
                 *self.tally.entry("shared").or_default() += 1;
-            } else if answerers.len() > 1 {
+            } else if answerers.iter().any(|host| !shares(host) && has_rival(host)) {
                 self.report_violation(format!(
                     "hosts {answerers:?} answer for {address} at the same time"
                 ));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_model::{NodeId, Role};
+use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ListedMember;
 use leasehold_node_core::bootstrap::{Bootstrap, HostState, MemberIdentity, Reply, Step};
 use leasehold_raft::node::RaftNode;
@@ -15,8 +15,9 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::host::Site;
-use crate::network::{Answer, Call, DaemonRun, address_of};
+use crate::network::{Answer, DaemonRun, address_of};
 use crate::plant::Plant;
+use crate::shape::Shape;
 
 pub(crate) const INQUIRE: &str = "/Admission/Inquire";
 pub(crate) const ENROL: &str = "/Admission/Enrol";
@@ -39,8 +40,9 @@ impl EmptyHost {
     /// Runs until this host has founded the cluster or joined it.
     pub(crate) async fn run(self) {
         let (own, mut bootstrap) = (self.life.0, Bootstrap::default());
-        let members: Vec<_> = (0..self.site.hosts).map(listed).collect();
-        let node = loop {
+        let members: Vec<_> =
+            (0..self.site.shape.hosts()).map(|host| listed(self.site.shape, host)).collect();
+        let identity = loop {
             if *self.state.borrow() == HostState::Joining {
                 let run = self.site.world.lock().now;
                 self.state.send_replace(HostState::Empty { run, members: members.clone() });
@@ -52,14 +54,14 @@ impl EmptyHost {
                 Step::Wait(why) => self.site.world.lock().note(own, "waits", &json!(why)),
                 Step::Found => break self.found(),
                 Step::Join(directors) => {
-                    if let Some(node) = self.join(&members, directors).await {
-                        break node;
+                    if let Some(identity) = self.join(&members, directors).await {
+                        break identity;
                     }
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.site.ledger().nodes.insert(own, node);
+        self.site.ledger().identities.insert(own, identity);
     }
 
     async fn inquire(&self, host: usize, members: &[ListedMember]) -> Reply {
@@ -67,30 +69,30 @@ impl EmptyHost {
         if reply.is_none() && self.site.plant == Some(Plant::UnreachableCountsAsEmpty) {
             reply = Some(HostState::Empty { run: 0, members: members.to_vec() });
         }
-        (listed(host), reply.ok_or_else(|| "no answer".to_owned()))
+        (members[host].clone(), reply.ok_or_else(|| "no answer".to_owned()))
     }
 
-    fn found(&self) -> NodeId {
+    fn found(&self) -> MemberIdentity {
         self.state.send_replace(HostState::Joining);
         let (own, mut world) = (self.life.0, self.site.world.lock());
         if world.tally.contains_key("founded") {
             world.report_violation(format!("host {own} founded a second cluster"));
         }
         world.note(own, "founded", &json!(null));
-        FOUNDER
+        founder_of(CLUSTER)
     }
 
     async fn join(
         &self,
         members: &[ListedMember],
         directors: Vec<(ListedMember, MemberIdentity)>,
-    ) -> Option<NodeId> {
+    ) -> Option<MemberIdentity> {
         self.state.send_replace(HostState::Joining);
         for (director, identity) in directors {
             let to = (members.iter().position(|member| *member == director)?, Some(identity.node));
             if let Some(node) = self.call(to, ENROL, ENROLMENT_TIMEOUT).await {
                 self.site.world.lock().note(self.life.0, "joined", &json!(node));
-                return Some(node);
+                return Some(MemberIdentity { node, ..identity });
             }
         }
         None
@@ -108,26 +110,34 @@ impl EmptyHost {
     }
 }
 
-fn listed(host: usize) -> ListedMember {
-    ListedMember { name: format!("host-{host}"), address: address_of(host), role: Role::Director }
+fn listed(shape: Shape, host: usize) -> ListedMember {
+    ListedMember { name: format!("host-{host}"), address: address_of(host), role: shape.role(host) }
 }
 
-pub(crate) fn member_state(node: NodeId) -> HostState {
-    HostState::Member(MemberIdentity { cluster: CLUSTER.to_owned(), node, ca: String::new() })
+pub(crate) fn founder_of(cluster: &str) -> MemberIdentity {
+    MemberIdentity { cluster: cluster.to_owned(), node: FOUNDER, ca: String::new() }
 }
 
 pub(crate) fn json_answer(body: &serde_json::Value) -> Answer {
     (http::HeaderMap::new(), body.to_string().into(), None)
 }
 
-/// Admits the caller in place of any member of its name. Returns its id, or `None` for a refusal.
-pub(crate) async fn admit(raft: &RaftNode, call: &Call) -> Option<NodeId> {
+/// Admits `host` in place of any member of its name. Returns its id, or `None` for a refusal.
+pub(crate) async fn admit(site: &Site, raft: &RaftNode, host: usize) -> Option<NodeId> {
     if !raft.has_leader() {
         return None;
     }
-    let ListedMember { name, address, role } = listed(call.from.0);
+    let ListedMember { name, address, role } = listed(site.shape, host);
     let replaces = raft.state().borrow().node_named(&name).map(|(node, _)| node);
-    let proposed = raft.propose(Command::Enrol { name, address, role, replaces }).await.ok()?;
+    let command = if site.old_runs == 0 {
+        Command::Enrol { name, address, role, replaces }
+    } else {
+        // The old version has no cluster file.
+        let (hash, expires_unix_ms) = (format!("token-{name}"), u64::MAX);
+        raft.propose(Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await.ok()?;
+        Command::Admit { token_hash: hash, name, address }
+    };
+    let proposed = raft.propose(command).await.ok()?;
     let Outcome::Admitted { node, .. } = proposed.outcome else { return None };
     Some(node)
 }

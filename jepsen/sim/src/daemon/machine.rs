@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, Zoned};
+use leasehold_model::{BootNanos, Eligibility, Role, Zoned};
 use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_lease::holding::{self, Host, Inputs};
@@ -33,23 +33,19 @@ pub(super) async fn run(
     to_leader: ToLeader,
     to_voters: ToVoters<Socket>,
     liveness: watch::Sender<Liveness>,
+    report: ReportSender,
 ) {
+    let is_director = parts.role() == Role::Director;
     let settings = Settings {
         node: parts.node,
         name: format!("host-{}", parts.host()),
         incarnation: parts.life.1,
         timing: parts.timing,
-        fencing: Fencing::Program,
+        fencing: if is_director { Fencing::Program } else { Fencing::Nothing },
     };
     let left = parts.world.lock().kernels[parts.host()].vips.clone();
     let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
     let member = Member::new(settings, adopted.collect());
-    let (interfaces_up, without_neighbours) = interfaces(true);
-    let report = ReportSender::new(Eligibility {
-        interfaces_up,
-        without_neighbours,
-        ..Eligibility::default()
-    });
     let (eligibility, (orderer, orders)) = (report.subscribe(), mpsc::channel(ORDERS_MAX));
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
     let programmed = done.subscribe();
@@ -59,9 +55,7 @@ pub(super) async fn run(
             report::run(parts.clone(), report.clone(), orderer.clone(), desired.subscribe());
         tokio::spawn(checks);
     }
-    if parts.tests_members {
-        tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
-    }
+    tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {
         state = forged(state, |state| state.retiring.clear());
@@ -85,6 +79,16 @@ pub(super) async fn run(
         liveness,
     };
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
+}
+
+pub(super) fn first_report(role: Role) -> Eligibility {
+    let (interfaces_up, without_neighbours) = interfaces(true);
+    match role {
+        Role::Director => {
+            Eligibility { interfaces_up, without_neighbours, ..Eligibility::default() }
+        }
+        Role::Witness => Eligibility::default(),
+    }
 }
 
 /// The interfaces that are up, and those without neighbours.

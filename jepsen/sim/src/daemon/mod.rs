@@ -1,7 +1,8 @@
-//! A director's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
+//! A member's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
 pub(crate) mod joining;
+pub(crate) mod keys;
 mod machine;
 mod proposals;
 mod report;
@@ -9,10 +10,12 @@ mod socket;
 mod stop;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_lease::{LeaseService, ToLeader, ToVoters, calling_node, governor, membership};
+use leasehold_model::{BootNanos, NodeId, Role};
+use leasehold_node_lease::{
+    LeaseService, ReportSender, ToLeader, ToVoters, calling_node, forks, governor, membership,
+};
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
@@ -21,18 +24,21 @@ use leasehold_raft::store::{self};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
+use keys::HashKeys;
 pub(crate) use proposals::{Ledger, OperatorRequest, changes};
 use socket::{Received, Socket};
 
 use crate::disk::{Disk, Paced};
 use crate::network::{DaemonRun, Network, Wires, address_of};
 use crate::plant::Plant;
+use crate::shape::Shape;
 use crate::world::Shared;
 
 /// The services of one run of the daemon, to which the network delivers calls.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) node: RaftNode,
+    pub(crate) report: ReportSender,
     pub(crate) raft: RaftService,
     pub(crate) lease: LeaseServer<LeaseService>,
 }
@@ -42,10 +48,7 @@ pub(crate) struct Services {
 pub(crate) struct Parts {
     pub(crate) life: DaemonRun,
     pub(crate) node: NodeId,
-    pub(crate) hosts: usize,
-    /// Whether this daemon initialises the cluster.
-    pub(crate) founds: bool,
-    pub(crate) tests_members: bool,
+    pub(crate) shape: Shape,
     /// Set by the signal for a clean stop.
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) timing: Timing,
@@ -64,6 +67,14 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn role(&self) -> Role {
+        self.shape.role(self.host())
+    }
+
     fn host(&self) -> usize {
         self.life.0
     }
@@ -105,15 +116,24 @@ async fn serve(
     let raft = raft.await.map_err(|error| error.to_string())?;
     let liveness = watch::Sender::default();
     let governor = governor::spawn(raft.clone(), liveness.subscribe());
-    let socket = Socket { parts: parts.clone(), received };
-    let (to_voters, voter) =
+    let socket = Socket { parts: parts.clone(), state: raft.state(), received };
+    let (to_voters, voter, channels) =
         ToVoters::new(raft.clone(), wires.clone(), socket, watch::Sender::default());
+    let report = ReportSender::new(machine::first_report(parts.role()));
+    let identity = parts.ledger().runs[&parts.life].clone();
+    tokio::spawn(forks::run(forks::Inputs {
+        raft: raft.clone(),
+        name: format!("host-{}", parts.host()),
+        incarnation: parts.life.1,
+        keys: Arc::new(HashKeys { identity, role: parts.role() }),
+        channels,
+        report: report.clone(),
+    }));
     // A sole voter waits for a leader only as long as a real connection can hang.
-    if parts.tests_members {
-        parts.network.reset_calls_to(parts.host());
-    }
+    parts.network.reset_calls_to(parts.host());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         node: raft.clone(),
+        report: report.clone(),
         raft: raft.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {
             raft: raft.clone(),
@@ -125,12 +145,10 @@ async fn serve(
         tokio::spawn(raft.clone().stay_reachable());
     }
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
-    if parts.tests_members {
-        tokio::spawn(membership::reconcile(raft.clone()));
-        tokio::spawn(note_voters(parts.clone(), raft.clone()));
-    }
+    tokio::spawn(membership::reconcile(raft.clone()));
+    tokio::spawn(note_voters(parts.clone(), raft.clone()));
     let to_leader = ToLeader::new(governor, &raft, wires);
-    tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness));
+    tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness, report));
     tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));
     Ok(raft.fatal().await)
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role, Script, TrackScript, Weight};
-use leasehold_raft::Peer;
+use leasehold_node_core::bootstrap::MemberIdentity;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
-use leasehold_raft::state::{Cause, Command, Note, Outcome, Part, State, TimingSource};
+use leasehold_raft::state::{Cause, Command, FORMAT, Note, Outcome, Part, State, TimingSource};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -36,8 +36,8 @@ pub(crate) enum OperatorRequest {
     Revoke(GroupId, usize),
     /// Promote or demote a host.
     Vote(usize, bool),
-    /// Promote every host that was demoted.
-    RestoreVoters,
+    /// `quorum dynamic`.
+    DynamicQuorum,
     /// Transfer leadership to another voter.
     Transfer,
     /// Change the timing to this profile, or back to the initial profile if `None`.
@@ -47,16 +47,20 @@ pub(crate) enum OperatorRequest {
 /// Results that the cluster has acknowledged to its clients.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The node id of each host that has been admitted.
-    pub(crate) nodes: BTreeMap<usize, NodeId>,
-    /// The node id under which each daemon ran. A wipe gives its host a new one.
-    pub(crate) runs: BTreeMap<DaemonRun, NodeId>,
-    /// Whether all members are voters and the first configuration is applied.
-    pub(crate) formed: bool,
-    /// When a host was last asked to give up its vote. `None` once all hosts vote again.
-    pub(crate) demoted_at: Option<u64>,
+    /// The identity of each host that has been admitted.
+    pub(crate) identities: BTreeMap<usize, MemberIdentity>,
+    /// The identity under which each daemon ran. A wipe or `recover` changes that of its host.
+    pub(crate) runs: BTreeMap<DaemonRun, MemberIdentity>,
+    /// Whether a host was asked to give up its vote since the cluster was last whole.
+    pub(crate) has_demoted: bool,
     /// The revision of each acknowledged change, by change number.
     pub(crate) acknowledged: BTreeMap<u64, u64>,
+}
+
+impl Ledger {
+    pub(crate) fn node(&self, host: usize) -> Option<NodeId> {
+        self.identities.get(&host).map(|identity| identity.node)
+    }
 }
 
 pub(super) async fn run(
@@ -64,37 +68,45 @@ pub(super) async fn run(
     raft: RaftNode,
     mut requests: mpsc::Receiver<OperatorRequest>,
 ) {
-    if parts.tests_members && parts.node == FOUNDER {
-        while found_dynamic(&raft).await.is_err() {
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-    tokio::spawn(commit_incarnation(parts.clone(), raft.clone()));
-    if parts.founds {
-        while let Err(why) = form(&parts, &raft).await {
-            parts.world.lock().note(parts.host(), "forming_failed", &json!(why));
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
+    tokio::spawn(record_start(parts.clone(), raft.clone()));
     while let Some(request) = requests.recv().await {
         tokio::spawn(handle_request(parts.clone(), raft.clone(), request));
     }
 }
 
-/// Commits this daemon's incarnation to the log. The entry ends the leases of earlier incarnations.
-async fn commit_incarnation(parts: Parts, raft: RaftNode) {
-    let (node, incarnation) = (parts.node, parts.life.1);
+/// Founds the cluster on its first node, and commits this daemon's incarnation, as the real daemon
+/// does. That entry ends the leases of earlier incarnations.
+async fn record_start(parts: Parts, raft: RaftNode) {
+    let (node, incarnation, format) = (parts.node, parts.life.1, parts.format);
+    if node == FOUNDER {
+        // An earlier run may have initialised Raft already.
+        drop(raft.found().await);
+    }
     loop {
-        let known = raft.state().borrow().members.get(&node).map(|member| member.incarnation);
+        let state = raft.state().borrow().clone();
+        let known = state.members.get(&node).map(|member| member.incarnation);
         if known >= Some(incarnation) {
             return;
         }
-        if let Ok(proposed) =
-            raft.propose(Command::Started { node, incarnation, format: parts.format }).await
-        {
+        let is_new_cluster = node == FOUNDER
+            && known == Some(0)
+            && state.revision.0 == 0
+            && state.predecessor.is_none();
+        let command = if node == FOUNDER && state.cluster.is_empty() {
+            let (name, address) = ("host-0".to_owned(), address_of(0));
+            Command::Found { cluster: CLUSTER.to_owned(), name, address }
+        } else if is_new_cluster && format == FORMAT && !state.dynamic_quorum {
+            Command::AutoQuorum
+        } else {
+            Command::Started { node, incarnation, format }
+        };
+        if let Ok(proposed) = raft.propose(command).await {
             let mut state = raft.state();
             if state.wait_for(|state| state.applied >= proposed.index).await.is_err() {
                 return;
+            }
+            if !matches!(proposed.outcome, Outcome::Refused(_)) {
+                continue;
             }
         }
         tokio::time::sleep(PAUSE).await;
@@ -105,67 +117,11 @@ async fn propose(raft: &RaftNode, command: Command) -> Result<Proposed, String> 
     raft.propose(command).await.map_err(|error| error.to_string())
 }
 
-async fn found(raft: &RaftNode) -> Result<(), String> {
-    if raft.state().borrow().cluster.is_empty() {
-        // Ignore the error: an earlier attempt may have initialised Raft already.
-        drop(raft.found().await);
-        let (name, address) = ("host-0".to_owned(), address_of(0));
-        propose(raft, Command::Found { cluster: CLUSTER.to_owned(), name, address }).await?;
-    }
-    Ok(())
-}
-
-/// Founds the cluster with a dynamic quorum, or finishes what an earlier run began.
-async fn found_dynamic(raft: &RaftNode) -> Result<(), String> {
-    found(raft).await?;
-    if !raft.state().borrow().dynamic_quorum {
-        propose(raft, Command::DynamicQuorum(true)).await?;
-    }
-    Ok(())
-}
-
-/// Founds the cluster, admits every other host and makes it a voter.
-async fn form(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
-    found(raft).await?;
-    for host in 1..parts.hosts {
-        let name = format!("host-{host}");
-        let peer = Peer { name: name.clone(), address: address_of(host) };
-        let known = parts.ledger.lock().ok().and_then(|ledger| ledger.nodes.get(&host).copied());
-        let node = match known {
-            Some(node) => node,
-            None => {
-                let node = admit(raft, name, peer.address.clone()).await?;
-                parts
-                    .ledger
-                    .lock()
-                    .map_err(|_| "the ledger's lock is poisoned")?
-                    .nodes
-                    .insert(host, node);
-                node
-            }
-        };
-        raft.add_learner(node, peer).await.map_err(|error| error.to_string())?;
-        raft.promote(node).await.map_err(|error| error.to_string())?;
-    }
-    configure(parts, raft).await?;
-    parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?.formed = true;
-    Ok(())
-}
-
-async fn admit(raft: &RaftNode, name: String, address: String) -> Result<NodeId, String> {
-    let hash = format!("token-{name}");
-    let (role, expires_unix_ms) = (Role::Director, u64::MAX);
-    propose(raft, Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await?;
-    let admission = propose(raft, Command::Admit { token_hash: hash, name, address }).await?;
-    let Outcome::Admitted { node, .. } = admission.outcome else {
-        return Err(format!("{:?}", admission.outcome));
-    };
-    Ok(node)
-}
-
 async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) {
-    let node = |host: usize| parts.ledger.lock().ok()?.nodes.get(&host).copied();
+    let node = |host: usize| parts.ledger().node(host);
+    let is_of_leader = matches!(request, OperatorRequest::Revoke(..) | OperatorRequest::Transfer);
     let result = match request {
+        _ if parts.role() == Role::Witness && !is_of_leader => return,
         OperatorRequest::RestoreAddress if !changes(&raft.state().borrow()).is_multiple_of(4) => {
             return;
         }
@@ -179,7 +135,7 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
                     .borrow()
                     .members
                     .get(&node)
-                    .is_some_and(|member| member.drained == drained) =>
+                    .is_none_or(|member| member.drained == drained) =>
             {
                 return;
             }
@@ -191,9 +147,16 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             None => Ok(()),
         },
         OperatorRequest::Revoke(group, host) => revoke(&parts, &raft, group, node(host)).await,
-        OperatorRequest::Vote(host, votes) => vote(&parts, &raft, node(host), votes).await,
-        OperatorRequest::RestoreVoters if !raft.leadership().borrow().is_leader => return,
-        OperatorRequest::RestoreVoters => restore_voters(&parts, &raft).await,
+        OperatorRequest::Vote(host, votes) => {
+            let differs = |node: &NodeId| {
+                raft.state().borrow().members.get(node).is_some_and(|member| member.votes != votes)
+            };
+            let Some(node) = node(host).filter(differs) else { return };
+            vote(&parts, &raft, node, votes).await
+        }
+        OperatorRequest::DynamicQuorum => {
+            propose(&raft, Command::DynamicQuorum(true)).await.map(drop)
+        }
         OperatorRequest::Retime(profile) => {
             let to = profile.map_or(parts.timing, Timing::profile);
             if raft.state().borrow().timing(parts.timing) == to {
@@ -222,6 +185,7 @@ async fn revoke(
     let state = raft.state().borrow().clone();
     // Where the leader confirms renewals, only the leader knows when a lease may end.
     let lease = state.leases.get(&group).filter(|_| state.renews_with_voters());
+    let holder = holder.filter(|node| state.role_of(*node) == Some(Role::Director));
     let (Some(lease), Some(holder)) = (lease, holder) else { return Ok(()) };
     propose(raft, Command::Grant { group, holder, replaces: lease.epoch, cause: Cause::Expired })
         .await?;
@@ -229,45 +193,21 @@ async fn revoke(
     Ok(())
 }
 
-async fn vote(
-    parts: &Parts,
-    raft: &RaftNode,
-    node: Option<NodeId>,
-    votes: bool,
-) -> Result<(), String> {
-    let Some(node) = node.filter(|node| raft.members().voters.contains_key(node) != votes) else {
-        return Ok(());
-    };
-    // An older leader must not change the voters right after its election. That wait is left out.
+/// Changes the voters at once, where the membership loop would first wait for a quiet moment.
+async fn vote(parts: &Parts, raft: &RaftNode, node: NodeId, votes: bool) -> Result<(), String> {
+    parts.ledger().has_demoted |= !votes;
+    let outcome = propose(raft, Command::Vote { node, votes }).await?.outcome;
+    if let Outcome::Refused(why) = outcome {
+        return Err(why);
+    }
+    parts.world.lock().note(parts.host(), "voters_changed", &json!({"node": node, "votes": votes}));
+    // An older leader must not change the voters right after its election.
     if !raft.state().borrow().renews_with_voters() {
         return Ok(());
     }
-    let now = parts.world.lock().now;
-    if let Ok(mut ledger) = parts.ledger.lock() {
-        ledger.demoted_at = ledger.demoted_at.max((!votes).then_some(now));
-    }
     let change = async { if votes { raft.promote(node).await } else { raft.demote(node).await } };
     let changed = tokio::time::timeout(VOTE_WITHIN, change).await;
-    changed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    parts.world.lock().note(parts.host(), "voters_changed", &json!({"node": node, "votes": votes}));
-    Ok(())
-}
-
-async fn restore_voters(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
-    let members = raft.members();
-    if members.voter_sets.len() > 1 {
-        return raft.finish_membership_change().await.map_err(|error| error.to_string());
-    }
-    if let Some(learner) = members.learners.keys().next() {
-        return vote(parts, raft, Some(*learner), true).await;
-    }
-    // Only a confirmed leader has the latest membership, and a demotion may still be under way.
-    raft.confirm().await.map_err(|error| error.to_string())?;
-    let is_applied = raft.state().borrow().voters == members.voter_sets;
-    let now = parts.world.lock().now;
-    let mut ledger = parts.ledger.lock().map_err(|_| "the ledger's lock is poisoned")?;
-    ledger.demoted_at.take_if(|at| is_applied && Duration::from_nanos(now - *at) > VOTE_WITHIN * 2);
-    Ok(())
+    changed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
 /// The number of configuration changes that `state` has applied.
@@ -305,13 +245,12 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));
     };
-    let twice = match parts.ledger.lock() {
-        Ok(mut ledger) => ledger.acknowledged.insert(number, revision.0),
-        Err(_) => None,
-    };
     let mut world = parts.world.lock();
     world.note(parts.host(), "configured", &json!({"number": number, "revision": revision}));
-    if let Some(earlier) = twice {
+    if world.forks.is_some() {
+        return Ok(());
+    }
+    if let Some(earlier) = parts.ledger().acknowledged.insert(number, revision.0) {
         world.report_violation(format!(
             "change {number} was acknowledged twice, as revisions {earlier} and {revision}"
         ));
@@ -324,8 +263,7 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
 
 /// The number of the latest acknowledged change.
 fn highest(parts: &Parts) -> u64 {
-    let ledger = parts.ledger.lock();
-    ledger.ok().and_then(|ledger| ledger.acknowledged.keys().next_back().copied()).unwrap_or(0)
+    parts.ledger().acknowledged.keys().next_back().copied().unwrap_or(0)
 }
 
 /// The configuration after `number` changes: four instances with one address each. An extra address

@@ -2,28 +2,40 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
-use leasehold_model::NodeId;
+use leasehold_model::{NodeId, Role};
 use leasehold_node_core::renewals::Path;
 use leasehold_node_lease::Datagrams;
+use leasehold_raft::state::State;
 use prost::bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::Parts;
+use crate::network::host_of;
 
 /// The datagrams that have arrived, each with the sending host.
 pub(crate) type Received = mpsc::Receiver<(usize, Bytes)>;
 
 pub(super) struct Socket {
     pub(super) parts: Parts,
+    pub(super) state: watch::Receiver<Arc<State>>,
     pub(super) received: Received,
 }
 
 impl Datagrams for Socket {
     fn paths(&self, node: NodeId) -> Vec<Path> {
-        let ledger = self.parts.ledger.lock().expect("nothing that holds this lock panics");
-        let hosts = ledger.nodes.iter().filter(|(_, id)| **id == node);
-        hosts.map(|(host, _)| path_to(*host)).collect()
+        let host =
+            self.state.borrow().members.get(&node).and_then(|member| host_of(&member.address));
+        host.map(path_to).into_iter().collect()
+    }
+
+    fn broadcast_paths(&self) -> Vec<Path> {
+        let has_link = !self.state.borrow().config.instances.is_empty();
+        let Parts { shape, life: (own, _), .. } = self.parts;
+        // The last host is the spare machine.
+        let others = (0..=shape.hosts()).filter(|host| has_link && *host != own);
+        others.filter(|host| shape.role(*host) == Role::Director).map(path_to).collect()
     }
 
     fn send(&mut self, path: Path, bytes: &[u8]) {
@@ -40,6 +52,10 @@ impl Datagrams for Socket {
 }
 
 fn path_to(host: usize) -> Path {
+    Path::Udp(socket_address(host))
+}
+
+pub(super) fn socket_address(host: usize) -> SocketAddr {
     let port = u16::try_from(host).expect("a simulation has few hosts");
-    Path::Udp(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }

@@ -1,4 +1,4 @@
-//! The faults and checks of `--members`: clean stops, wipes and rollbacks under a dynamic quorum.
+//! The random faults of `--members`: clean stops, wipes and rollbacks.
 //! docs/simulation.md has the rule for when a host may lose its data.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +7,9 @@ use leasehold_model::NodeId;
 use leasehold_raft::node::RaftNode;
 use serde_json::json;
 
-use super::{Phase, SECOND, Simulation, TICK};
+use super::{Checked, Simulation, TICK};
 use crate::daemon::changes;
-use crate::host::{Host, VmSnapshot};
+use crate::host::{Backup, Host};
 use crate::nemesis::Fault;
 use crate::plant::Plant;
 
@@ -18,8 +18,12 @@ const LOSS_WITHIN_MS: u64 = 4_000;
 
 #[derive(Default)]
 pub(super) struct MemberFaults {
-    /// Each host's snapshots since it last joined.
-    snapshots: BTreeMap<usize, Vec<VmSnapshot>>,
+    /// Each host's backups from the present history.
+    pub(super) backups: BTreeMap<usize, Vec<Backup>>,
+    /// The hosts that have lost data since the cluster was last whole.
+    pub(super) lost: BTreeSet<usize>,
+    /// Whether this round's faults have ended early.
+    is_calm: bool,
     loss: Option<Loss>,
 }
 
@@ -32,27 +36,31 @@ struct Loss {
 }
 
 impl Simulation {
-    /// Schedules the first starts. Faults begin before the cluster exists.
-    pub(super) fn start_empty_hosts(&mut self) {
-        for host in &mut self.hosts {
-            host.starts_at = Some(self.random.in_range(0, 3 * SECOND));
-        }
-        self.phase = Phase::Chaos { until: self.random.in_range(3, 10) * SECOND, next: 0 };
+    /// Injects faults for `least` to `most` seconds, with wipes and rollbacks among them.
+    pub(super) fn inject_with_losses(&mut self, least: u64, most: u64) -> Checked {
+        self.members.is_calm = false;
+        self.repeat_for(least, most, |this| match this.random.below(4) {
+            _ if this.members.is_calm => {}
+            0 if this.members.loss.is_none() && !this.may_fork() => this.begin_loss(),
+            _ => this.inject_among_members(),
+        })?;
+        self.wait_until(LOSS_WITHIN_MS * TICK, |this| this.members.loss.is_none())?;
+        self.members.loss = None;
+        Ok(())
     }
 
     pub(super) fn inject_among_members(&mut self) {
         let host = self.random.below(self.hosts.len());
-        let fault = match self.random.below(16) {
-            0..=3 if self.members.loss.is_none() => return self.begin_loss(host),
-            4 | 5 => {
+        let fault = match self.random.below(12) {
+            0 | 1 => {
                 let count = 1 + self.random.below(self.hosts.len());
                 for nth in 0..count {
                     self.stop_cleanly((host + nth) % self.hosts.len());
                 }
                 return;
             }
-            0..=7 => Fault::Configure { host },
-            8 => Fault::HealNetwork,
+            2 | 3 => Fault::Configure { host },
+            4 => Fault::HealNetwork,
             _ => self.bounds.draw(&mut self.random),
         };
         // The leader's own loop moves the votes, and the limits of this mode assume one ttl.
@@ -61,7 +69,7 @@ impl Simulation {
         }
     }
 
-    fn stop_cleanly(&mut self, host: usize) {
+    pub(super) fn stop_cleanly(&mut self, host: usize) {
         self.faults += 1;
         self.site.world.lock().note(host, "stopping", &json!(null));
         if self.hosts[host].raft().is_some() {
@@ -71,13 +79,13 @@ impl Simulation {
         }
     }
 
-    fn begin_loss(&mut self, host: usize) {
+    fn begin_loss(&mut self) {
+        let host = self.random.below(self.hosts.len());
         if self.hosts[host].node().is_none() {
             return;
         }
         let needs_wipes = self.settings.plant == Some(Plant::UnreachableCountsAsEmpty);
-        let is_wipe =
-            self.random.one_in(3) || !self.members.snapshots.contains_key(&host) || needs_wipes;
+        let is_wipe = self.random.one_in(3) || self.own_backup(host).is_none() || needs_wipes;
         self.members.loss = Some(Loss { host, is_wipe, off_since: None });
         if self.random.one_in(2) {
             self.stop_cleanly(host);
@@ -86,13 +94,38 @@ impl Simulation {
         }
     }
 
-    /// Takes snapshots, advances a pending loss, and checks the acknowledged changes.
+    /// A random backup of `host` that the logs still reach back to, so that they can be compared.
+    fn draw_backup(&mut self, host: usize, suits: impl Fn(&Backup) -> bool) -> Option<Backup> {
+        let first = self.hosts.iter().map(|host| host.disk.first_index()).max()?;
+        let is_comparable = |backup: &&Backup| !backup.votes_alone || backup.state.applied >= first;
+        let all = self.members.backups.get(&host)?.iter().filter(is_comparable);
+        let all: Vec<_> = all.filter(|backup| suits(backup)).collect();
+        (!all.is_empty()).then(|| self.random.pick(&all).clone())
+    }
+
+    /// A backup since `host` last joined.
+    fn own_backup(&mut self, host: usize) -> Option<Backup> {
+        let node = self.hosts[host].node()?;
+        self.draw_backup(host, |backup| backup.identity.node == node)
+    }
+
+    /// A backup with a configuration. It may be that of a member that `host` has replaced.
+    pub(super) fn any_backup(&mut self, host: usize) -> Option<Backup> {
+        self.draw_backup(host, |Backup { state, identity, .. }| {
+            changes(state) > 0 && state.members.contains_key(&identity.node)
+        })
+    }
+
+    /// Makes backups, advances a pending loss, and checks the acknowledged changes.
     pub(super) fn follow_members(&mut self) {
+        if self.may_fork() {
+            return;
+        }
         let host = self.random.below(self.hosts.len());
         if self.random.one_in(10)
-            && let Some(snapshot) = self.hosts[host].snapshot()
+            && let Some(backup) = self.hosts[host].backup()
         {
-            self.members.snapshots.entry(host).or_default().push(snapshot);
+            self.members.backups.entry(host).or_default().push(backup);
         }
         self.members.loss = self.members.loss.and_then(|loss| self.follow_loss(loss));
         let (number, revision) = self.last_acknowledged();
@@ -121,9 +154,7 @@ impl Simulation {
                 Some(Loss { off_since: Some(self.now), ..loss })
             }
             // After a ttl, none of the host's votes and acknowledgements is still under way.
-            (false, Some(since))
-                if self.now - since > self.bounds.ttl_ms * TICK && self.is_survivable(loss) =>
-            {
+            (false, Some(since)) if self.now - since > self.ttl() && self.is_survivable(loss) => {
                 self.lose_data(loss);
                 None
             }
@@ -158,36 +189,36 @@ impl Simulation {
     }
 
     fn lose_data(&mut self, Loss { host, is_wipe, .. }: Loss) {
-        if is_wipe {
-            self.members.snapshots.remove(&host);
+        let backup = self.own_backup(host).filter(|_| !is_wipe);
+        match &backup {
+            Some(backup) => self.restore(host, backup, "rolled_back"),
+            None => self.wipe(host),
         }
-        let snapshot =
-            self.members.snapshots.get(&host).map(|all| &all[self.random.below(all.len())]);
-        let votes_alone = snapshot.is_some_and(|snapshot| snapshot.votes_alone);
-        if votes_alone && self.hosts.iter().any(Host::is_stopping) {
-            return;
+        self.members.lost.insert(host);
+        self.power_on(host);
+        if backup.is_some_and(|backup| backup.votes_alone) {
+            // Only a peer can tell this host that it is no longer a quorum by itself. So it may fork
+            // while faults last, but not on a whole network.
+            if self.random.one_in(4) && !self.hosts.iter().any(Host::is_stopping) {
+                self.members.is_calm = true;
+                return self.heal();
+            }
+            self.allow_forks();
         }
-        self.hosts[host].restore(snapshot);
-        self.hosts[host].starts_at = Some(self.now + self.random.in_range(1, 500) * TICK);
-        let what = if is_wipe { "wiped" } else { "rolled_back" };
-        let data = snapshot.map(
-            |old| json!({"applied": old.applied, "nodes": old.nodes, "votes_alone": votes_alone}),
-        );
-        self.site.world.lock().note(host, what, &json!(data));
-        if votes_alone {
-            // Only a peer can tell this host that it is no longer a quorum by itself.
-            self.heal();
-            self.phase = Phase::Healing { since: self.now, asked: 0 };
-        } else if matches!(self.phase, Phase::Chaos { .. }) && self.random.one_in(3) {
+        if self.random.one_in(3) {
             self.inject(Fault::Isolate { host, inward: true, outward: true });
         }
     }
 
+    /// Describes an acknowledged change that no running host has.
+    pub(super) fn lost_change(&self) -> Option<String> {
+        let (number, _) = self.last_acknowledged();
+        let is_kept = self.hosts.iter().any(|host| host.runs() && changes(&host.applied) >= number);
+        (!is_kept && !self.may_fork()).then(|| format!("the acknowledged change {number} is lost"))
+    }
+
     /// What the members still lack after a heal.
     pub(super) fn unsettled(&self) -> Option<String> {
-        if !self.settings.tests_members {
-            return None;
-        }
         let Some(leader) = self.leader() else { return Some("there is no leader".to_owned()) };
         let (state, up_to_date) = (leader.state().borrow().clone(), self.up_to_date(&leader));
         let is_back = |host: &Host| {
@@ -197,13 +228,15 @@ impl Simulation {
         if let Some(host) = self.hosts.iter().find(|host| !is_back(host)) {
             return Some(format!("host {} is not a member with the whole log", host.index));
         }
-        let (number, _) = self.last_acknowledged();
-        if changes(&state) < number {
-            return Some(format!("the acknowledged change {number} is lost"));
+        if let Some(member) = state.members.values().find(|member| !member.votes) {
+            return Some(format!("{} is demoted", member.name));
         }
-        let wanted = if self.hosts.len() == 2 { 1 } else { self.hosts.len() };
+        let wanted = if self.settings.shape.is_pair() { 1 } else { self.hosts.len() };
         let is_right =
             |voters: &BTreeSet<_>| voters.len() == wanted && voters.is_subset(&up_to_date);
-        (!state.voters.iter().all(is_right)).then(|| format!("the voters are {:?}", state.voters))
+        if !state.voters.iter().all(is_right) {
+            return Some(format!("the voters are {:?}", state.voters));
+        }
+        self.lost_change()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_model::Epoch;
 use serde_json::json;
 
-use super::{Phase, SECOND, Simulation, TICK};
+use super::{Checked, SECOND, Simulation, TICK};
 use crate::daemon::OperatorRequest;
 use crate::world::{MachineFault, MachineState};
 
@@ -38,7 +38,7 @@ enum Scenario {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trial {
+struct Trial {
     scenario: Scenario,
     /// The fault has ended.
     is_healed: bool,
@@ -57,7 +57,7 @@ struct Seen {
 }
 
 impl Trial {
-    pub(super) fn settling(since: u64) -> Self {
+    fn settling(since: u64) -> Self {
         Self { scenario: Scenario::Start, is_healed: true, since, seen: Default::default() }
     }
 
@@ -90,7 +90,17 @@ fn address(instance: usize) -> IpAddr {
 }
 
 impl Simulation {
-    pub(super) fn follow_trial(&mut self, mut trial: Trial) {
+    pub(super) fn test_placement(&mut self) -> Checked {
+        self.ask_leader(OperatorRequest::Configure);
+        let mut trial = Trial::settling(self.now);
+        while self.now < self.settings.span {
+            self.tick()?;
+            trial = self.follow_trial(trial);
+        }
+        Ok(())
+    }
+
+    fn follow_trial(&mut self, mut trial: Trial) -> Trial {
         let world = self.site.world.lock();
         for (instance, seen) in trial.seen.iter_mut().enumerate() {
             let group = world.kernels.iter().find_map(|kernel| kernel.vips.get(&address(instance)));
@@ -119,7 +129,7 @@ impl Simulation {
             }
             trial = self.next_half(&trial);
         }
-        self.phase = Phase::Placement(trial);
+        trial
     }
 
     fn judge(&self, trial: &Trial, instance: usize) -> Option<String> {

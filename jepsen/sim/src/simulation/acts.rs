@@ -1,0 +1,260 @@
+//! The operator's acts of `--members`. Each begins and ends with a whole, healthy cluster.
+
+use clap::ValueEnum;
+use serde_json::json;
+
+use super::{Checked, SECOND, Simulation};
+use crate::host::{Backup, Host};
+use crate::nemesis::Fault;
+
+/// A daemon that has not stopped after this long loses its power.
+const STOPS_WITHIN: u64 = 30 * SECOND;
+
+/// One round of a run with `--members`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Act {
+    /// Random faults, with clean stops, wipes and rollbacks among them.
+    Faults,
+    /// The hosts shut down in any order, and only a majority starts again.
+    Shutdown,
+    /// Some members are restored from backups, and start while faults last.
+    Restore,
+    /// All members are restored from the backups of one shutdown.
+    RestoreAll,
+    /// A director that reaches nobody runs `recover`, and the old members return.
+    Recover,
+    /// A spare machine runs `recover` on an old backup, beside the healthy cluster.
+    Drill,
+}
+
+impl Simulation {
+    pub(super) fn perform_any_act(&mut self) -> Checked {
+        let any = self.random.pick(Act::value_variants());
+        let act =
+            self.settings.act.unwrap_or(if self.random.one_in(3) { Act::Faults } else { any });
+        self.site.world.lock().note(0, "act", &json!(format!("{act:?}")));
+        match act {
+            Act::Faults => self.inject_with_losses(5, 15)?,
+            Act::Shutdown => self.shut_down_site()?,
+            Act::Restore => self.restore_some()?,
+            Act::RestoreAll => self.restore_all()?,
+            Act::Recover => self.recover_apart()?,
+            Act::Drill => self.drill()?,
+        }
+        if matches!(act, Act::Faults | Act::Shutdown) && !self.may_fork() {
+            self.serve_with_a_majority()?;
+        }
+        self.make_whole()
+    }
+
+    pub(super) fn shuffled_hosts(&mut self) -> Vec<usize> {
+        let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
+        self.random.shuffle(&mut hosts);
+        hosts
+    }
+
+    fn shut_down_site(&mut self) -> Checked {
+        let hosts = self.shuffled_hosts();
+        self.shut_down(&hosts)
+    }
+
+    /// Shuts `hosts` down, at nearly the same time or in turn. They stay off until they are powered on.
+    fn shut_down(&mut self, hosts: &[usize]) -> Checked {
+        let longest_pause = self.random.pick(&[0, 1, 5]);
+        for host in hosts.iter().copied() {
+            self.site.world.lock().note(host, "shut_down", &json!(null));
+            if self.random.one_in(6) {
+                self.power_off(host);
+            } else {
+                self.hosts[host].stays_off = true;
+                self.stop_cleanly(host);
+            }
+            self.configure_for(0, longest_pause)?;
+        }
+        self.wait_until(STOPS_WITHIN, |this| hosts.iter().all(|host| !this.hosts[*host].runs()))?;
+        hosts.iter().for_each(|host| self.power_off(*host));
+        // No machine boots while its last messages are under way.
+        self.wait(self.ttl())
+    }
+
+    /// Changes the configuration now and then on any host, for `least` to `most` seconds.
+    fn configure_for(&mut self, least: u64, most: u64) -> Checked {
+        self.repeat_for(least, most, |this| {
+            let host = this.random.below(this.hosts.len());
+            if this.random.one_in(3) {
+                this.inject(Fault::Configure { host });
+            }
+        })
+    }
+
+    /// Makes a cold backup of each of `hosts`, and then lets the cluster move on.
+    fn back_up(&mut self, hosts: &[usize]) -> Checked<Vec<Backup>> {
+        self.shut_down(hosts)?;
+        let backups = hosts.iter().map(|host| self.hosts[*host].backup());
+        let backups = backups.collect::<Option<_>>().expect("a whole cluster has no empty host");
+        self.make_whole()?;
+        self.inject_for(0, 4)?;
+        self.make_whole()?;
+        Ok(backups)
+    }
+
+    pub(super) fn restore(&mut self, host: usize, backup: &Backup, what: &'static str) {
+        self.faults += 1;
+        self.hosts[host].restore(backup);
+        let Backup { identity, state, votes_alone, .. } = backup;
+        let data =
+            json!({"node": identity.node, "applied": state.applied, "votes_alone": votes_alone});
+        self.site.world.lock().note(host, what, &data);
+        self.compare_logs();
+    }
+
+    pub(super) fn wipe(&mut self, host: usize) {
+        self.hosts[host].wipe();
+        self.site.world.lock().note(host, "wiped", &json!(null));
+        self.compare_logs();
+    }
+
+    /// Cuts `side` off from the other hosts.
+    fn separate(&mut self, side: &[usize]) {
+        for to in (0..self.hosts.len()).filter(|host| !side.contains(host)) {
+            side.iter().for_each(|from| self.inject(Fault::Cut { from: *from, to, both: true }));
+        }
+    }
+
+    fn restore_some(&mut self) -> Checked {
+        let hosts = self.shuffled_hosts();
+        let count = if self.random.one_in(2) { 1 } else { 1 + self.random.below(hosts.len()) };
+        // The hosts that stop last are the most likely to have the votes.
+        let (others, restored) = hosts.split_at(hosts.len() - count);
+        let copied = if self.random.one_in(3) { restored } else { &hosts };
+        let cold = self.back_up(copied)?.split_off(copied.len() - count);
+        let stopped = if self.random.one_in(3) { &hosts } else { restored };
+        self.shut_down(stopped)?;
+        self.allow_forks();
+        for (host, cold) in restored.iter().zip(cold) {
+            let older = self.any_backup(*host).filter(|_| self.random.one_in(4));
+            self.restore(*host, &older.unwrap_or(cold), "restored");
+            self.power_on(*host);
+        }
+        if !self.random.one_in(3) {
+            self.separate(restored);
+        }
+        self.configure_for(0, 12)?;
+        self.bring_back(others)
+    }
+
+    /// Starts those of `hosts` that are off in turn, perhaps followed by random faults.
+    fn bring_back(&mut self, hosts: &[usize]) -> Checked {
+        if self.random.one_in(3) {
+            self.inject(Fault::HealNetwork);
+        }
+        for host in hosts {
+            self.power_on(*host);
+            self.configure_for(0, 4)?;
+        }
+        if self.random.one_in(2) { self.inject_for(0, 8) } else { Ok(()) }
+    }
+
+    /// This makes no fork, so every check stays as strict as it was when the backups were made.
+    fn restore_all(&mut self) -> Checked {
+        let hosts = self.shuffled_hosts();
+        let backups = self.back_up(&hosts)?;
+        self.shut_down_site()?;
+        for (host, backup) in hosts.iter().zip(&backups) {
+            self.restore(*host, backup, "restored_with_all");
+        }
+        self.forget_other_histories();
+        let hosts = self.shuffled_hosts();
+        self.bring_back(&hosts)
+    }
+
+    /// Runs `recover` on a host that is off, and starts it.
+    pub(super) fn recover(&mut self, host: usize) -> Checked {
+        let cluster = format!("{:016x}", self.random.word());
+        let data = self.hosts[host].backup().ok_or_else(|| "it has no data".to_owned());
+        match data.and_then(|data| data.recovered(host, &cluster)) {
+            Ok(data) => self.restore(host, &data, "recovered"),
+            Err(why) => return self.fail(format!("recover failed on host {host}: {why}")),
+        }
+        self.power_on(host);
+        if self.wait_until(self.heal_limit(), |this| this.answers(host))? {
+            return Ok(());
+        }
+        self.fail(format!("host {host} serves nothing after recover"))
+    }
+
+    fn recover_apart(&mut self) -> Checked {
+        let survivor = self.random.below(self.settings.shape.directors);
+        let mut others = self.shuffled_hosts();
+        others.retain(|host| *host != survivor);
+        // To the survivor, a dead port, a dead switch and dead machines look alike.
+        match self.random.below(3) {
+            0 => self.separate(&[survivor]),
+            1 => others.iter().for_each(|host| self.separate(&[*host])),
+            _ => others.iter().for_each(|host| self.power_off(*host)),
+        }
+        self.configure_for(1, 4)?;
+        self.shut_down(&[survivor])?;
+        self.allow_forks();
+        self.recover(survivor)?;
+        let (second, old_identity) = (others[0], self.hosts[others[0]].identity());
+        match self.random.below(6) {
+            0 if second < self.settings.shape.directors => {
+                self.separate(&[second]);
+                self.power_off(second);
+                self.recover(second)?;
+            }
+            1 | 2 if others.len() > 1 => {
+                self.power_off(second);
+                self.wipe(second);
+                self.inject(Fault::HealNetwork);
+                self.separate(&[survivor, second]);
+                self.power_on(second);
+            }
+            _ => {}
+        }
+        self.configure_for(0, 8)?;
+        self.bring_back(&others)?;
+        let is_only_successor = self.hosts[second].identity() == old_identity;
+        if self.settings.shape.is_pair()
+            && is_only_successor
+            && self.reunite()?
+            && !self.answers(survivor)
+        {
+            return self
+                .fail("the old director of a pair serves instead of its successor".to_owned());
+        }
+        Ok(())
+    }
+
+    fn drill(&mut self) -> Checked {
+        let original = self.random.below(self.settings.shape.directors);
+        let cold = self.back_up(&[original])?.remove(0);
+        let older = self.any_backup(original).filter(|_| self.random.one_in(2));
+        if self.random.one_in(3) {
+            self.shut_down(&[original])?;
+        }
+        // A pair serves nothing if its voter has just lost power.
+        if !self.wait_for_service()? {
+            return Ok(());
+        }
+        let spare = self.hosts.len();
+        self.hosts.push(Host::new(spare, self.site.clone()));
+        self.separate(&[spare]);
+        self.allow_forks();
+        self.restore(spare, &older.unwrap_or(cold), "drilled");
+        self.recover(spare)?;
+        self.inject(Fault::Configure { host: spare });
+        self.wait(SECOND)?;
+        self.inject(Fault::HealNetwork);
+        if self.wait_until(5 * SECOND, |this| !this.is_served_by(|host| host != spare))? {
+            return self.fail("a drill has stopped the healthy cluster".to_owned());
+        }
+        self.power_off(spare);
+        self.hosts[spare].wipe();
+        self.wait(self.ttl())?;
+        self.hosts.pop();
+        self.compare_logs();
+        Ok(())
+    }
+}

@@ -1,0 +1,266 @@
+//! Judges that there is one history, and that a fork by a restore or `recover` does not last.
+//!
+//! The judge finds forks by comparing the hosts' disks and states, not by asking the product.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Code, NodeId};
+use serde_json::json;
+
+use super::{Checked, SECOND, Simulation};
+use crate::daemon::changes;
+use crate::host::Host;
+
+/// How long after contact both sides of a fork may still answer.
+const YIELDS_WITHIN: u64 = 2 * SECOND;
+
+#[derive(Default)]
+pub(super) struct ForkJudge {
+    /// Since when two hosts have heard each other, without a change of their histories' relation.
+    contacts: BTreeMap<(usize, usize), u64>,
+    /// Whether any histories have differed during this act.
+    has_forked: bool,
+    /// The condition that each host showed last.
+    shown: BTreeMap<usize, Option<Code>>,
+}
+
+impl Simulation {
+    pub(super) fn may_fork(&self) -> bool {
+        self.site.world.lock().forks.is_some()
+    }
+
+    pub(super) fn allow_forks(&self) {
+        self.site.world.lock().forks.get_or_insert_default();
+    }
+
+    fn are_forked(&self, first: usize, second: usize) -> bool {
+        self.site.world.lock().are_forked(first, second)
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
+        (0..self.hosts.len()).flat_map(|second| (0..second).map(move |first| (first, second)))
+    }
+
+    /// Call this when `host` has applied more: the same applied index means the same state.
+    pub(super) fn compare_states(&mut self, host: usize) {
+        self.compare_logs();
+        let differs =
+            |other: &usize| !self.are_forked(host, *other) && self.states_differ(host, *other);
+        if let Some(other) = (0..self.hosts.len()).find(differs) {
+            let why = self.describe_states(host, other);
+            self.site.world.lock().report_violation(why);
+        }
+    }
+
+    fn states_differ(&self, first: usize, second: usize) -> bool {
+        let (first, second) = (&self.hosts[first].applied, &self.hosts[second].applied);
+        first.applied > 0 && first.applied == second.applied && first != second
+    }
+
+    fn describe_states(&self, first: usize, second: usize) -> String {
+        let index = self.hosts[first].applied.applied;
+        format!("hosts {first} and {second} have different states at the applied index {index}")
+    }
+
+    /// Finds the hosts whose histories differ, while the operator may have caused that.
+    pub(super) fn compare_logs(&mut self) {
+        let Some(known) = self.site.world.lock().forks.clone() else { return };
+        let differ = |(first, second): &(usize, usize)| {
+            let [own, other] = [first, second].map(|host| &self.hosts[*host]);
+            let common = own.applied.applied.min(other.applied.applied);
+            own.identity()
+                .zip(other.identity())
+                .is_some_and(|(own, other)| own.cluster != other.cluster)
+                || own.disk.contradicts(&other.disk, common)
+                || self.states_differ(*first, *second)
+        };
+        let forks: BTreeSet<_> = self.pairs().filter(differ).collect();
+        if forks != known {
+            self.judge.has_forked = true;
+            self.judge.contacts.retain(|pair, _| forks.contains(pair) == known.contains(pair));
+            let mut world = self.site.world.lock();
+            let what = if known.is_empty() { "forked" } else { "sides" };
+            world.note(0, what, &json!(forks));
+            world.forks = Some(forks);
+        }
+    }
+
+    pub(super) fn note_view(&self, host: usize) {
+        let view = json!(self.hosts[host].describe());
+        self.site.world.lock().note(host, "view", &view);
+    }
+
+    fn judge_alarms(&mut self) -> Checked {
+        for host in 0..self.hosts.len() {
+            let shown = self.hosts[host].fork_condition();
+            if self.judge.shown.insert(host, shown).flatten() != shown {
+                self.note_view(host);
+            }
+            if shown.is_some() && !self.judge.has_forked {
+                return self.fail(format!("host {host} reports a fork, but there is one history"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn judge_forks(&mut self) -> Checked {
+        self.judge_alarms()?;
+        if !self.may_fork() {
+            return Ok(());
+        }
+        let is_awake = |host: &Host| host.raft().is_some() && !host.is_frozen(self.now);
+        let hear = |(first, second): &(usize, usize)| {
+            is_awake(&self.hosts[*first])
+                && is_awake(&self.hosts[*second])
+                && self.site.network.is_sound(*first, *second)
+        };
+        let since = |pair| (pair, self.judge.contacts.get(&pair).copied().unwrap_or(self.now));
+        self.judge.contacts = self.pairs().filter(hear).map(since).collect();
+        let met = |first, second| self.have_met(first, second);
+        for (first, second) in self.pairs() {
+            if !self.are_forked(first, second) || !met(first, second) {
+                continue;
+            }
+            if self.answers(first) && self.answers(second) {
+                return self.fail(format!(
+                    "hosts {first} and {second} answer for different histories 2 s after contact"
+                ));
+            }
+            let is_named =
+                [first, second].iter().any(|host| self.hosts[*host].fork_condition().is_some());
+            if self.states_differ(first, second) && !is_named {
+                let states = self.describe_states(first, second);
+                return self.fail(format!("{states}, and neither says so 2 s after contact"));
+            }
+        }
+        match (0..self.hosts.len()).find(|host| self.answers(*host) && self.is_outnumbered(*host)) {
+            Some(host) => {
+                self.fail(format!("host {host} answers against a majority of the machines"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn have_met(&self, first: usize, second: usize) -> bool {
+        let since = self.judge.contacts.get(&(first.min(second), first.max(second)));
+        first == second || since.is_some_and(|since| self.now - since > YIELDS_WITHIN)
+    }
+
+    /// The members of `host`'s history that it has met, with itself.
+    fn side_of(&self, host: usize) -> impl Iterator<Item = &Host> {
+        let state = &self.hosts[host].applied;
+        self.hosts.iter().filter(move |other| {
+            other.node().is_some_and(|node| state.members.contains_key(&node))
+                && !self.are_forked(host, other.index)
+                && self.have_met(host, other.index)
+        })
+    }
+
+    /// Whether `host` has met a majority of the machines that share another history.
+    fn is_outnumbered(&self, host: usize) -> bool {
+        let is_rival =
+            |other: &&Host| self.are_forked(host, other.index) && self.have_met(host, other.index);
+        let half = self.settings.shape.hosts() / 2;
+        self.hosts
+            .iter()
+            .filter(is_rival)
+            .any(|rival| self.side_of(rival.index).filter(is_rival).count() > half)
+    }
+
+    /// Whether `host` is a voter with the newest state of its side, and that side has a quorum.
+    fn can_lead(&self, host: &Host) -> bool {
+        let Some(raft) = host.raft() else { return false };
+        let side: BTreeSet<NodeId> = self.side_of(host.index).filter_map(Host::node).collect();
+        let elects = |voters: &BTreeSet<NodeId>| {
+            voters.contains(&raft.node()) && (voters & &side).len() > voters.len() / 2
+        };
+        let is_newer = |other: &Host| {
+            !self.are_forked(host.index, other.index)
+                && other.applied.applied > host.applied.applied
+        };
+        raft.members().voter_sets.iter().all(elects) && !self.hosts.iter().any(is_newer)
+    }
+
+    /// Heals all faults, and returns whether any side then serves.
+    pub(super) fn reunite(&mut self) -> Checked<bool> {
+        self.heal();
+        self.wait_until(self.heal_limit(), |this| {
+            this.hosts.iter().all(|host| host.runs() && !host.is_stopping())
+        })?;
+        self.wait(YIELDS_WITHIN)?;
+        self.wait_for_service()
+    }
+
+    /// Heals all faults, and requires one side to serve. The operator then wipes the other hosts.
+    pub(super) fn end_fork(&mut self) -> Checked {
+        let is_served = self.reunite()?;
+        let may_win = |host: &&Host| !self.is_outnumbered(host.index);
+        if let Some(host) =
+            self.hosts.iter().filter(may_win).find(|host| !is_served && self.can_lead(host))
+        {
+            return self.fail(format!(
+                "no side serves, although that of host {} has a quorum",
+                host.index
+            ));
+        }
+        let directors = self.hosts[..self.settings.shape.directors].iter();
+        let rank = |host: &&Host| (self.answers(host.index), may_win(host), host.applied.applied);
+        let winner = directors.max_by_key(rank).map_or(0, |host| host.index);
+        if is_served {
+            self.judge_remedies(winner)?;
+        }
+        let members = self.hosts[winner].applied.members.clone();
+        for host in (0..self.hosts.len()).filter(|host| *host != winner) {
+            let is_removed =
+                self.hosts[host].node().is_some_and(|node| !members.contains_key(&node));
+            if !is_served || is_removed || self.are_forked(winner, host) {
+                self.power_off(host);
+                self.wipe(host);
+            }
+        }
+        if !is_served {
+            // The only vote was lost with the data, so the manual says to recover.
+            self.site.world.lock().note(winner, "vote_lost", &json!(null));
+            self.power_off(winner);
+            self.recover(winner)?;
+        }
+        self.wait(self.ttl())?;
+        self.serve_after_heal(None)?;
+        let is_quiet = |this: &Self| this.hosts.iter().all(|host| host.fork_condition().is_none());
+        if !self.wait_until(self.heal_limit(), is_quiet)? {
+            return self.fail("a fork is still reported after the losers were wiped".to_owned());
+        }
+        self.forget_other_histories();
+        Ok(())
+    }
+
+    /// The operator wipes the hosts that say so. They must be those whose history has lost.
+    fn judge_remedies(&mut self, winner: usize) -> Checked {
+        let misled = |this: &Self| {
+            this.hosts.iter().position(|host| {
+                let is_removed = host.raft().is_some_and(|raft| *raft.removed().borrow());
+                let has_lost = host.fork_condition() == Some(Code::ForkLost);
+                !is_removed && has_lost != this.are_forked(winner, host.index)
+            })
+        };
+        self.wait_until(self.heal_limit(), |this| misled(this).is_none())?;
+        misled(self).map_or(Ok(()), |host| {
+            let shown = self.hosts[host].fork_condition();
+            self.fail(format!(
+                "the side of host {winner} serves, and host {host} wrongly shows {shown:?}"
+            ))
+        })
+    }
+
+    /// Takes the hosts' data for the only history from now on.
+    pub(super) fn forget_other_histories(&mut self) {
+        let kept = self.hosts.iter().map(|host| changes(&host.applied)).max();
+        let may_fork = self.may_fork();
+        self.site.ledger().acknowledged.retain(|number, _| !may_fork && Some(*number) <= kept);
+        self.members.backups.clear();
+        self.judge = ForkJudge::default();
+        let mut world = self.site.world.lock();
+        world.forks = None;
+        world.opened.clear();
+    }
+}
