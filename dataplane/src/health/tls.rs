@@ -11,6 +11,7 @@
 mod any;
 mod client_certificate;
 mod legacy;
+mod sys;
 mod sessions;
 
 use std::io;

@@ -2,6 +2,7 @@
 
 mod checks;
 mod handover;
+mod host_libraries;
 mod ipvsadm;
 mod methods;
 mod nat;

@@ -1,4 +1,4 @@
-//! TLS through OpenSSL with its defaults, as in keepalived. This supports servers with
+//! TLS through OpenSSL with its built-in defaults. This supports servers with
 //! small RSA keys, CBC ciphers or no ECDHE. Certificates are not verified.
 
 use std::net::SocketAddr;
@@ -56,6 +56,7 @@ fn context() -> Result<&'static SslContext, ErrorStack> {
     if let Some(context) = CONTEXT.get() {
         return Ok(context);
     }
+    super::sys::initialise_without_configuration()?;
     let mut builder = SslContext::builder(SslMethod::tls_client())?;
     builder.set_options(IGNORE_UNEXPECTED_EOF);
     // `AsyncWrite` may retry a write with a different buffer.
