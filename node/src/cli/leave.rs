@@ -46,14 +46,9 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     }
     let data_dir = target.data_dir();
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
-    let is_listed = |file: ClusterFile| file.members.iter().any(|member| member.name == name);
     let daemon_pid = locking_pid(data_dir);
-    let chosen_file = daemon_pid.as_deref().and_then(cluster_file_option);
-    if let Some(path) = chosen_file.or_else(|| run::default_cluster_file(data_dir))
-        && ClusterFile::read(&path).is_ok_and(is_listed)
-    {
-        let path = path.display();
-        bail!("{path} lists {name}, so it would join again; delete that file here first");
+    if let Some(path) = cluster_file(data_dir, daemon_pid.as_deref()).filter(|path| path.exists()) {
+        refuse_if_listed(&path, &name)?;
     }
     let standing = fetch_membership(target, &name)?;
     if daemon_pid.as_deref().is_some_and(runs_in_container) {
@@ -100,20 +95,45 @@ pub(super) fn locking_pid(data_dir: &Path) -> Option<String> {
     Some(pid)
 }
 
-/// The daemon's `--cluster-file`, which it reads again when its service manager restarts it.
+/// An invalid file counts too: the node would join again as soon as somebody corrects it.
+fn refuse_if_listed(path: &Path, name: &str) -> anyhow::Result<()> {
+    let shown = path.display();
+    let file = ClusterFile::read(path).with_context(|| {
+        format!("{shown} may list {name}, which would join again (delete that file here first)")
+    })?;
+    if file.members.iter().any(|member| member.name == name) {
+        bail!("{shown} lists {name}, so it would join again; delete that file here first");
+    }
+    Ok(())
+}
+
+/// The file that the daemon reads when its service manager starts it again.
+fn cluster_file(data_dir: &Path, daemon_pid: Option<&str>) -> Option<PathBuf> {
+    match daemon_pid.and_then(cluster_file_option) {
+        // systemd gives the witness's unit a copy of the file, which lasts as long as the daemon.
+        Some(copy) if copy.starts_with("/run/credentials") => {
+            witness_unit_file(data_dir).or(Some(copy))
+        }
+        Some(chosen) => Some(chosen),
+        None => witness_unit_file(data_dir).or_else(|| run::default_cluster_file(data_dir)),
+    }
+}
+
+/// The daemon's `--cluster-file`.
 fn cluster_file_option(pid: &str) -> Option<PathBuf> {
     let daemon = Arguments::try_parse_from(command_line(pid.parse().ok()?)).ok()?;
     let Command::Run(options) = &daemon.command else { return None };
-    let file = options.cluster_file.as_ref()?;
-    Some(match daemon.data_dir.strip_prefix(WITNESS_UNIT_DATA_DIRS) {
-        // systemd gives that unit a copy of the file, which lasts as long as the daemon.
-        Ok(instance) if file.starts_with("/run/credentials") => {
-            Path::new(DEFAULT_PATH).with_file_name(instance).join(file.file_name()?)
-        }
-        Ok(_) | Err(_) => {
-            std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default().join(file)
-        }
-    })
+    let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
+    Some(directory.join(options.cluster_file.as_ref()?))
+}
+
+/// The cluster file of the instance of `leasehold-witness@.service` that has `data_dir`, if any.
+fn witness_unit_file(data_dir: &Path) -> Option<PathBuf> {
+    // For a dynamic user, systemd links the data directory to another place.
+    let (data_dir, default) = (data_dir.canonicalize().ok()?, Path::new(DEFAULT_PATH));
+    let instance = data_dir.file_name()?;
+    let of_unit = Path::new(WITNESS_UNIT_DATA_DIRS).join(instance).canonicalize().ok()?;
+    (of_unit == data_dir).then_some(default.with_file_name(instance).join(default.file_name()?))
 }
 
 /// This node's membership, as its daemon knows it.

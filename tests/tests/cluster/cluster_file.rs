@@ -136,10 +136,12 @@ fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> R
     let observer = site.lan.observe(&site.client, &[vip])?;
     observer.wait_for(vip, Some(site.lan.port(&site.hosts[0])?.mac), SOON)?;
 
-    site.stop_and_wipe(0)?;
+    // In turn, because joining needs a majority.
     site.stop_and_wipe(WITNESS)?;
-    site.start(0)?;
     site.start(WITNESS)?;
+    assert_eq!(site.wait_until_ready(WITNESS)?.0, cluster);
+    site.stop_and_wipe(0)?;
+    site.start(0)?;
     let (same_cluster, new_id) = site.wait_until_ready(0)?;
     assert!(same_cluster == cluster && new_id != founder, "{same_cluster} {new_id}");
 
@@ -163,10 +165,48 @@ fn a_listed_host_leaves_only_after_its_file_is_deleted() -> Result<()> {
     let file = site.path(WITNESS, "cluster.toml");
     let refusal = site.cli(WITNESS, &["leave"]).expect_err("it would join again").to_string();
     assert!(refusal.contains(&format!("{} lists web1", file.display())), "{refusal}");
+    site.write_file(WITNESS..WITNESS + 1, "ds3 = 3\n");
+    let refusal = site.cli(WITNESS, &["leave"]).expect_err("the file is invalid").to_string();
+    assert!(refusal.contains("may list web1"), "{refusal}");
     assert!(site.cli(0, &["member", "list"])?.contains("web1"));
 
     fs::remove_file(file).expect("a file");
     assert!(site.cli(WITNESS, &["leave"])?.contains("web1 has left"));
+    Ok(())
+}
+
+#[test]
+fn a_witness_without_a_directors_files_carries_a_failover() -> Result<()> {
+    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    (0..3).try_for_each(|host| site.start(host))?;
+    site.wait_until_ready(0)?;
+    let observer = site.lan.observe(&site.client, &[vip])?;
+    observer.wait_for(vip, Some(site.lan.port(&site.hosts[0])?.mac), SOON)?;
+    site.hosts[0].ip("link set eth0 down")?;
+    observer.wait_for(vip, Some(site.lan.port(&site.hosts[1])?.mac), SOON)?;
+    site.hosts[WITNESS].run("test", &["!", "-e", "/run/leasehold"]).map(drop)
+}
+
+#[test]
+fn a_witness_with_the_directors_secret_votes_and_every_member_names_the_remedy() -> Result<()> {
+    let mut site = Site::new()?;
+    let secrets = [0, 1, WITNESS].map(|host| site.path(host, "secret").display().to_string());
+    fs::copy(&secrets[0], &secrets[WITNESS]).expect("a copy");
+    (0..3).try_for_each(|host| site.start(host))?;
+    for host in 0..3 {
+        site.wait_until_ready(host)?;
+        site.assert_waits(host, "web1: this witness has the directors' secret");
+        site.assert_waits(host, "`leasehold secret witness`");
+        site.assert_waits(host, "DEGRADED: 1 of 1 instances served");
+    }
+    site.wait_until_ready(0)?;
+
+    fs::remove_file(&secrets[0]).expect("a file");
+    site.cli(0, &["secret", "create", &secrets[0]])?;
+    fs::copy(&secrets[0], &secrets[1]).expect("a copy");
+    let of_witness = site.cli(0, &["secret", "witness", &secrets[0]])?;
+    fs::write(&secrets[WITNESS], of_witness).expect("a file");
+    (0..3).for_each(|host| site.assert_waits(host, "OK: 1 of 1 instances served"));
     Ok(())
 }
 
