@@ -118,11 +118,8 @@ fn faults_of_the_leader(mut cluster: Cluster, count: usize) -> Result<Runs> {
     let faults = [Fault::KillAll, Fault::Freeze(LEADER_FAULT_LASTS), Fault::Partition];
     let mut results = Runs::default();
     for fault in faults.into_iter().cycle().take(count) {
-        // The leader may hand the leadership to the very director that the VIP is moving to.
-        for _ in 0..2 {
-            if cluster.leader() == cluster.holder(INSTANCE) {
-                measure_fault(&mut cluster, Fault::Move, INSTANCE, VIP)?;
-            }
+        if cluster.leader() == cluster.holder(INSTANCE) {
+            measure_fault(&mut cluster, Fault::Move, INSTANCE, VIP)?;
         }
         let leader = cluster.wait_for("a leader other than the holder", |this| {
             let holder = this.holder(INSTANCE)?;

@@ -65,8 +65,7 @@ impl ToLeader {
         let Renewal { sent, leases, programmed, mut eligibility } = renewal;
         eligibility.silent_peers = self.raft.unreachable_peers();
         eligibility.avoids_leading = self.raft.avoids_leading();
-        // An idle member asks, and reports, only once in an idle interval.
-        let recent = self.limit() + self.raft.idle_interval() * 2;
+        let recent = self.raft.queries_reported_for();
         let hears = self.raft.asked_for_leader(boot_now().before(recent));
         let request = RenewRequest {
             node: self.node.0,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{BootNanos, NodeId};
 use leasehold_raft_core::reachability::{Contact, LeaderReachability};
 
 use super::RaftNode;
@@ -76,20 +76,29 @@ impl RaftNode {
         }
     }
 
+    /// For how long a member reports that a peer has asked it who leads. An idle member asks, and
+    /// reports, only once in an idle interval.
+    #[must_use]
+    pub fn queries_reported_for(&self) -> Duration {
+        self.timing().ttl + self.idle_interval() * 2
+    }
+
     fn contacts(&self) -> BTreeMap<NodeId, Contact> {
+        let failed = self.liveness().borrow().failed.clone();
+        // A member may have lived for up to a ttl after its last renewal.
+        let stale_for = self.queries_reported_for() + self.timing().ttl;
         let calls = self.inner.discovery.renewals();
         let answered = self.last_replies();
         let contact = |node: &NodeId| {
-            let (last_request, queried_by) = calls.get(node).cloned().unzip();
-            let answered = answered.get(node).copied();
-            (
-                *node,
-                Contact {
-                    last_reply: answered,
-                    last_request,
-                    queried_by: queried_by.unwrap_or_default(),
-                },
-            )
+            let call = calls.get(node);
+            let running =
+                call.map(|(at, asked)| still_running(asked, at.before(stale_for), &failed));
+            let contact = Contact {
+                last_reply: answered.get(node).copied(),
+                last_request: call.map(|(at, _)| *at),
+                queried_by: running.unwrap_or_default(),
+            };
+            (*node, contact)
         };
         let state = self.inner.state.borrow();
         state.members.keys().filter(|node| **node != self.node()).map(contact).collect()
@@ -105,5 +114,29 @@ impl RaftNode {
     /// leads.
     pub fn record_renewal(&self, from: NodeId, queried_by: BTreeSet<NodeId>) {
         self.inner.discovery.renewals().insert(from, (boot_now(), queried_by));
+    }
+}
+
+/// Of the members that have `asked` who leads after the time `since`, those that are known to run.
+/// A member that has `failed` counts only if it asked afterwards: it may be unable to renew just
+/// because it can't reach the leader.
+fn still_running(
+    asked: &BTreeSet<NodeId>,
+    since: BootNanos,
+    failed: &BTreeMap<NodeId, BootNanos>,
+) -> BTreeSet<NodeId> {
+    asked.iter().copied().filter(|node| failed.get(node).is_none_or(|at| *at < since)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_member_counts_only_if_it_has_asked_since() {
+        let [healthy, cut_off, dead] = [1, 2, 3].map(NodeId);
+        let failed = [(cut_off, BootNanos(10)), (dead, BootNanos(30))].into();
+        let running = still_running(&[healthy, cut_off, dead].into(), BootNanos(20), &failed);
+        assert_eq!(running, [healthy, cut_off].into());
     }
 }
