@@ -11,7 +11,7 @@ use leasehold_proto::peer::{
     ProposeResponse, RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
-use leasehold_raft::node::RaftNode;
+use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome, WITNESS_REFUSAL};
 use tonic::{Extensions, Request, Response, Status};
 
@@ -146,22 +146,37 @@ impl Lease for LeaseService {
         }
         let member = self.raft.state().borrow().name_of(from);
         tracing::warn!(%member, leases = request.released.len(), "a guard reported a dead daemon");
-        let mut leadership = self.raft.leadership();
-        let died = |leadership: &leasehold_raft::node::Leadership| {
-            leadership.leader.is_some_and(|leader| leader != from)
-        };
-        if request.stand_for_election && !died(&leadership.borrow()) {
+        if request.stand_for_election && !is_led_by_another(&self.raft.leadership().borrow(), from)
+        {
             tokio::spawn(governor::stand_for_election(self.raft.clone()));
         }
+        // Reply at once. The next daemon waits for its guard, and an election may need that daemon.
         let leases = request.released.iter().map(pair).collect();
-        let settled = leadership.wait_for(died);
-        let settled = tokio::time::timeout(LEADER_WAIT, settled).await;
-        // The guard calls every peer. Only the leader acts on the report.
-        let leads = settled.is_ok_and(|now| now.is_ok_and(|now| now.is_leader));
-        if leads {
-            self.governor.died(from, leases).await;
-        }
+        tokio::spawn(release_once_elected(self.raft.clone(), self.governor.clone(), from, leases));
         Ok(Response::new(DaemonDiedResponse {}))
+    }
+}
+
+fn is_led_by_another(leadership: &Leadership, dead: NodeId) -> bool {
+    leadership.leader.is_some_and(|leader| leader != dead)
+}
+
+/// Acts on a guard's report, if this node leads or is elected next. The guard calls every peer.
+async fn release_once_elected(
+    raft: RaftNode,
+    governor: governor::Handle,
+    dead: NodeId,
+    leases: Leases,
+) {
+    let incarnation = || raft.state().borrow().members.get(&dead).map(|member| member.incarnation);
+    let (reported, mut leadership) = (incarnation(), raft.leadership());
+    let elected = leadership.wait_for(|now| is_led_by_another(now, dead));
+    let leads = tokio::time::timeout(LEADER_WAIT, elected)
+        .await
+        .is_ok_and(|now| now.is_ok_and(|now| now.is_leader));
+    // A daemon that has started since has ended those leases itself.
+    if leads && incarnation() == reported {
+        governor.died(dead, leases).await;
     }
 }
 
