@@ -48,7 +48,10 @@ pub(super) fn r#move(
         to: to.unwrap_or_default(),
         ..Default::default()
     };
-    request_change(target, &doing, output, async |mut client| client.r#move(request).await)
+    // In a pair the call waits for the vote, which takes long with a long ttl.
+    request_change(&target.with_long_timeout(), &doing, output, async |mut client| {
+        client.r#move(request).await
+    })
 }
 
 pub(super) fn drain(
@@ -58,7 +61,7 @@ pub(super) fn drain(
     output: Output,
 ) -> anyhow::Result<()> {
     let doing = format!("{} {node}", if drain { "draining" } else { "undraining" });
-    request_change(target, &doing, output, async |mut client| {
+    request_change(&target.with_long_timeout(), &doing, output, async |mut client| {
         client.drain(DrainRequest { node, drain }).await
     })
 }

@@ -62,5 +62,6 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
     }
     ensure!(status["node"]["started"] == true, "this member has not caught up with the log yet");
     ensure!(cluster["voters_settled"] == true, "the voters are still changing");
+    ensure!(cluster["moving"] != true, "an instance or the vote is still moving");
     Ok(health.headline)
 }

@@ -215,6 +215,23 @@ impl<'a> Board<'a> {
         candidates.max_by_key(rank).map(|(node, _)| node)
     }
 
+    /// Whether a group is changing its holder, or will once the directors have checked the
+    /// configuration. A move that waits for a delay, such as `preempt_delay_ms`, does not count.
+    pub(super) fn has_pending_move(self) -> bool {
+        let is_pending = |(index, slot): (usize, &Slot<'_>)| {
+            let is_free = slot.over && slot.owner.is_none();
+            slot.handover.is_some() || (is_free && self.candidates(index).next().is_some())
+        };
+        if self.slots.iter().enumerate().any(is_pending) {
+            return true;
+        }
+        // Without a history, every delay has only just begun.
+        let (placer, (now, placement, waits)) = (Placer::new(), Default::default());
+        let round = Round { board: self, placer: &placer, now, placement, waits }.run();
+        !round.placement.decisions.is_empty()
+            || round.waits.values().any(|wait| wait.rival.is_some())
+    }
+
     fn moves(&mut self, from: Option<NodeId>, to: NodeId) {
         if let Some(load) = from.and_then(|from| self.load.get_mut(&from)) {
             *load = load.saturating_sub(1);

@@ -27,6 +27,9 @@ pub struct FailoverPreview {
     /// `None` from an older leader.
     #[serde(default)]
     pub findings: Option<LeaderFindings>,
+    /// A group, or a single vote, is moving or about to move. False from an older leader.
+    #[serde(default)]
+    pub moving: bool,
 }
 
 /// What would happen to a group if its holder failed.
@@ -92,7 +95,13 @@ impl FailoverPreview {
             Some(format!("{}: {}", director.name, displaced.reason))
         }));
         let prospects = prospects.into_iter().collect();
-        Self { prospects, troubles, warnings, findings: Some(findings) }
+        Self {
+            prospects,
+            troubles,
+            warnings,
+            findings: Some(findings),
+            moving: board.has_pending_move(),
+        }
     }
 
     #[must_use]

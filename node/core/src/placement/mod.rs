@@ -18,6 +18,7 @@ mod compare;
 mod decide;
 mod explain;
 mod failover_preview;
+mod pin;
 mod shares;
 mod wait;
 
@@ -42,6 +43,7 @@ pub use compare::{Comparison, complaints, networks};
 pub use decide::{Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
+pub use pin::{Pin, PinOutcome};
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,5 @@
 //! Waits with a timeout, for the members' reports or for a change of state.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
@@ -42,15 +41,19 @@ impl ControlService {
         }
     }
 
-    pub(super) async fn wait_for_state(
+    /// Waits for a state in which `find` returns a value.
+    pub(super) async fn wait_for_state<T>(
         &self,
-        done: impl FnMut(&Arc<State>) -> bool,
+        find: impl Fn(&State) -> Option<T>,
         otherwise: impl Fn() -> String,
-    ) -> Result<(), Status> {
-        let mut state = self.raft.state();
-        match tokio::time::timeout(COMPLETION_TIMEOUT, state.wait_for(done)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+    ) -> Result<T, Status> {
+        let mut states = self.raft.state();
+        let found = async {
+            let state = states.wait_for(|state| find(state).is_some()).await.ok()?;
+            find(&state)
+        };
+        match tokio::time::timeout(COMPLETION_TIMEOUT, found).await {
+            Ok(found) => found.ok_or_else(|| Status::unavailable("this node is stopping")),
             Err(_) => Err(Status::deadline_exceeded(format!(
                 "{}; `leasehold explain` shows the reason",
                 otherwise()

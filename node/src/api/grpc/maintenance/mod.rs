@@ -3,3 +3,4 @@
 pub(super) mod overrides;
 mod placement;
 mod silence;
+mod vote;

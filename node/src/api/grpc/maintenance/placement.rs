@@ -1,15 +1,17 @@
 //! Handles `leasehold move`, `unpin`, `drain` and `undrain`.
 
-use std::sync::Arc;
-
 use leasehold_model::GroupId;
+use leasehold_node_core::placement::{Pin, PinOutcome};
 use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
 use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::{find_node, no_instance};
+use crate::api::grpc::errors::{check_proposal, find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
+
+/// How often a move sets its pin, which a grant may [overtake](PinOutcome::Overtaken).
+const PINS_MAX: usize = 3;
 
 impl ControlService {
     pub(crate) async fn move_instance(
@@ -19,27 +21,46 @@ impl ControlService {
         if request.unpin {
             return self.unpin(request).await;
         }
-        if let Some(mut leader) = self.leader().await? {
-            return reply::change(leader.r#move(request).await, "status");
+        let MoveRequest { instance, to, author, .. } = &request;
+        let message = format!("{instance} is on {to}");
+        for _ in 0..PINS_MAX {
+            if let Some(mut leader) = self.leader().await? {
+                let done = reply::change(leader.r#move(request.clone()).await, "status")?;
+                self.wait_for_vote(&message).await?;
+                return Ok(done);
+            }
+            let state = self.state();
+            let (group, node) = (movable(&state, instance)?, find_node(&state, to)?);
+            self.wait_for_reports().await;
+            self.retry_check(|_| self.view.can_hold(instance, node)).await?;
+            let index = self.propose_for(author, Command::Pin { group, node }).await?.index;
+            match self.wait_for_pin(Pin { group, node, index }, &request).await? {
+                PinOutcome::Arrived => {
+                    self.wait_for_vote(&message).await?;
+                    return Ok(done_if(state.pins.get(&group) != Some(&node), message));
+                }
+                PinOutcome::Overtaken => {}
+                PinOutcome::Cancelled => break,
+            }
         }
-        let MoveRequest { instance, to, author, .. } = request;
-        let state = self.state();
-        let group = movable(&state, &instance)?;
-        let node = find_node(&state, &to)?;
-        self.wait_for_reports().await;
-        self.retry_check(|_| self.view.can_hold(&instance, node)).await?;
-        self.propose_for(&author, Command::Pin { group, node }).await?;
-        let there = |state: &Arc<State>| {
-            state.leases.get(&group).is_some_and(|lease| lease.holder == Some(node))
-        };
+        Err(Status::aborted(format!(
+            "another change cancelled the move of {instance} to {to}; `leasehold events` shows it"
+        )))
+    }
+
+    async fn wait_for_pin(&self, pin: Pin, request: &MoveRequest) -> Result<PinOutcome, Status> {
+        if pin.outcome(&self.state()) == Some(PinOutcome::Arrived) {
+            // This empty entry follows any handover that was decided before the pin was known.
+            check_proposal(self.raft.propose(Command::Retired { items: vec![] }).await)?;
+        }
+        let MoveRequest { instance, to, .. } = request;
         let pending = || {
             format!(
                 "{instance} has not moved yet, and will move as soon as {to} can hold it; to \
                  cancel, run `leasehold unpin {instance}` or `leasehold drain {to}`"
             )
         };
-        self.wait_for_state(there, pending).await?;
-        Ok(done_if(state.pins.get(&group) != Some(&node), format!("{instance} is on {to}")))
+        self.wait_for_state(|state| pin.outcome(state), pending).await
     }
 
     async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
@@ -54,6 +75,7 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         self.propose_for(&author, command).await?;
+        self.wait_for_vote(&format!("{instance} is unpinned")).await?;
         let message = format!("{instance} is unpinned; priorities decide which director holds it");
         Ok(done_if(state.pins.contains_key(&group), message))
     }
@@ -74,16 +96,20 @@ impl ControlService {
             result => result?,
         };
         if !drain {
-            return Ok(done_if(changed, format!("{name} may hold instances again")));
+            let message = format!("{name} may hold instances again");
+            self.wait_for_vote(&message).await?;
+            return Ok(done_if(changed, message));
         }
         // Also wait until the drain's log entry is applied here. Before that, a lagging follower
         // may not know which leases the drained node holds.
-        let empty =
-            |state: &Arc<State>| state.applied >= entry.index && state.held_by(node).is_empty();
+        let empty = |state: &State| {
+            (state.applied >= entry.index && state.held_by(node).is_empty()).then_some(())
+        };
         let why = || {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         self.wait_for_state(empty, why).await?;
+        self.wait_for_vote(&format!("{name} is drained")).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
         let warning = match is_needed {

@@ -140,6 +140,7 @@ impl View {
                 "no_quorum": no_quorum, "timing": self.timing(state),
                 "silence": state.silence_at(unix_ms()),
                 "warnings": outlook.map(|outlook| &outlook.warnings),
+                "moving": outlook.map(|outlook| outlook.moving),
             },
             "node": {
                 "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),

@@ -1,0 +1,48 @@
+//! Waits for a single vote, as in a pair, to follow the VIPs.
+
+use leasehold_node_core::votes::{share_a_vote, wanted_voters};
+use leasehold_node_lease::membership::settle_time;
+use leasehold_raft::state::State;
+use tonic::Status;
+
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+
+impl ControlService {
+    /// Whether a single vote is not where it belongs. Only a voter knows which members have failed.
+    pub(crate) fn is_vote_moving(&self, state: &State) -> bool {
+        let failed = self.raft.liveness().borrow().failed_members();
+        has_single_vote(state) && state.voters != [wanted_voters(state, &failed)]
+    }
+
+    /// With a single vote, waits until the instances and the vote are in their places. The voter
+    /// then serves alone, since it has itself committed the change that took the other's vote.
+    /// `done` says what the command has achieved so far.
+    pub(super) async fn wait_for_vote(&self, done: &str) -> Result<(), Status> {
+        let arrived = async {
+            while has_single_vote(&self.state()) && !self.has_vote_arrived().await {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        // One change of the voters adds the new voter, and another removes the old.
+        let limit = COMPLETION_TIMEOUT + settle_time(&self.raft.timing()) * 2;
+        tokio::time::timeout(limit, arrived).await.map_err(|_| {
+            Status::deadline_exceeded(format!(
+                "{done}, but the vote has not finished moving; keep both directors running until \
+                 `leasehold wait` succeeds"
+            ))
+        })
+    }
+
+    async fn has_vote_arrived(&self) -> bool {
+        // This member's own state counts too, because an older leader reports no moves.
+        let state = self.state();
+        !(share_a_vote(&state) && self.is_vote_moving(&state))
+            && self.fetch_failover_preview().await.is_some_and(|preview| !preview.moving)
+    }
+}
+
+/// Whether one member has the only vote, or two have it while it moves.
+fn has_single_vote(state: &State) -> bool {
+    state.dynamic_quorum && state.voters.last().is_some_and(|voters| voters.len() <= 2)
+}
