@@ -3,9 +3,10 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ops::RangeBounds;
 
-use leasehold_lab::Host;
-use leasehold_lab::cluster::SOON;
+use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::{Host, Result};
 
 /// The default address of the daemon's HTTP listener.
 pub const HTTP: &str = "127.0.0.1:9740";
@@ -33,4 +34,15 @@ pub fn metric(host: &Host, series: &str) -> Option<f64> {
     samples
         .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
         .reduce(|sum: f64, sample| sum + sample)
+}
+
+/// Waits until a member's [`metric`] is in `range`.
+pub fn wait_for_metric(
+    cluster: &Cluster,
+    member: usize,
+    series: &str,
+    range: impl RangeBounds<f64>,
+) -> Result<()> {
+    let read = || metric(&cluster.nodes()[member].host, series);
+    cluster.eventually(series, read, |sum| sum.is_some_and(|sum| range.contains(&sum))).map(drop)
 }

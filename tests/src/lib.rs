@@ -3,6 +3,7 @@
 pub mod emulator;
 mod folder;
 pub mod http;
+mod outage;
 pub mod recipes;
 
 use std::net::IpAddr;
@@ -13,16 +14,17 @@ use leasehold_lab::{Result, find_binary};
 use serde_json::Value;
 
 pub use folder::{Folder, next};
+pub use outage::{assert_outages_below, proven_ms};
 
 /// The instance that [`serving`] configures.
 pub const INSTANCE: &str = "VI_1";
 
-/// Starts three directors and waits until one holds the VIP. Returns the cluster and the VIP.
+/// Starts three directors and waits until they have settled. Returns the cluster and the VIP.
 pub fn serving() -> Result<(Cluster, IpAddr)> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    cluster.wait_for_holder(INSTANCE)?;
+    cluster.settled(INSTANCE)?;
     Ok((cluster, vip))
 }
 

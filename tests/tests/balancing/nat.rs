@@ -85,7 +85,7 @@ fn with_nftables_a_change_loses_no_connection_and_a_deleted_table_is_restored() 
     let config = |weights| format!("{global}{}", NatSite::config("wrr", weights, ""));
     site.cluster.apply("toml", &config([1, 1, 1]))?;
     let client = site.cluster.client.clone();
-    let holder = site.cluster.wait_for_holder(NatSite::INSTANCE)?;
+    let holder = site.cluster.settled(NatSite::INSTANCE)?;
     until("an answer", LATER, || ask(&client, NatSite::VIP))?;
     for round in 1..=20 {
         site.cluster.apply("toml", &config([round, 1, 20]))?;
@@ -190,7 +190,7 @@ fn a_removed_real_server_finishes_its_connections() -> Result<()> {
         // Configure only the first real server, so that the download goes to it.
         let only = all.split(first).next().unwrap_or_default().to_owned() + first + "]\n";
         site.cluster.apply("toml", &only)?;
-        let holder = site.cluster.wait_for_holder(NatSite::INSTANCE)?;
+        let holder = site.cluster.settled(NatSite::INSTANCE)?;
         until("an answer", LATER, || ask(&site.cluster.client, NatSite::VIP))?;
         let client = site.cluster.client.clone();
         std::thread::scope(|scope| {

@@ -226,7 +226,7 @@ fn through_a_failover_with_ipvs() -> Result<()> {
 #[test]
 fn nftables_counts_connections_across_changes() -> Result<()> {
     let site = nftables_site()?;
-    let holder = site.cluster.wait_for_holder("web")?;
+    let holder = site.cluster.settled("web")?;
     let _first = until("a reply", SOON, || site.connect(VIP, 80).ok())?;
     let _second = site.connect(VIP, PORTS[2]).expect("a reply");
     let host = &site.cluster.nodes()[holder].host;

@@ -141,7 +141,7 @@ fn a_real_server_that_only_one_director_cannot_reach_is_reported() -> Result<()>
     let nine = "192.168.1.9:80";
     let nginx = Nginx::start(&real)?;
     cluster.apply("toml", &config(&[nine]))?;
-    let holder = cluster.wait_for_holder("VI_1")?;
+    let holder = cluster.settled("VI_1")?;
     let names: Vec<String> = cluster.nodes().iter().map(|node| node.name.clone()).collect();
     let wait_for_seen = |down: &[String]| {
         let up: Vec<_> = names.iter().filter(|name| !down.contains(name)).cloned().collect();

@@ -236,7 +236,7 @@ fn with_omega_the_new_holder_reports_up_and_the_old_holder_reports_down() -> Res
         instance("VI_1", 51, &[VIP.parse().expect("an address")]),
     );
     cluster.apply("toml", &text)?;
-    let holder = cluster.wait_for_holder("VI_1")?;
+    let holder = cluster.settled("VI_1")?;
     // Wait for the MASTER line, because the fence may still be closed just after a grant.
     let master = "INSTANCE \"VI_1\" MASTER ";
     assert!(std::iter::repeat_with(|| next(&lines)).any(|line| line.starts_with(master)));
@@ -310,7 +310,7 @@ fn hung_scripts_delay_no_check_lease_or_instance_notification() -> Result<()> {
     let down = |line: &String| line.starts_with("RS ") && line.ends_with(" DOWN");
     let reported = std::iter::repeat_with(|| next(&lines)).filter(down).take(2 * usize::from(MANY));
     assert_eq!(reported.collect::<BTreeSet<_>>().len(), usize::from(MANY));
-    let holder = cluster.wait_for_holder("VI_1")?;
+    let holder = cluster.settled("VI_1")?;
     let began = epoch(&cluster, "VI_1");
     // Health checks keep running.
     drop(web);
@@ -372,7 +372,7 @@ fn during_a_silence_mail_waits_and_only_what_is_still_true_is_sent_afterwards() 
     cluster.cli(0, &["silence", "--end"])?;
     // Mails are sent in order, so a mail about port 81 would have arrived first.
     assert_mail(82, "DOWN");
-    assert!(cluster.cli(0, &["events"])?.contains(&format!("{REAL}:81 of {VIP}:80: disable")));
+    cluster.eventually_prints(0, &["events"], &format!("{REAL}:81 of {VIP}:80: disable"))?;
 
     // Webhooks are called at once, with a field that shows that alerts are muted.
     let mut posts = std::iter::from_fn(|| posts.recv_timeout(SOON).ok());

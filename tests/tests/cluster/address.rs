@@ -61,7 +61,9 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
     assert!(refused.to_string().contains("does not have 192.168.1.99"), "{refused}");
     cluster.cli(2, &["member", "address", "ds3", &listen(203)])?;
     wait_for(&cluster, "ds3", &listen(203))?;
-    assert!(!cluster.cli(2, &["status"])?.contains("no longer has"));
+    let is_mended =
+        |text: &Result<String>| text.as_ref().is_ok_and(|all| !all.contains("no longer has"));
+    cluster.eventually("the notice to end", || cluster.cli(2, &["status"]), is_mended)??;
 
     // Second: `join` while the daemon is down, the same way a new member joins. The token stays
     // valid.
@@ -107,7 +109,7 @@ fn a_site_that_is_renumbered_as_a_whole_stays_the_same_cluster() -> Result<()> {
     for index in 0..3 {
         wait_for(&cluster, &format!("ds{}", index + 1), &listen(211 + index))?;
     }
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     assert_eq!(cluster.status(0).expect("status")["cluster"]["id"], cluster_id);
     cluster.wait_for("the note of it to be dropped", |this| {
         let text = std::fs::read_to_string(this.nodes()[0].data_dir.join("node.json")).ok()?;

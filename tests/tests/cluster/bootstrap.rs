@@ -29,7 +29,8 @@ fn a_pair_of_keepalived_files_becomes_one_configuration_with_its_priorities() ->
     });
     let toml = cluster.cli(0, &["import", &files[0], &files[1]])?;
     cluster.apply("toml", &toml)?;
-    assert_eq!(cluster.wait_for_holder("VI_1")?, 1, "the higher priority holds");
+    assert_eq!(cluster.wait_for_holder("VI_1")?, 1, "the higher priority holds from the start");
+    cluster.settled_on("VI_1", 1)?;
 
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, Some(cluster.nodes()[1].port.mac), SOON)?;

@@ -2,9 +2,11 @@
 //! clients use the VIP.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, find_binary, now_ns};
+use leasehold_tests::assert_outages_below;
 use serde_json::Value;
 
 /// Signs the node's certificate again with the CA key, so that it expires in thirty days.
@@ -77,7 +79,7 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     let plan = Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     let old = cluster.cli(0, &["member", "certificate", "ops"])?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
@@ -96,8 +98,7 @@ fn another_ca_takes_over_while_clients_use_the_vip() -> Result<()> {
     on_each(&mut cluster, &[0, 1, 2], &["ca", "forget"])?;
 
     let seen = observer.stop()?;
-    let outage = seen.outage(vip, begun);
-    assert!(outage.as_ref().is_none_or(|outage| outage.length_ns < 3_000_000_000), "{outage:?}");
+    assert_outages_below(&seen, begun, Duration::from_secs(3));
     assert_eq!(seen.duplicates(vip, Returns::Granted(&cluster.grants("VI_1")?)), []);
 
     let bundle = format!("{file}.client");

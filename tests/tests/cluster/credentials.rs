@@ -63,6 +63,6 @@ fn a_token_ends_by_revocation_or_with_its_issuer() -> Result<()> {
     assert_eq!(ids(&cluster, "token")?, kept);
     cluster.cli(0, &["token", "revoke", &kept[0]])?;
     assert!(ids(&cluster, "token")?.is_empty());
-    assert!(cluster.cli(0, &["events"])?.contains(&format!("revoked token {}", kept[0])));
+    cluster.eventually_prints(0, &["events"], &format!("revoked token {}", kept[0]))?;
     Ok(())
 }

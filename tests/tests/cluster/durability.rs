@@ -105,7 +105,7 @@ fn full_disks_keep_the_leases_and_refuse_changes() -> Result<()> {
     let plan = Plan { disk: Some((Make::Ext4, 64)), ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     let acknowledged = RefCell::new(apply(&cluster, 100)?);
-    let holder = cluster.wait_for_holder("VI_1")?;
+    let holder = cluster.settled("VI_1")?;
     let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|status| status["epoch"].clone());
     let before = epoch(&cluster);
     for disk in cluster.nodes().iter().filter_map(|node| node.disk()) {

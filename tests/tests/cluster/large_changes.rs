@@ -50,7 +50,7 @@ fn megabytes_over_five_mbit_cost_no_lease_and_reach_a_member_that_was_away() -> 
         let args = "qdisc add dev eth0 root tbf rate 5mbit burst 64kb latency 50ms";
         node.host.run("tc", &args.split(' ').collect::<Vec<_>>())?;
     }
-    cluster.wait_for_holder(INSTANCE)?;
+    cluster.settled(INSTANCE)?;
     // A full queue delays a reply by 150 ms.
     let observer = cluster.lan.observe_delayed(&cluster.client, &[vip], Duration::from_secs(1))?;
     observer.wait_for(vip, None, SOON)?;

@@ -13,6 +13,7 @@ mod full_disk;
 mod large_changes;
 mod membership;
 mod overload;
+mod pair;
 mod quorum;
 mod recover;
 mod rejected_callers;

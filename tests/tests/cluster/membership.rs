@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::cluster::{Cluster, Fault, SOON};
 use leasehold_lab::{Result, Returns, now_ns};
-use leasehold_tests::{INSTANCE, serving};
+use leasehold_tests::{INSTANCE, assert_outages_below, serving};
 use serde_json::Value;
 
 /// Three ttls, plus a margin for a busy machine with two cores.
@@ -22,8 +22,7 @@ fn an_unreachable_leader_transfers_leadership() -> Result<()> {
     let blocked = cluster.wait_for("a leader", Cluster::leader)?;
     let name = cluster.nodes()[blocked].name.clone();
     cluster.cli(blocked, &["drain", &name])?;
-    let blocked = cluster.wait_for("a leader", Cluster::leader)?;
-    let name = cluster.nodes()[blocked].name.clone();
+    cluster.settled(INSTANCE)?;
     let others: Vec<usize> = (0..3).filter(|index| *index != blocked).collect();
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
@@ -40,17 +39,36 @@ fn an_unreachable_leader_transfers_leadership() -> Result<()> {
     })?;
     observer.wait_for(vip, None, SOON)?;
     for index in 0..3 {
-        let explained = cluster.cli(index, &["explain", INSTANCE])?;
-        assert!(explained.contains("is held by"), "{explained}");
+        cluster.eventually_prints(index, &["explain", INSTANCE], "is held by")?;
     }
     // Watch for as long as two attempts to rebalance the leadership would take.
     observer.wait_for_outage(vip, Duration::from_secs(2), Duration::from_secs(4)).unwrap_err();
     let status = cluster.status(others[0]).expect("it answers");
     assert_ne!(leader(&status), Some(name.as_str()), "after {next}");
     let seen = observer.stop()?;
-    let outage_ns = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
-    assert!(Duration::from_nanos(outage_ns) < MAX_OUTAGE, "{outage_ns} ns");
+    assert_outages_below(&seen, begun, MAX_OUTAGE);
     assert_eq!(seen.duplicates(vip, Returns::AtMost(1)), []);
+    Ok(())
+}
+
+/// After the partition the member asks its peers who leads, as does a member that can't reach the
+/// leader.
+#[test]
+fn a_member_that_dies_just_after_a_partition_deposes_no_leader() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let leader = cluster.wait_for("a leader", Cluster::leader)?;
+    let member = 3 - leader - cluster.settled(INSTANCE)?;
+    let state = || cluster.status(leader).unwrap_or_default()["nodes"][member]["state"].clone();
+    Fault::Partition.inject(&cluster, INSTANCE, member)?;
+    cluster.eventually("the leader to miss it", state, |state| state == "silent")?;
+    cluster.eventually_prints(member, &["status"], "no quorum since")?;
+    cluster.lan.heal_all()?;
+    cluster.eventually("its return", state, |state| state == "up")?;
+    cluster.daemon(member)?.kill_tree()?;
+    // Watch for longer than the peers report a query.
+    let blamed =
+        cluster.daemon(leader)?.wait_for_line("cannot reach this leader", Duration::from_secs(6));
+    assert!(blamed.is_err(), "{blamed:?}");
     Ok(())
 }
 
@@ -72,12 +90,12 @@ fn members_are_added_and_removed_while_one_is_down() -> Result<()> {
     cluster.mark_down(late);
 
     // A holder that is removed hands over its VIP first, and is notified of its removal.
-    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let holder = cluster.settled(INSTANCE)?;
     let name = cluster.nodes()[holder].name.clone();
     let other = (0..3).find(|index| *index != holder).expect("there are three");
     cluster.cli(other, &["member", "remove", &name])?;
-    let status = cluster.status(other).expect("it answers");
-    assert_eq!(status["instances"][0]["cause"], "drained", "{status}");
+    let cause = || cluster.status(other).unwrap_or_default()["instances"][0]["cause"].clone();
+    cluster.eventually("a handover", cause, |cause| cause == "drained")?;
     cluster.wait_for("the removed one to say so", |this| {
         (this.status(holder)?["node"]["removed"] == true).then_some(())
     })?;

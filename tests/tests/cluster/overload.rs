@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Process, Program, Result, Returns, find_binary, now_ns, wrap_binary};
+use leasehold_tests::assert_outages_below;
 
 const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -34,9 +35,7 @@ fn document(servers: u16) -> String {
 fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(plan)?;
     cluster.apply("toml", &document(0))?;
-    cluster.wait_for("ds1 to hold, and another to lead", |this| {
-        this.leader().filter(|leader| *leader != HOLDER && this.holder(INSTANCE) == Some(HOLDER))
-    })?;
+    cluster.settled_on(INSTANCE, HOLDER)?;
     let epoch = |cluster: &Cluster| cluster.instance(INSTANCE).expect("a status")["epoch"].clone();
     let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
     observer.wait_for(VIP, None, SOON)?;
@@ -46,11 +45,7 @@ fn moves_no_lease(plan: &Plan, trouble: impl FnOnce(&Cluster) -> Result<()>) -> 
     let seen = observer.stop()?;
     assert_eq!(epoch(&cluster), before);
     assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
-    let outage_ms = seen
-        .worst_outage(begun)
-        .map_or(0, |outage| outage.length_ns.saturating_sub(outage.probe_gap_ns))
-        / 1_000_000;
-    assert!(outage_ms < 500, "silent for {outage_ms} ms");
+    assert_outages_below(&seen, begun, Duration::from_millis(500));
     assert!((0..3).all(|index| cluster.is_up(index)));
     Ok(())
 }

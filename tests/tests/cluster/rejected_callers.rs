@@ -2,7 +2,8 @@
 //! member.
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
-use leasehold_lab::{Result, find_binary};
+use leasehold_lab::{Result, Returns, find_binary};
+use leasehold_tests::{INSTANCE, serving};
 
 #[test]
 fn a_token_admits_one_machine_once() -> Result<()> {
@@ -74,17 +75,24 @@ fn a_data_directory_has_one_daemon() -> Result<()> {
 
 #[test]
 fn a_removed_member_is_out_and_holds_nothing() -> Result<()> {
-    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
-    let leader = cluster.leader().expect("a leader");
-    let removed = (0..3).find(|index| *index != leader).expect("a test directory");
-    let by = (0..3).find(|index| *index != removed).expect("a test directory");
-    let name = cluster.nodes()[removed].name.clone();
-    cluster.cli(by, &["member", "remove", &name])?;
-    cluster.wait_for("two members", |this| {
-        let status = this.status(by)?;
-        (status["nodes"].as_array()?.len() == 2).then_some(())
-    })?;
-    // The removed member's changes are refused, because its certificate is not accepted.
-    assert!(cluster.cli(removed, &["drain", &name]).is_err());
+    let (cluster, vip) = serving()?;
+    let removed = cluster.settled(INSTANCE)?;
+    let by = cluster.wait_for("a leader", Cluster::leader)?;
+    let [own, other] = [removed, by].map(|index| &cluster.nodes()[index]);
+    // While it is a member, it may drain another.
+    cluster.cli(removed, &["drain", &other.name])?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, Some(own.port.mac), SOON)?;
+    cluster.cli(by, &["member", "remove", &own.name])?;
+    observer.wait_for_other(vip, own.port.mac, SOON)?;
+    cluster.cli(by, &["undrain", &other.name])?;
+
+    let refused = cluster.cli(removed, &["drain", &other.name]).unwrap_err().to_string();
+    assert!(refused.contains("is not a member of cluster"), "{refused}");
+    let nodes = cluster.status(by).expect("a status")["nodes"].clone();
+    let drained: Vec<_> =
+        nodes.as_array().expect("a list").iter().map(|node| &node["drained"]).collect();
+    assert_eq!(drained, [false, false]);
+    assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
     Ok(())
 }

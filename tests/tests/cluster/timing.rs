@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, measure_fault};
 use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
-use leasehold_tests::{INSTANCE, serving, settings};
+use leasehold_tests::{INSTANCE, assert_outages_below, proven_ms, serving, settings};
 use serde_json::Value;
 
 fn json(cluster: &Cluster, index: usize, args: &[&str]) -> Result<Value> {
@@ -39,17 +39,15 @@ fn a_change_moves_no_vip_and_decides_how_long_a_link_cut_takes() -> Result<()> {
     let seen = observer.stop()?;
     assert_eq!(epoch(&cluster), before);
     assert_eq!(seen.duplicates(vip, Returns::AtMost(0)), []);
-    let longest = seen.worst_outage(begun).map_or(0, |outage| outage.length_ns);
-    assert!(longest < 1_000_000_000, "silent for {longest} ns");
-    let events = cluster.cli(0, &["events"])?;
-    assert!(events.contains("set the timing to relaxed (ttl 1000 ms)"), "{events}");
+    assert_outages_below(&seen, begun, Duration::from_secs(1));
+    cluster.eventually_prints(0, &["events"], "set the timing to relaxed (ttl 1000 ms)")?;
 
     let slow = measure_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
     assert!(slow.outage_ms() > 4500.0 && slow.duplicates == 0, "{slow:?}");
     cluster.wait_for("a shorter ttl", |this| this.cli(0, &["timing", "relaxed"]).ok())?;
     wait_for(&cluster, "relaxed")?;
     let quick = measure_fault(&mut cluster, Fault::CutLink, INSTANCE, vip)?;
-    assert!(quick.outage_ms() < 4500.0 && quick.duplicates == 0, "{quick:?}");
+    assert!(proven_ms(&quick.outage) < 4500.0 && quick.duplicates == 0, "{quick:?}");
     Ok(())
 }
 

@@ -38,7 +38,7 @@ fn faults_are_found_and_reported() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip: IpAddr = VIP.parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     cluster.cli(0, &["move", "VI_1", "--to", "ds1"])?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, Some(cluster.nodes()[0].port.mac), SOON)?;
@@ -87,7 +87,7 @@ fn the_fence_of_a_former_node_is_reported_and_removed() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let vip: IpAddr = VIP.parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]))?;
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     cluster.cli(0, &["move", "VI_1", "--to", "ds1"])?;
 
     // ds1 loses its disk. The machine joins again as the manual describes, and its old fence stays.
@@ -147,7 +147,7 @@ fn a_foreign_host_that_replies_for_an_ipv6_vip_is_reported() -> Result<()> {
     outsider.add_address("eth0", "fd77::100/64")?;
     let vip: IpAddr = "fd77::100".parse().expect("an address");
     cluster.apply("toml", &instance("VI_1", 88, &[vip]).replace("/24", "/64"))?;
-    let holder = cluster.wait_for_holder("VI_1")?;
+    let holder = cluster.settled("VI_1")?;
     let line = format!("{vip} on eth0 is also in use by {}, outside the cluster", port.mac);
     cluster.daemon(holder)?.wait_for_line(&line, SOON)?;
     let found = failures(&cluster, holder);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance};
 use leasehold_lab::disk::Make;
 use leasehold_lab::{Program, Result, find_binary};
-use leasehold_tests::http::{get, metric};
+use leasehold_tests::http::{get, wait_for_metric};
 use leasehold_tests::{Folder, INSTANCE, serving};
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ fn name(cluster: &Cluster, member: usize) -> String {
 #[test]
 fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result<()> {
     let (mut cluster, _) = serving()?;
-    let first = cluster.wait_for_holder(INSTANCE)?;
+    let first = cluster.settled(INSTANCE)?;
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
     let to = name(&cluster, second);
     let follower = Program::new("events", find_binary()?)
@@ -63,16 +63,15 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
     let lines = follower.output();
     assert_eq!(lines.iter().filter(|line| line.contains("asked to move")).count(), 1, "{lines:#?}");
 
-    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let holder = cluster.settled(INSTANCE)?;
     let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
     Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
     let cause = format!("the lease expired; {lost} was last seen at");
     let expired = wait_for_event(&cluster, other, &[&cause])?;
     assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
     wait_for_event(&cluster, other, &[&format!("{lost} is unreachable")])?;
-    let host = &cluster.nodes()[other].host;
-    assert!(metric(host, r#"leasehold_moves_total{cause="expired"}"#) >= Some(1.0));
-    assert!(metric(host, "leasehold_move_silence_seconds_sum") >= Some(0.9));
+    wait_for_metric(&cluster, other, r#"leasehold_moves_total{cause="expired"}"#, 1.0..)?;
+    wait_for_metric(&cluster, other, "leasehold_move_silence_seconds_sum", 0.9..)?;
 
     cluster.mark_down(holder);
     cluster.run(holder)?;
@@ -88,7 +87,7 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
 #[test]
 fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let (mut cluster, _) = serving()?;
-    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let holder = cluster.settled(INSTANCE)?;
     let others = [(holder + 1) % 3, (holder + 2) % 3];
     cluster.stop(others[0])?;
     let stopped = name(&cluster, others[0]);
@@ -116,9 +115,13 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     );
     wait_for_event(&cluster, holder, &["has no quorum"])?;
     let host = cluster.nodes()[holder].host.clone();
-    assert_eq!(metric(&host, "leasehold_quorum"), Some(0.0));
-    assert_eq!(metric(&host, "leasehold_instance_held"), Some(0.0));
-    assert_eq!(get(&host, "/readyz").map(|answer| answer.0), Some(503));
+    wait_for_metric(&cluster, holder, "leasehold_quorum", 0.0..=0.0)?;
+    wait_for_metric(&cluster, holder, "leasehold_instance_held", 0.0..=0.0)?;
+    cluster.eventually(
+        "503",
+        || get(&host, "/readyz"),
+        |answer| matches!(answer, Some((503, _))),
+    )?;
     assert_eq!(get(&host, "/healthz").map(|answer| answer.0), Some(200));
     let desk = cluster.member_cli(holder);
     let [explain, history] =
@@ -162,8 +165,7 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
         flag.display()
     );
     cluster.apply_with("toml", &text, &["-m", "track the application"])?;
-    cluster
-        .wait_for("ds1 to hold it", |this| this.holder(INSTANCE).filter(|holder| *holder == 0))?;
+    cluster.settled_on(INSTANCE, 0)?;
     wait_for_event(&cluster, 1, &["applied revision", "track the application"])?;
 
     cluster.wait_for("a repair", |this| {

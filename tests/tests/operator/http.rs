@@ -8,7 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::web::Web;
 use leasehold_lab::{Host, Program, Result, Scratch, find_binary};
-use leasehold_tests::http::{HTTP, exchange, get, metric};
+use leasehold_tests::http::{HTTP, exchange, get, wait_for_metric};
 use leasehold_tests::{INSTANCE, root};
 
 const REAL: &str = r#"{virtual_server="192.168.1.100:80",real_server="192.168.1.9:80"}"#;
@@ -28,14 +28,8 @@ fn site(run: Vec<&'static str>) -> Result<(Cluster, Web, Host)> {
            [[virtual_server.real_server]]\naddress = \"192.168.1.9:80\"\n\
            check = [{ type = \"tcp\", delay_loop_ms = 100, retry = 0 }]\n";
     cluster.apply("toml", &text)?;
-    wait_for_metric(&cluster, r#"leasehold_instance_held{vrrp_instance="VI_1"}"#, 1.0)?;
+    wait_for_metric(&cluster, 0, r#"leasehold_instance_held{vrrp_instance="VI_1"}"#, 1.0..=1.0)?;
     Ok((cluster, web, real))
-}
-
-fn wait_for_metric(cluster: &Cluster, series: &str, value: f64) -> Result<()> {
-    cluster.wait_for(&format!("{series} {value}"), |this| {
-        (metric(&this.nodes()[0].host, series)? == value).then_some(())
-    })
 }
 
 /// The names of Leasehold's metrics in a text.
@@ -52,14 +46,15 @@ fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> 
     let router = r#"{iname="VI_1",intf="eth0",vrid="51""#;
     wait_for_metric(
         &cluster,
+        0,
         &format!(r#"keepalived_vrrp_state{router},ip_address="192.168.1.100/24"}}"#),
-        2.0,
+        2.0..=2.0,
     )?;
-    wait_for_metric(&cluster, &format!("keepalived_become_master_total{router}}}"), 1.0)?;
-    wait_for_metric(&cluster, r#"keepalived_script_status{name="chk"}"#, 1.0)?;
-    wait_for_metric(&cluster, r#"leasehold_notify_failures_total{way="script"}"#, 1.0)?;
-    wait_for_metric(&cluster, &format!("leasehold_real_server_up{REAL}"), 1.0)?;
-    assert!(metric(host, "leasehold_raft_commit_duration_seconds_count") >= Some(3.0));
+    wait_for_metric(&cluster, 0, &format!("keepalived_become_master_total{router}}}"), 1.0..=1.0)?;
+    wait_for_metric(&cluster, 0, r#"keepalived_script_status{name="chk"}"#, 1.0..=1.0)?;
+    wait_for_metric(&cluster, 0, r#"leasehold_notify_failures_total{way="script"}"#, 1.0..=1.0)?;
+    wait_for_metric(&cluster, 0, &format!("leasehold_real_server_up{REAL}"), 1.0..=1.0)?;
+    wait_for_metric(&cluster, 0, "leasehold_raft_commit_duration_seconds_count", 3.0..)?;
 
     let (_, text) = get(host, "/metrics").expect("an answer");
     assert_eq!(host.feed("promtool", &["check", "metrics"], &text)?, "");
@@ -78,7 +73,7 @@ fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> 
     assert_eq!(unknown, BTreeSet::new(), "rules or panels ask for what is not there");
 
     drop(web);
-    wait_for_metric(&cluster, &format!("leasehold_real_server_up{REAL}"), 0.0)?;
+    wait_for_metric(&cluster, 0, &format!("leasehold_real_server_up{REAL}"), 0.0..=0.0)?;
     let listed = cluster.cli(0, &["rs", "list", "192.168.1.100:80"])?;
     assert!(listed.contains("down") && listed.contains("refused"), "{listed}");
     cluster.wait_for("its event", |this| {

@@ -154,7 +154,7 @@ fn collect(key: &str, value: &Value, names: &mut BTreeSet<String>) {
 fn export(binary: &Path, document: &Path, director: &str) -> Result<String> {
     let mut command = Command::new(binary);
     command.args(["export", "--keepalived", director, "--from"]).arg(document);
-    let output = host.with_files(|| command.output())?;
+    let output = command.output();
     let output = output.map_err(|error| LabError::Argument(error.to_string()))?;
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success(), "{} {director}: {stderr}", document.display());

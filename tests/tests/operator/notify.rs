@@ -32,8 +32,8 @@ fn every_change_is_notified_with_its_epoch_and_a_hung_script_delays_no_lease() -
     );
     cluster.apply("toml", &text)?;
     // Every script of VI_2 hangs. That must not affect the scripts of VI_1 or any lease.
-    let holder = cluster.wait_for_holder("VI_1")?;
-    cluster.wait_for_holder("VI_2")?;
+    let holder = cluster.settled("VI_1")?;
+    cluster.settled("VI_2")?;
     let name = &cluster.nodes()[holder].name;
     let mut epochs = Vec::new();
     for to in [1 - holder, holder] {

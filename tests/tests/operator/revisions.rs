@@ -332,7 +332,7 @@ fn a_watch_reports_every_revision_and_ends_when_its_node_stops() -> Result<()> {
 fn a_dry_run_lists_changes_and_moves() -> Result<()> {
     let session = Session::new()?;
     session.apply(0, &document(1, ""), "first")?;
-    let holder = session.cluster.wait_for_holder("VI_1")?;
+    let holder = session.cluster.settled("VI_1")?;
     let (from, to) = (holder, (holder + 1) % 3);
     let name = |index: usize| session.cluster.nodes()[index].name.clone();
     let (from, to) = (name(from), name(to));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, measure_fault};
 use leasehold_lab::{Result, find_binary};
+use leasehold_tests::proven_ms;
 
 const INSTANCE: &str = "VI_1";
 
@@ -20,7 +21,10 @@ fn an_expiring_address_has_one_answerer() -> Result<()> {
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
     let loss = measure_fault(&mut cluster, Fault::KillLeader, INSTANCE, vip)?;
     assert_eq!((&loss.before, loss.duplicates), (&loss.after, 0), "{loss:?}");
-    assert!(loss.outage_ms() < 1000.0, "a leader's loss costs no holder its address: {loss:?}");
+    assert!(
+        proven_ms(&loss.outage) < 1000.0,
+        "a leader's loss costs no holder its address: {loss:?}"
+    );
     for fault in [Fault::Move, Fault::KillDaemon, Fault::KillAll, Fault::Partition] {
         let outcome = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
@@ -63,7 +67,7 @@ fn close_unbinds_leftover_vips_even_if_pins_are_missing() -> Result<()> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    cluster.wait_for_holder(INSTANCE)?;
+    cluster.settled(INSTANCE)?;
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     // Simulate a process that was killed before it had pinned its maps.

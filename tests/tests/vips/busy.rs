@@ -18,7 +18,7 @@ fn busy_processors_cost_no_lease() -> Result<()> {
         .collect();
     let tracked = "track_script = { s0 = 1, s1 = 1, s2 = 1, s3 = 1 }\npreempt = false\n";
     cluster.apply("toml", &format!("{}{tracked}{scripts}", instance("VI_1", 88, &[vip])))?;
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
     let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|status| status["epoch"].clone());

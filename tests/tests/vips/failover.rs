@@ -11,7 +11,7 @@ use leasehold_lab::cluster::{
     Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, measure_fault,
 };
 use leasehold_lab::{Result, Returns, find_binary};
-use leasehold_tests::{INSTANCE, serving};
+use leasehold_tests::{INSTANCE, proven_ms, serving};
 
 /// The longest outage allowed. It is well above a ttl plus an election, even on a loaded machine.
 const MAX_OUTAGE_MS: f64 = 5000.0;
@@ -23,7 +23,7 @@ fn assert_survives(faults: &[Fault]) -> Result<()> {
         let outcome = measure_fault(&mut cluster, *fault, FLOWS_INSTANCE, FLOWS_VIPS[0])?;
         assert!(outcome.ungranted.is_empty(), "{outcome:#?}");
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
-        assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
+        assert!(proven_ms(&outcome.outage) < MAX_OUTAGE_MS, "{outcome:?}");
         assert_eq!(outcome.before != outcome.after, fault.moves(), "{outcome:?}");
     }
     Ok(())
@@ -52,7 +52,7 @@ fn the_vip_does_not_move_when_the_leader_dies_and_another_holds() -> Result<()> 
 #[test]
 fn a_minority_holds_nothing_and_a_majority_serves_again() -> Result<()> {
     let (mut cluster, vip) = serving()?;
-    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let holder = cluster.settled(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     observer.wait_for(vip, None, SOON)?;
     let others: Vec<usize> = (0..3).filter(|index| *index != holder).collect();
@@ -104,7 +104,7 @@ fn two_directors_and_a_witness_survive_the_loss_of_any_one() -> Result<()> {
     let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
-    cluster.wait_for_holder(INSTANCE)?;
+    cluster.settled(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     for lost in 0..3 {
         cluster.daemon(lost)?.kill_tree()?;
@@ -133,7 +133,7 @@ fn an_address_that_changes_groups_has_one_answerer() -> Result<()> {
     let (third, fourth) =
         ("192.168.1.102".parse().expect("an address"), "192.168.1.103".parse().unwrap());
     cluster.apply("toml", &pair(&[vip, third], &[other_vip, fourth]))?;
-    let (a, b) = (cluster.wait_for_holder("a")?, cluster.wait_for_holder("b")?);
+    let (a, b) = (cluster.settled("a")?, cluster.settled("b")?);
     assert_ne!(a, b, "equal priorities are spread");
     let observer = cluster.lan.observe(&cluster.client, &[vip, other_vip])?;
     observer.wait_for(vip, Some(cluster.nodes()[a].port.mac), SOON)?;
@@ -154,11 +154,11 @@ fn an_ipv6_vip_moves_like_any_other() -> Result<()> {
     let plan = Plan { subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) };
     let mut cluster = Cluster::start(&plan)?;
     cluster.apply("toml", &instance(INSTANCE, 6, &[vip]).replace("/24", "/64"))?;
-    cluster.wait_for_holder(INSTANCE)?;
+    cluster.settled(INSTANCE)?;
     for fault in [Fault::KillDaemon, Fault::KillAll, Fault::Move] {
         let outcome = measure_fault(&mut cluster, fault, INSTANCE, vip)?;
         assert_eq!(outcome.duplicates, 0, "{outcome:?}");
-        assert!(outcome.outage_ms() < MAX_OUTAGE_MS, "{outcome:?}");
+        assert!(proven_ms(&outcome.outage) < MAX_OUTAGE_MS, "{outcome:?}");
     }
     Ok(())
 }
@@ -171,7 +171,7 @@ fn the_default_profile_survives_a_link_cut() -> Result<()> {
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &(instance("web", 88, &[vip]) + "preempt = false\n"))?;
     let outcome = measure_fault(&mut cluster, Fault::CutLink, "web", vip)?;
-    assert!(outcome.outage_ms() < MAX_OUTAGE_MS && outcome.duplicates == 0, "{outcome:?}");
+    assert!(proven_ms(&outcome.outage) < MAX_OUTAGE_MS && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }
 
@@ -181,6 +181,6 @@ fn a_killed_holder_answers_until_a_long_lease_ends() -> Result<()> {
     let vip = IpAddr::from([192, 168, 1, 100]);
     cluster.apply("toml", &instance("web", 88, &[vip]))?;
     let outcome = measure_fault(&mut cluster, Fault::KillAll, "web", vip)?;
-    assert!(outcome.outage_ms() < 1500.0 && outcome.duplicates == 0, "{outcome:?}");
+    assert!(proven_ms(&outcome.outage) < 1500.0 && outcome.duplicates == 0, "{outcome:?}");
     Ok(())
 }

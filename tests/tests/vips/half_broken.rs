@@ -7,6 +7,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::disk::Make;
 use leasehold_lab::{Result, Returns, find_binary, now_ns};
+use leasehold_tests::assert_outages_below;
 
 const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -25,9 +26,8 @@ impl Site {
         let cluster = Cluster::start(&Plan { disk, ..Plan::new(find_binary()?) })?;
         let mut config = instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n";
         cluster.apply("toml", &config)?;
-        let leader = cluster.wait_for("ds1 to hold, and another to lead", |this| {
-            this.leader().filter(|leader| *leader != 0 && this.holder(INSTANCE) == Some(0))
-        })?;
+        cluster.settled_on(INSTANCE, 0)?;
+        let leader = cluster.wait_for("a leader", Cluster::leader)?;
         let follower = 3 - leader;
         config += &format!("director.ds{}.priority = 120\n", follower + 1);
         cluster.apply("toml", &config)?;
@@ -44,9 +44,7 @@ impl Site {
         std::thread::sleep(THREE_TTLS * 3);
         observer.wait_for(VIP, Some(self.cluster.nodes()[server].port.mac), THREE_TTLS)?;
         let seen = observer.stop()?;
-        let outage =
-            Duration::from_nanos(seen.worst_outage(begun).map_or(0, |outage| outage.length_ns));
-        assert!(outage < THREE_TTLS, "silent for {outage:?}");
+        assert_outages_below(&seen, begun, THREE_TTLS);
         assert_eq!(seen.duplicates(VIP, Returns::AtMost(0)), []);
         Ok(())
     }

@@ -19,7 +19,7 @@ fn vip() -> IpAddr {
 fn serving(directors: usize) -> Result<Cluster> {
     let cluster = Cluster::start(&Plan { directors, ..Plan::new(find_binary()?) })?;
     cluster.apply("toml", &instance("VI_1", 88, &[vip()]))?;
-    cluster.wait_for_holder("VI_1")?;
+    cluster.settled("VI_1")?;
     Ok(cluster)
 }
 
@@ -79,7 +79,7 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
 #[test]
 fn a_director_that_leaves_hands_over_and_keeps_only_its_closed_fence() -> Result<()> {
     let mut cluster = serving(3)?;
-    let leaving = cluster.wait_for_holder("VI_1")?;
+    let leaving = cluster.settled("VI_1")?;
     let (name, pins) = (cluster.nodes()[leaving].name.clone(), cluster.pin_dir(leaving)?);
     let observer = cluster.lan.observe(&cluster.client, &[vip()])?;
     observer.wait_for(vip(), None, SOON)?;

@@ -2,16 +2,18 @@
 //! VIP.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Observer, Result, Signal, find_binary, now_ns};
+use leasehold_lab::{Result, Signal, find_binary, now_ns};
+use leasehold_tests::assert_outages_below;
 
 const VIP: &str = "192.168.1.100";
 
 /// The longest outage allowed: three ttls. keepalived's election would take 1.7 s without a
 /// priority 0 advert, but in this test every master sends that advert.
-const MAX_OUTAGE_NS: u64 = 3_000_000_000;
+const MAX_OUTAGE: Duration = Duration::from_secs(3);
 
 fn vip() -> IpAddr {
     VIP.parse().expect("an address")
@@ -32,15 +34,6 @@ fn keepalived(cluster: &Cluster, index: usize, priority: u8, state: &str) -> Res
 fn stop(program: Keepalived) -> Result<()> {
     program.process().kill(Signal::SIGTERM)?;
     program.process().wait(SOON).map(drop)
-}
-
-/// Asserts that the client's pings saw no long outage since `since_ns`.
-fn assert_served(client: &Observer, since_ns: u64, when: &str) {
-    let outage = client.snapshot().outage(vip(), since_ns);
-    assert!(
-        outage.as_ref().is_none_or(|outage| outage.length_ns < MAX_OUTAGE_NS),
-        "{when}: {outage:?}"
-    );
 }
 
 #[test]
@@ -69,13 +62,13 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     })?;
     stop(second)?;
     asked.wait_for(vip(), Some(mac(0)), SOON)?;
-    assert_served(&client, begun, "beside the pair");
+    assert_outages_below(&client.snapshot(), begun, MAX_OUTAGE);
 
     let begun = now_ns();
     stop(first)?;
     let holder = cluster.wait_for_holder("VI_1")?;
     asked.wait_for(vip(), Some(mac(holder)), SOON)?;
-    assert_served(&client, begun, "from keepalived to a director");
+    assert_outages_below(&client.snapshot(), begun, MAX_OUTAGE);
 
     // Migrate back: start keepalived on a machine that does not hold the VIP, then let all members
     // leave.
@@ -91,6 +84,6 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
         cluster.mark_down(index);
     }
     asked.wait_for(vip(), Some(mac(standby)), SOON)?;
-    assert_served(&client, begun, "back to keepalived");
+    assert_outages_below(&client.snapshot(), begun, MAX_OUTAGE);
     Ok(())
 }

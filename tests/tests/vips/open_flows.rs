@@ -22,7 +22,7 @@ fn former_holder_sends_nothing<T>(
 ) -> Result<()> {
     let mut cluster = Cluster::with_flows(&Plan::new(find_binary()?))?;
     let observer = cluster.observe_frames(&FLOWS_VIPS)?;
-    let holder = cluster.wait_for_holder(FLOWS_INSTANCE)?;
+    let holder = cluster.settled(FLOWS_INSTANCE)?;
     let mac = cluster.nodes()[holder].port.mac;
     cluster.wait_for_flows(holder)?;
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
+use leasehold_lab::disk::Make;
 use leasehold_lab::{Observation, Observer, Result, Returns, find_binary, now_ns};
 
 const INSTANCE: &str = "VI_1";
@@ -143,10 +144,29 @@ fn a_move_outranks_priorities_until_it_is_undone() -> Result<()> {
     let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()]);
     cluster.apply("toml", &(config + "director.ds1.priority = 150\n"))?;
     cluster.cli(0, &["move", "web", "--to", "ds2"])?;
-    let explained = cluster.cli(0, &["explain", "web"])?;
-    assert!(explained.contains("an operator moved it to ds2"), "{explained}");
+    assert_eq!(cluster.settled("web")?, 1);
+    cluster.eventually_prints(0, &["explain", "web"], "an operator moved it to ds2")?;
     cluster.cli(0, &["move", "web", "--unpin"])?;
-    cluster
-        .wait_for("ds1 to hold", |this| this.holder("web").filter(|holder| *holder == 0))
-        .map(drop)
+    cluster.settled_on("web", 0)
+}
+
+/// With slow disks, the leader decides on a grant while the pin is still on its way into the log.
+#[test]
+fn a_move_outranks_a_grant_that_the_leader_decided_meanwhile() -> Result<()> {
+    let plan = Plan { disk: Some((Make::Layer, 64)), ..Plan::new(find_binary()?) };
+    let cluster = Cluster::start(&plan)?;
+    let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()]);
+    cluster.apply("toml", &(config + "director.ds1.priority = 150\n"))?;
+    cluster.cli(0, &["drain", "ds1"])?;
+    let holder = cluster.settled("web")?;
+    let leader = cluster.wait_for("a leader", Cluster::leader)?;
+    let mut disks = cluster.nodes().iter().filter_map(|node| node.disk());
+    disks.try_for_each(|disk| disk.slow_syncs(Duration::from_millis(300)))?;
+    let mark = cluster.daemon(leader)?.mark();
+    cluster.cli(leader, &["undrain", "ds1"])?;
+    cluster.daemon(leader)?.wait_for_line_after(mark, "proposing a handover to ds1", SOON)?;
+    let third = 3 - holder;
+    cluster.cli(leader, &["move", "web", "--to", &cluster.nodes()[third].name])?;
+    assert_eq!(cluster.settled("web")?, third);
+    Ok(())
 }

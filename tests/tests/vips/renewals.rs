@@ -4,10 +4,10 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance, measure_fault};
+use leasehold_lab::cluster::{Cluster, Fault, FaultResult, Plan, SOON, instance, measure_fault};
 use leasehold_lab::disk::Make;
 use leasehold_lab::{Host, Result, Returns, Traffic, find_binary, now_ns};
-use leasehold_tests::INSTANCE;
+use leasehold_tests::{INSTANCE, assert_outages_below, proven_ms};
 use serde_json::Value;
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -22,7 +22,7 @@ fn serving(disk: Option<(Make, u64)>) -> Result<Cluster> {
 fn serving_with(plan: &Plan, paths: &str) -> Result<Cluster> {
     let cluster = Cluster::start(plan)?;
     cluster.apply("toml", &(instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n"))?;
-    other_leader(&cluster)?;
+    cluster.settled_on(INSTANCE, 0)?;
     wait_for_paths(&cluster, paths)?;
     Ok(cluster)
 }
@@ -43,15 +43,15 @@ fn wait_for_paths(cluster: &Cluster, kinds: &str) -> Result<()> {
     })
 }
 
-/// Injects `fault` into the holder, and returns the outage in milliseconds. The priorities are made
+/// Injects `fault` into the holder, and returns the outage. The priorities are made
 /// equal first, so that the VIP does not move back.
-fn fail_over(cluster: &mut Cluster, fault: Fault) -> Result<f64> {
+fn fail_over(cluster: &mut Cluster, fault: Fault) -> Result<FaultResult> {
     cluster.wait_for("equal priorities", |this| {
         this.apply("toml", &instance(INSTANCE, 88, &[VIP])).ok()
     })?;
     let failover = measure_fault(cluster, fault, INSTANCE, VIP)?;
     assert!(failover.before != failover.after && failover.duplicates == 0, "{failover:?}");
-    Ok(failover.outage_ms())
+    Ok(failover)
 }
 
 fn block(cluster: &Cluster, traffic: &[Traffic]) -> Result<()> {
@@ -73,8 +73,7 @@ fn assert_undisturbed(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -> 
     // Sleeps for long enough that a lease without renewals would have ended and moved.
     std::thread::sleep(TTL * 4);
     let seen = observer.stop()?;
-    let gap = Duration::from_nanos(seen.worst_outage(begun).map_or(0, |outage| outage.length_ns));
-    assert!(gap < TTL / 2, "down for {gap:?}");
+    assert_outages_below(&seen, begun, TTL / 2);
     assert_eq!((seen.duplicates(VIP, Returns::AtMost(0)), epoch(cluster)), (vec![], before));
     let events = cluster.cli(0, &["events"])?;
     assert!(!events.contains("without a lease"), "{events}");
@@ -91,12 +90,9 @@ fn the_holder_renews_over_the_vips_link_while_the_members_port_is_blocked() -> R
         "Holders keep their VIPs, but no VIP can move",
         "reach ds2 over UDP 192.168.1.2:7400, only over link eth0",
     ] {
-        cluster
-            .wait_for(text, |this| this.cli(0, &["status"]).ok()?.contains(text).then_some(()))?;
+        cluster.eventually_prints(0, &["status"], text)?;
     }
-    let has_event = |text: &'static str| {
-        cluster.wait_for(text, |this| this.cli(0, &["events"]).ok()?.contains(text).then_some(()))
-    };
+    let has_event = |text| cluster.eventually_prints(0, &["events"], text).map(drop);
     has_event("ds1 does not reach ds2 over UDP 192.168.1.2:7400")?;
     assert_undisturbed(&cluster, || cluster.lan.heal_all())?;
     has_event("ds1 reaches ds2 over UDP 192.168.1.2:7400 again")
@@ -110,7 +106,7 @@ fn a_failover_works_on_the_spare_addresses() -> Result<()> {
     assert_undisturbed(&cluster, || block(&cluster, &first))?;
     wait_for_paths(&cluster, "UDP")?;
     // This also restarts ds1, which has only the spare addresses to find the others.
-    assert!(fail_over(&mut cluster, Fault::KillAll)? < 2000.0);
+    assert!(proven_ms(&fail_over(&mut cluster, Fault::KillAll)?.outage) < 2000.0);
     Ok(())
 }
 
@@ -125,7 +121,7 @@ fn renewals_use_tls_where_no_datagram_passes() -> Result<()> {
         let doctor = this.cli(0, &["doctor"]).unwrap_or_else(|error| error.to_string());
         doctor.contains("only over TLS; check the network, and allow UDP").then_some(())
     })?;
-    assert!(fail_over(&mut cluster, Fault::KillAll)? < 2000.0);
+    assert!(proven_ms(&fail_over(&mut cluster, Fault::KillAll)?.outage) < 2000.0);
     Ok(())
 }
 
@@ -217,8 +213,11 @@ fn any_ttl_can_be_set_and_decides_how_long_a_power_loss_takes() -> Result<()> {
         let output =
             cluster.wait_for("the change", |this| this.cli(1, &["timing", "--ttl", ttl]).ok())?;
         assert!(output.starts_with("the timing is custom (ttl 300"), "{output}");
-        let outage = fail_over(&mut cluster, Fault::PowerLoss)?;
-        assert!(outage_ms.contains(&outage), "down for {outage} ms");
+        let loss = fail_over(&mut cluster, Fault::PowerLoss)?;
+        assert!(
+            loss.outage_ms() >= outage_ms.start && proven_ms(&loss.outage) < outage_ms.end,
+            "{loss:?}"
+        );
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ fn adverts_wait_for_the_key_file_and_are_then_verified() -> Result<()> {
         &(instance(INSTANCE, 88, &[vip])
             + &setting.replace("/etc/keepalived/keys", &folder.display().to_string())),
     )?;
-    let holder = cluster.wait_for_holder(INSTANCE)?;
+    let holder = cluster.settled(INSTANCE)?;
     cluster.wait_for("the reason", |this| {
         this.cli(holder, &["status"]).ok().filter(|text| text.contains("cannot read key 1"))
     })?;

@@ -71,7 +71,7 @@ fn address(text: &str) -> IpAddr {
 #[test]
 fn either_link_cut_moves_both() -> Result<()> {
     let site = Site::start()?;
-    let first = site.cluster.wait_for_holder("OUT")?;
+    let first = site.cluster.settled("OUT")?;
     site.is_at(first)?;
     let host = |index: usize| &site.cluster.nodes()[index].host;
     site.inside.link_down(host(first), End::Bridge)?;

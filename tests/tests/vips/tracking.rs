@@ -87,7 +87,7 @@ fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<
     let site = Site::start()?;
     site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
     let cluster = &site.cluster;
-    let first = cluster.wait_for_holder(INSTANCE)?;
+    let first = cluster.settled(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
     observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
     site.raise_flag(first);
@@ -176,9 +176,7 @@ fn scripts_that_hang_fork_or_flood_their_output_move_nothing() -> Result<()> {
     let tracked = tracked.join(", ");
     site.apply(&format!("track_script = {{ {tracked} }}\n{priorities}{tables}"))?;
     let holder = 0;
-    site.cluster.wait_for("the first director to hold", |cluster| {
-        (cluster.holder(INSTANCE) == Some(holder)).then_some(())
-    })?;
+    site.cluster.settled_on(INSTANCE, holder)?;
     let epoch = site.epoch();
     let cluster = &site.cluster;
     let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
@@ -208,7 +206,7 @@ fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Resul
          [file.maintenance]\nfile = '{}'\n",
         file.display()
     ))?;
-    let first = cluster.wait_for_holder(INSTANCE)?;
+    let first = cluster.settled(INSTANCE)?;
     let observer = cluster.lan.observe(&cluster.client, &[site.vip])?;
     observer.wait_for(site.vip, Some(cluster.nodes()[first].port.mac), SOON)?;
     cluster.nodes()[first].host.ip("link set beyond0 down")?;
@@ -243,7 +241,7 @@ fn a_role_moves_the_vip_only_when_the_holder_loses_it() -> Result<()> {
     site.wait_for_status("OK: 1 of 1 instances served; survives 1")?;
     let (epoch, _first) = (site.epoch(), claim(0)?);
     assert!(site.wait_for_status("several directors claim the role")?.contains("DEGRADED"));
-    assert!(site.cluster.cli(0, &["explain", INSTANCE])?.contains("preemption is off"));
+    site.cluster.eventually_prints(0, &["explain", INSTANCE], "preemption is off")?;
     assert_eq!(site.epoch(), epoch);
     drop(second);
     site.wait_for_holder(0)

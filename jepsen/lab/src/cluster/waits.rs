@@ -1,6 +1,9 @@
 //! Waits for a state of the cluster. After a timeout, the error has the end of each daemon's log.
 
+use std::fmt::Debug;
 use std::time::Duration;
+
+use serde_json::Value;
 
 use super::{Cluster, Node, SOON};
 use crate::{LabError, Process, Result, until};
@@ -19,9 +22,80 @@ impl Cluster {
         })
     }
 
-    /// Waits until all running members agree on the instance's holder.
+    /// Waits until all running members agree on the instance's holder. The holder may not serve yet:
+    /// see [`settled`](Self::settled).
     pub fn wait_for_holder(&self, instance: &str) -> Result<usize> {
         self.wait_for(&format!("a holder of {instance}"), |this| this.holder(instance))
+    }
+
+    /// Waits until the cluster is at rest, and returns the instance's holder. That director's lease is
+    /// open and its VIPs are bound. The running members have applied the same entries, and no
+    /// instance, vote or leadership is about to move.
+    pub fn settled(&self, instance: &str) -> Result<usize> {
+        self.settled_where(instance, |_| true)
+    }
+
+    /// Like [`settled`](Self::settled), with the instance on the director `holder`.
+    pub fn settled_on(&self, instance: &str, holder: usize) -> Result<()> {
+        self.settled_where(instance, |found| found == holder).map(drop)
+    }
+
+    fn settled_where(&self, instance: &str, is_wanted: impl Fn(usize) -> bool) -> Result<usize> {
+        let what = format!("{instance} to settle");
+        let holder = || self.settled_holder(instance);
+        let found = self.eventually(&what, holder, |found| found.is_ok_and(&is_wanted))?;
+        found.map_err(|why| LabError::Argument(why.to_owned()))
+    }
+
+    /// The instance's holder, or why the cluster is not at rest.
+    fn settled_holder(&self, instance: &str) -> std::result::Result<usize, &'static str> {
+        let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
+        let all: Option<Vec<_>> = up.map(|index| Some((index, self.status(index)?))).collect();
+        let all = all.ok_or("a member does not answer")?;
+        let leads = |status: &Value| status["cluster"]["leader"] == status["node"]["name"];
+        let (_, leader) = all.iter().find(|(_, status)| leads(status)).ok_or("nobody leads")?;
+        let agree =
+            |key| all.iter().all(|(_, status)| status["cluster"][key] == leader["cluster"][key]);
+        if !["leader", "term", "applied"].into_iter().all(agree) {
+            return Err("a member lags");
+        }
+        if leader["cluster"]["moving"] == true || leader["cluster"]["voters_settled"] == false {
+            return Err("an instance or a vote is moving");
+        }
+        if is_transfer_due(leader) {
+            return Err("the leadership is about to move");
+        }
+        let held = all.iter().find_map(|(index, status)| {
+            let is_held = |entry: &&Value| entry["name"] == instance && entry["state"] == "held";
+            Some((*index, items(&status["instances"]).find(is_held)?))
+        });
+        let (holder, entry) = held.ok_or("no director has an open lease")?;
+        let bound = self.nodes[holder].host.ip("-brief address").unwrap_or_default();
+        let is_bound = |vip: &Value| bound.split_whitespace().any(|address| vip == address);
+        items(&entry["vips"]).all(is_bound).then_some(holder).ok_or("a VIP is not bound")
+    }
+
+    /// Polls `read` until its value `is_right`, and returns that value. The error has the last value.
+    /// Status, events and metrics each follow a change in their own time.
+    pub fn eventually<T: Debug>(
+        &self,
+        what: &str,
+        read: impl Fn() -> T,
+        is_right: impl Fn(&T) -> bool,
+    ) -> Result<T> {
+        let mut last = None;
+        let found = until(what, SOON, || {
+            last = Some(read());
+            last.take_if(|value| is_right(value))
+        });
+        found.map_err(|error| self.with_log_tails(&format!("last read {last:?}"), error))
+    }
+
+    /// Waits until the read-only `command` prints `text` on a member, and returns its output.
+    pub fn eventually_prints(&self, member: usize, command: &[&str], text: &str) -> Result<String> {
+        let has_text =
+            |output: &Result<String>| output.as_ref().is_ok_and(|all| all.contains(text));
+        self.eventually(text, || self.cli(member, command), has_text)?
     }
 
     pub fn wait_for<T>(&self, what: &str, condition: impl Fn(&Self) -> Option<T>) -> Result<T> {
@@ -52,4 +126,17 @@ impl Cluster {
         };
         self.nodes.iter().map(of).collect()
     }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Whether the `leader`, by its own status, holds instances while a voting director holds none.
+fn is_transfer_due(leader: &Value) -> bool {
+    let nodes = || items(&leader["nodes"]);
+    let is_free = |node: &Value| node["role"] == "director" && node["holds"] == 0;
+    let can_lead = |node: &Value| node["has_vote"] == true && node["state"] == "up";
+    nodes().any(|node| node["name"] == leader["node"]["name"] && !is_free(node))
+        && nodes().any(|node| is_free(node) && can_lead(node))
 }

@@ -30,17 +30,13 @@ fn with_script([ds1, ds2, ds3]: [&str; 3]) -> String {
 fn healthy_with(plan: &Plan) -> Result<NatSite> {
     let site = NatSite::of(plan)?;
     site.cluster.apply("toml", &config(""))?;
-    wait_for_holder(&site.cluster, 0)?;
+    site.cluster.settled_on(NatSite::INSTANCE, 0)?;
     views::wait_for(&site.cluster, "ok", "")?;
     Ok(site)
 }
 
 fn healthy() -> Result<NatSite> {
     healthy_with(&plan(NatSite::SUBNET, "eth0")?)
-}
-
-fn wait_for_holder(cluster: &Cluster, holder: usize) -> Result<()> {
-    cluster.wait_for("the holder", |this| (this.holder(NatSite::INSTANCE)? == holder).then_some(()))
 }
 
 fn on_all(cluster: &Cluster, change: impl Fn(&Host) -> Result<()>) -> Result<()> {
@@ -50,15 +46,15 @@ fn on_all(cluster: &Cluster, change: impl Fn(&Host) -> Result<()>) -> Result<()>
 #[test]
 fn members_are_drained_lost_and_too_few() -> Result<()> {
     let NatSite { mut cluster, real: _real, back: _back } = healthy()?;
-    assert!(cluster.cli(1, &["health"])?.contains("served; survives 1 more failure"));
+    cluster.eventually_prints(1, &["health"], "served; survives 1 more failure")?;
     assert!(!cluster.cli(0, &["drain", "ds3"])?.contains("warning"));
     assert_shown(&cluster, "degraded", "drained")?;
     cluster.cli(0, &["undrain", "ds3"])?;
 
     cluster.stop(2)?;
     assert_shown(&cluster, "degraded", "member_unreachable")?;
-    assert!(cluster.cli(1, &["status"])?.contains("one more failure can cause an outage"));
-    assert!(cluster.cli(1, &["explain"])?.contains("nobody takes over: the quorum needs ds1"));
+    cluster.eventually_prints(1, &["status"], "one more failure can cause an outage")?;
+    cluster.eventually_prints(1, &["explain"], "nobody takes over: the quorum needs ds1")?;
     assert!(cluster.cli(0, &["drain", "ds2"])?.contains("the quorum needs its vote"));
 
     cluster.fix_quorum()?;
@@ -131,7 +127,7 @@ fn a_script_cannot_start_somewhere_or_anywhere() -> Result<()> {
     assert_shown(cluster, "degraded", "script_cannot_start")?;
     assert_eq!(cluster.holder(NatSite::INSTANCE), Some(0));
     cluster.apply("toml", &with_script(["/no/such/check", "/bin/false", "/bin/true"]))?;
-    wait_for_holder(cluster, 2)?;
+    cluster.settled_on(NatSite::INSTANCE, 2)?;
     assert_shown(cluster, "degraded", "script_cannot_start")
 }
 

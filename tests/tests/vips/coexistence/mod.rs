@@ -35,7 +35,7 @@ fn serving(directors: usize) -> Result<Cluster> {
     let plan = Plan { directors, subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) };
     let cluster = Cluster::start(&plan)?;
     cluster.apply("toml", CONFIG)?;
-    wait_for_holder(&cluster, 0)?;
+    cluster.settled_on("VI_1", 0)?;
     wait_until_reached(&cluster, &cluster.client)?;
     Ok(cluster)
 }

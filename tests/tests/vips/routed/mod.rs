@@ -55,14 +55,8 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
     let second = "[instance.dummy]\nvirtual_router_id = 2\ninterface = \"vips\"\n\
          virtual_ipaddress = [\"192.0.2.11/32\"]\n";
     site.cluster.apply("toml", &(page("routed.toml") + second))?;
-    site.cluster.wait_for_holder("web")?;
-    let holder = site.cluster.wait_for_holder("dummy")?;
-    site.cluster.wait_for("the VIP to be bound", |_| {
-        site.host(holder)
-            .ip("address show vips")
-            .ok()
-            .filter(|output| output.contains("192.0.2.11"))
-    })?;
+    site.cluster.settled("web")?;
+    site.cluster.settled("dummy")?;
     // Sleeps for longer than a director takes to report that it receives no hellos.
     std::thread::sleep(Duration::from_secs(5));
     for (director, mark) in marks.into_iter().enumerate() {
@@ -92,7 +86,7 @@ fn the_bind_probe_at_startup_skips_a_routed_vip() -> Result<()> {
          interface = \"eth0\"\nvirtual_ipaddress = [\"192.168.1.100/24\"]\n\
          director.ds1.priority = 150\n";
     site.cluster.apply("toml", &(page("routed.toml") + wired))?;
-    site.cluster.wait_for_holder("web")?;
+    site.cluster.settled("web")?;
     site.cluster.stop(2)?;
     let monitor = Program::new("monitor", "ip").args(["monitor", "address"]).start(site.host(2))?;
     site.cluster.wait_for("the monitor to listen", |_| {
@@ -123,7 +117,7 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
     site.route(daemon, |unchanged| unchanged)?;
     site.cluster.apply("toml", &(page("routed.toml") + "preempt = false\n"))?;
     // Test the freeze first, while the router's preferred director is the holder.
-    site.cluster.wait_for_holder("web")?;
+    site.cluster.settled("web")?;
     site.cluster.cli(0, &["move", "web", "--to", "ds1"])?;
     site.wait_for_routes(|to| to == 0)?;
     site.cluster.cli(0, &["unpin", "web"])?;
