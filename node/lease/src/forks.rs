@@ -164,9 +164,10 @@ impl Task {
         has_quorum
     }
 
-    /// Sends this round's statement. Returns false if there is none.
+    /// Sends this round's statement. Returns whether anything points to a fork.
     fn search(&self, forked: &BTreeSet<NodeId>) -> bool {
-        let Some(Search { statement, members, former_members }) = self.resolver.search(boot_now())
+        let Some(Search { statement, members, former_members, is_routine }) =
+            self.resolver.search(boot_now())
         else {
             return false;
         };
@@ -175,7 +176,7 @@ impl Task {
         routes.extend(members.intersection(forked).copied().map(Route::Tls));
         routes.extend(former_members.into_iter().map(Path::Udp).map(Route::Datagram));
         self.send(statement, &routes);
-        true
+        !is_routine
     }
 
     fn handle(&mut self, (route, signed): Routed) {
@@ -198,7 +199,7 @@ impl Task {
     /// Passes the resolver's decision to the fence, the report and the log.
     fn act(&mut self) {
         let Inputs { raft, channels, report, .. } = &self.inputs;
-        let has_lost = self.resolver.winner().is_some();
+        let has_lost = self.resolver.has_lost();
         channels.has_lost.send_if_modified(|had| std::mem::replace(had, has_lost) != has_lost);
         let condition = self.resolver.condition();
         if report.borrow().conditions.fork().map(|known| &known.reason)

@@ -178,7 +178,8 @@ fn warn_if_address_missing(listen: &str, state: &State) {
 /// Asks the operator to type the names of the lost members, and fails if they do not match.
 fn confirm(others: &OtherMembers<'_>, state: &State) -> anyhow::Result<()> {
     let names = others.iter().map(|(_, member)| member.name.as_str());
-    let names: BTreeSet<_> = names.chain(state.yielded_to.as_deref()).collect();
+    let names: BTreeSet<_> =
+        names.chain(state.yielded_to.iter().map(|winner| &*winner.director)).collect();
     let expected = Vec::from_iter(names.clone()).join(" ");
     out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
     let mut typed = String::new();

@@ -46,8 +46,8 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
     let saved = save_config(data_dir, &runtime.block_on(store::last_state(&directory.store()))?)?;
     directory.wipe()?;
     out::data(&format!(
-        "the data of {name} is wiped, and its configuration is saved in {}; with a cluster file, it \
-         joins at its next start; otherwise remove {name} from the cluster that serves, and run \
+        "the data of {name} is wiped, and its configuration is saved for `leasehold apply` in {}; \
+         with a cluster file, it joins at its next start; otherwise remove {name} from the cluster that serves, and run \
          `leasehold join` here",
         saved.display()
     ))

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Code, Condition, NodeId, Role};
 use leasehold_raft_core::lease::RenewalId;
-use leasehold_raft_core::state::{Command, Comparison, State, Succession, describe_lost_fork};
+use leasehold_raft_core::state::{Command, Comparison, State, Succession, Winner};
 
 use crate::timers::{RIVAL_LISTED_FOR, STATEMENT_FRESH_FOR};
 
@@ -60,6 +60,8 @@ pub struct Search {
     pub members: BTreeSet<NodeId>,
     /// The members of the predecessor that have not joined this cluster.
     pub former_members: Vec<SocketAddr>,
+    /// Nothing points to a fork, so the next round can wait.
+    pub is_routine: bool,
 }
 
 /// A director with another history.
@@ -79,7 +81,7 @@ pub struct ForkResolver {
     /// By cluster and node.
     rivals: BTreeMap<(String, NodeId), Rival>,
     /// A value for [`State::yielded_to`] that the log does not have yet.
-    unlogged: Option<Option<String>>,
+    unlogged: Option<Option<Winner>>,
 }
 
 impl ForkResolver {
@@ -142,7 +144,8 @@ impl ForkResolver {
         })
     }
 
-    /// This round's statement and its receivers. `None` while no machine is missing.
+    /// This round's statement and its receivers. `None` while no machine is missing, except on a sole
+    /// voter: its backup may be from before the others joined, or it may have removed them.
     #[must_use]
     pub fn search(&self, now: BootNanos) -> Option<Search> {
         let state = &self.view.state;
@@ -154,25 +157,21 @@ impl ForkResolver {
         let former = state.predecessor.iter().flat_map(|predecessor| &predecessor.addresses);
         let former = former.filter(|(name, _)| state.node_named(name).is_none());
         let former_members: Vec<_> = former.flat_map(|(_, addresses)| addresses).copied().collect();
-        let is_whole = members.is_empty() && former_members.is_empty() && self.rivals.is_empty();
+        let is_routine = members.is_empty() && former_members.is_empty() && self.rivals.is_empty();
         let is_director = state.role_of(self.node) == Some(Role::Director);
-        (is_director && state.renews_with_voters() && !is_whole).then(|| Search {
+        let is_due = !is_routine || state.sole_voter() == Some(self.node);
+        (is_director && state.renews_with_voters() && is_due).then(|| Search {
             statement: self.statement(now),
             members,
             former_members,
+            is_routine,
         })
     }
 
-    /// A director of the side that serves instead of this member's side. The fence must be closed while
-    /// this is `Some`.
+    /// Whether the fence must be closed.
     #[must_use]
-    pub fn winner(&self) -> Option<&str> {
-        // Without a quorum, wait for the decision that comes with the quorum.
-        let undecided =
-            self.rivals.values().filter(|rival| !rival.is_disowned && !self.view.has_quorum);
-        let mut sides = undecided.map(|rival| &rival.statement.side);
-        let serving = sides.find(|side| side.has_quorum && !side.has_yielded);
-        self.yielded_to().or(serving.map(|side| side.name.as_str()))
+    pub fn has_lost(&self) -> bool {
+        self.yielded_to().is_some() || self.serving_rival().is_some()
     }
 
     /// The entry that brings the log up to date with this member's decision.
@@ -184,10 +183,23 @@ impl ForkResolver {
     /// The fork, for the operator.
     #[must_use]
     pub fn condition(&self) -> Option<Condition> {
-        if let Some(winner) = self.winner() {
-            return Some(Condition::new(Code::ForkLost, describe_lost_fork(winner)));
+        if let Some(winner) = self.yielded_to() {
+            return Some(Condition::new(Code::ForkLost, winner.describe_loss()));
         }
         let own = revisions(&self.view.state);
+        if let Some(Side { name, revisions, .. }) = self.serving_rival() {
+            let loss = if *revisions < own {
+                ", although it has fewer changes of the configuration"
+            } else {
+                ""
+            };
+            let reason = format!(
+                "the history has forked after a restore or `recover`, and the side of {name} serves \
+                 because this side has no quorum{loss}; to keep this history, start its other \
+                 members, and otherwise run `leasehold rejoin` here"
+            );
+            return Some(Condition::new(Code::ForkLost, reason));
+        }
         let sides = || self.rivals.values().map(|rival| &rival.statement.side);
         let peers = self.view.forked.iter().filter_map(|node| self.view.state.members.get(node));
         let names: BTreeSet<&str> =
@@ -205,6 +217,9 @@ impl ForkResolver {
     }
 
     fn decide(&mut self, now: BootNanos) {
+        if self.view.state.role_of(self.node) != Some(Role::Director) {
+            return;
+        }
         let own = self.side(now);
         let contenders = self.rivals.values().filter(|rival| {
             let is_fresh = now.since(rival.heard_at) < STATEMENT_FRESH_FOR;
@@ -214,20 +229,31 @@ impl ForkResolver {
             let Statement { side, disowns, .. } = &rival.statement;
             side.rank(&own, rival.is_disowned) > own.rank(side, *disowns)
         });
-        // Beating another loser says nothing about the side that both have yielded to.
-        let has_beaten_winner = weaker
-            .iter()
-            .map(|rival| &rival.statement.side)
-            .any(|side| !side.has_yielded || Some(side.name.as_str()) == self.yielded_to());
-        if self.view.state.role_of(self.node) != Some(Role::Director) {
-            return;
-        }
-        match stronger.first() {
-            Some(rival) => self.unlogged = Some(Some(rival.statement.side.name.clone())),
-            None if has_beaten_winner => self.unlogged = Some(None),
+        // Beating a third history says nothing about the side that this side has yielded to.
+        let is_winner = |side: &Side| {
+            self.yielded_to().is_some_and(|winner| {
+                side.cluster == winner.cluster
+                    && (!side.has_yielded || side.name == winner.director)
+            })
+        };
+        let winners = stronger.iter().map(|rival| rival.statement.side.as_winner());
+        match winners.max_by_key(|winner| winner.machines) {
+            Some(winner) => self.unlogged = Some(Some(winner)),
+            None if weaker.iter().any(|rival| is_winner(&rival.statement.side)) => {
+                self.unlogged = Some(None);
+            }
             None => {}
         }
-        self.unlogged.take_if(|to| to.is_some() == self.view.state.yielded_to.is_some());
+        self.unlogged.take_if(|to| match (to, &self.view.state.yielded_to) {
+            (Some(new), Some(logged)) => new.machines <= logged.machines,
+            (new, logged) => *new == *logged,
+        });
+    }
+
+    /// While this side has no quorum: another side that serves. The decision comes with the quorum.
+    fn serving_rival(&self) -> Option<&Side> {
+        let mut sides = self.rivals.values().map(|rival| &rival.statement.side);
+        sides.find(|side| !self.view.has_quorum && side.has_quorum && !side.has_yielded)
     }
 
     /// Whether the survivor was removed from this cluster, or has been active in it since its log ended.
@@ -246,8 +272,8 @@ impl ForkResolver {
         node == self.node || (!forked.contains(&node) && contacts.agrees(node, state, *ttl, now))
     }
 
-    fn yielded_to(&self) -> Option<&str> {
-        self.unlogged.as_ref().unwrap_or(&self.view.state.yielded_to).as_deref()
+    fn yielded_to(&self) -> Option<&Winner> {
+        self.unlogged.as_ref().unwrap_or(&self.view.state.yielded_to).as_ref()
     }
 
     fn statement(&self, now: BootNanos) -> Statement {
@@ -261,6 +287,8 @@ impl ForkResolver {
         // The voters behind a quorum run, even if they are all ahead of this member.
         let quorums =
             state.voters.iter().filter(|_| *has_quorum).map(|voters| voters.len() / 2 + 1);
+        let machines = quorums.fold(running, Ord::max) as u64;
+        let is_outnumbered = self.yielded_to().is_some_and(|winner| winner.machines >= machines);
         Side {
             cluster: state.cluster.clone(),
             node: self.node,
@@ -268,7 +296,7 @@ impl ForkResolver {
             position: state.position(self.node),
             succession: state.predecessor.as_ref().map(|known| known.succession.clone()),
             has_quorum: *has_quorum,
-            machines: quorums.fold(running, Ord::max) as u64,
+            machines: if is_outnumbered { 0 } else { machines },
             members: state.members.len() as u64,
             has_yielded: self.yielded_to().is_some(),
             revisions: revisions(state),

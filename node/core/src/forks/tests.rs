@@ -59,7 +59,7 @@ fn meet(first: &mut ForkResolver, second: &mut ForkResolver) -> [bool; 2] {
     let reply = second.handle_statement(first.statement(NOW), false, NOW);
     let last = reply.and_then(|reply| first.handle_statement(reply, false, NOW));
     assert_eq!(last.and_then(|last| second.handle_statement(last, false, NOW)), None);
-    [first, second].map(|side| side.winner().is_none())
+    [first, second].map(|side| !side.has_lost())
 }
 
 #[track_caller]
@@ -68,7 +68,7 @@ fn assert_first_wins(sides: impl Fn() -> (ForkResolver, ForkResolver)) {
     assert_eq!(meet(&mut winner, &mut loser), [true, false]);
     let (mut winner, mut loser) = sides();
     assert_eq!(meet(&mut loser, &mut winner), [false, true]);
-    assert_eq!(loser.proposal(), Some(Command::Yield { to: Some(winner.name.clone()) }));
+    assert_eq!(loser.proposal(), Some(Command::Yield { to: Some(winner.side(NOW).as_winner()) }));
     let codes = [winner, loser].map(|side| side.condition().map(|fork| fork.code));
     assert_eq!(codes, [Some(Code::Fork), Some(Code::ForkLost)]);
 }
@@ -125,7 +125,7 @@ fn a_succession_with_the_wrong_key_closes_nothing() {
     let mut new = director(recovered(&cluster(2), DS2), DS1, &[]);
     let reply = new.handle_statement(old.statement(NOW), false, NOW).unwrap();
     assert!(old.handle_statement(reply, true, NOW).unwrap().disowns);
-    assert_eq!(old.winner(), None);
+    assert!(!old.has_lost());
 }
 
 #[test]
@@ -148,19 +148,20 @@ fn a_side_without_a_quorum_waits_and_then_wins() {
 
 #[test]
 fn a_decision_outlasts_the_winners_faults() {
-    let mut winner = director(cluster(3), DS1, &[DS2]);
-    let mut loser = director(revised(cluster(3)), DS3, &[]);
+    let mut winner = director(revised(cluster(4)), DS1, &[DS2]);
+    let mut loser = director(cluster(4), DS3, &[NodeId(4)]);
     assert_eq!(meet(&mut winner, &mut loser), [true, false]);
     winner.view.contacts = Contacts::default();
     assert_eq!(meet(&mut loser, &mut winner), [false, true]);
     loser.handle_view(loser.view.clone(), NOW.after(RIVAL_LISTED_FOR));
-    assert_eq!(loser.winner(), Some("ds1"));
+    assert!(loser.has_lost());
 }
 
 #[test]
 fn if_both_sides_have_yielded_the_better_side_serves_again() {
     let [mut first, mut second] = [(DS1, "ds2"), (DS2, "ds1")].map(|(node, other)| {
-        director(State { yielded_to: Some(other.to_owned()), ..cluster(2) }, node, &[])
+        let winner = Winner { cluster: "old".to_owned(), director: other.to_owned(), machines: 1 };
+        director(State { yielded_to: Some(winner), ..cluster(2) }, node, &[])
     });
     assert_eq!(meet(&mut second, &mut first), [false, true]);
     assert_eq!(first.proposal(), Some(Command::Yield { to: None }));
@@ -183,5 +184,26 @@ fn members_of_one_history_find_no_fork_and_search_only_for_missing_members() {
     assert_eq!([meet(&mut behind, &mut ahead), meet(&mut ahead, &mut behind)], [[true; 2]; 2]);
     assert_eq!((behind.condition(), ahead.condition()), (None, None));
     assert_eq!(behind.search(NOW).map(|search| search.members), Some([DS2].into()));
+    assert!(ahead.search(NOW).is_some_and(|search| search.is_routine));
+    Arc::make_mut(&mut ahead.view.state).voters = vec![[DS1, DS2].into()];
     assert_eq!(ahead.search(NOW), None);
+}
+
+#[test]
+fn one_forgotten_machine_does_not_stop_a_larger_cluster_that_was_recovered_from_a_backup() {
+    let (mut old, mut new) = (cluster(2), recovered(&cluster(2), DS2));
+    apply(&mut old, Command::Started { node: DS2, incarnation: 5, format: FORMAT });
+    let (name, address) = ("ds3".to_owned(), "ds3:1".to_owned());
+    apply(&mut new, Command::Enrol { name, address, role: Role::Director, replaces: None });
+    let joined = NodeId(new.applied);
+    assert_first_wins(|| (director(new.clone(), DS1, &[joined]), director(old.clone(), DS1, &[])));
+}
+
+#[test]
+fn a_side_that_has_yielded_serves_again_once_it_is_the_majority() {
+    let mut lone = director(revised(cluster(3)), DS3, &[]);
+    let mut growing = director(cluster(3), DS1, &[]);
+    assert_eq!(meet(&mut lone, &mut growing), [true, false]);
+    growing.view = director(cluster(3), DS1, &[DS2]).view;
+    assert_eq!(meet(&mut lone, &mut growing), [false, true]);
 }

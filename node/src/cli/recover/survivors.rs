@@ -44,9 +44,13 @@ pub(super) async fn ask(
     });
     let answering: Vec<_> = join_all(connecting).await.into_iter().flatten().collect();
     let (mut findings, mut states) = (Findings::default(), Vec::new());
+    // A side that has lost a fork serves nothing, even with a quorum.
+    let has_yielded = own.yielded_to.is_some();
     for (_, member @ Member { name, .. }, channel) in &answering {
         let status = fetch_status(channel.clone()).await.with_context(|| still_running(member))?;
-        if !status["cluster"]["leader"].is_null() || status["node"]["has_quorum"] == true {
+        let has_quorum =
+            !status["cluster"]["leader"].is_null() || status["node"]["has_quorum"] == true;
+        if has_quorum && !(has_yielded && status["node"]["fork_lost"] == true) {
             bail!(still_running(member));
         }
         let verifier = (member.role == Role::Witness).then_some(identity);
@@ -66,7 +70,9 @@ pub(super) async fn ask(
         states.iter().map(|(_, state)| state).chain([own]).max_by_key(|state| state.applied);
     let is_quorum =
         |state: &State| reached_by_quorum(&state.voters, |node| running.get(&node)).is_some();
-    if let Some((_, member, _)) = answering.first().filter(|_| longest.is_some_and(is_quorum)) {
+    if let Some((_, member, _)) =
+        answering.first().filter(|_| !has_yielded && longest.is_some_and(is_quorum))
+    {
         bail!(still_running(member));
     }
     let newest = states.into_iter().max_by_key(|(_, state)| state.revision);

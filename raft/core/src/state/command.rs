@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::format::{first, is_first};
 use super::{
     Cause, CredentialChange, JournalRecord, Note, Origin, Part, Retiring, Silence, TimingSource,
+    Winner,
 };
 use crate::lease::Timing;
 
@@ -195,10 +196,10 @@ pub enum Command {
         node: NodeId,
         key: Option<String>,
     },
-    /// Stop serving in favour of the history that the director `to` has, or serve again if `None`.
+    /// Stop serving in favour of another history, or serve again if `None`.
     /// Since format 9.
     Yield {
-        to: Option<String>,
+        to: Option<Winner>,
     },
 }
 

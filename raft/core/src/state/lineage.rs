@@ -52,6 +52,29 @@ pub enum Comparison {
     Unknown,
 }
 
+/// The side of a fork that this history has yielded to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Winner {
+    pub cluster: String,
+    /// The name of one of its directors.
+    pub director: String,
+    /// The most machines that were seen to run on that side.
+    pub machines: u64,
+}
+
+impl Winner {
+    /// What to tell the operator of the side that lost.
+    #[must_use]
+    pub fn describe_loss(&self) -> String {
+        format!(
+            "the history has forked after a restore or `recover`, and this side has yielded to the \
+             side of {}; run `leasehold rejoin` on each member of this side, or `leasehold \
+             recover` if the other side is lost for good",
+            self.director
+        )
+    }
+}
+
 impl Lineage {
     /// The lineage of a recovered cluster whose log goes on after `applied`.
     pub(super) fn restarted(&self, applied: u64) -> Self {
@@ -106,12 +129,6 @@ impl State {
             }
     }
 
-    /// Why this cluster takes no change from an operator, if it has lost a fork.
-    #[must_use]
-    pub fn yield_reason(&self) -> Option<String> {
-        self.yielded_to.as_deref().map(describe_lost_fork)
-    }
-
     /// Refuses an operator's change after a lost fork, because the change would be discarded.
     pub(super) fn refuse_after_yield(&self, command: &Command) -> Option<Outcome> {
         let is_routine = matches!(
@@ -121,9 +138,8 @@ impl State {
                 | Command::OwnRealServers { .. }
                 | Command::Discard
         );
-        self.yield_reason()
-            .filter(|_| !is_routine && command.needs_director())
-            .map(Outcome::Refused)
+        let winner = self.yielded_to.as_ref().filter(|_| !is_routine && command.needs_director());
+        winner.map(|winner| Outcome::Refused(winner.describe_loss()))
     }
 
     pub(super) fn caught_up(&mut self, node: NodeId, key: Option<&String>) -> Outcome {
@@ -160,16 +176,6 @@ impl State {
         }
         lineage.digests.push_back((self.applied, fnv1a_64(numbers.chain(starts))));
     }
-}
-
-/// What to tell the operator of a member whose history lost against that of `winner`.
-#[must_use]
-pub fn describe_lost_fork(winner: &str) -> String {
-    format!(
-        "the history has forked after a restore or `recover`, and the side of {winner} serves instead \
-         of this side; run `leasehold rejoin` on each member of this side, or `leasehold recover` \
-         if the other side is lost for good"
-    )
 }
 
 fn fnv1a_64(numbers: impl Iterator<Item = u64>) -> u64 {

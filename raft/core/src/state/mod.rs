@@ -48,7 +48,7 @@ pub use history::{
 pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
-pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, describe_lost_fork};
+pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, Winner};
 pub use predecessor::{Predecessor, Succession};
 pub use quorum::FAULT_TOLERANT;
 pub use recover::RECOVERY_GAP;
@@ -131,9 +131,9 @@ pub struct State {
     pub lineage: Option<Arc<Lineage>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Arc<Predecessor>>,
-    /// After a lost fork: a director of the side that won. No lease opens meanwhile.
+    /// After a lost fork: the side that won. No lease opens meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub yielded_to: Option<String>,
+    pub yielded_to: Option<Winner>,
     /// The members that announced a clean stop, and have not started since. Each has the log index
     /// of its announcement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -1,7 +1,7 @@
 //! Tests of the comparison of histories.
 
 use super::*;
-use crate::state::{Comparison, DIGESTS_KEPT, LINEAGE, Position};
+use crate::state::{Comparison, DIGESTS_KEPT, LINEAGE, Position, Winner};
 
 fn start(log: &mut Log, node: NodeId, incarnation: u64) {
     log.apply(Command::Started { node, incarnation, format: FORMAT });
@@ -86,7 +86,7 @@ fn a_member_of_another_history_is_not_taken_for_a_removed_member() {
 #[test]
 fn after_a_lost_fork_no_change_is_acknowledged() {
     let (mut log, b) = with_lineage();
-    log.apply(Command::Yield { to: Some("ds9".to_owned()) });
+    log.apply(Command::Yield { to: Some(Winner::default()) });
     let change = |log: &mut Log| log.configure(&[("web", &["10.0.0.9"])]);
     assert!(matches!(change(&mut log), Outcome::Refused(why) if why.contains("leasehold rejoin")));
     assert_eq!(log.state.clone().recovered(b, "new").unwrap().yielded_to, None);
