@@ -11,8 +11,8 @@
 mod any;
 mod client_certificate;
 mod legacy;
-mod sys;
 mod sessions;
+mod sys;
 
 use std::io;
 use std::net::SocketAddr;

@@ -38,8 +38,8 @@ use crate::director::guard::pipe::GuardPipe;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
 use crate::director::{
-    connectivity, guard, handover, health, kernel, lease, notify, own_real_servers, services,
-    tracking, vrrp,
+    after_fork, connectivity, guard, handover, health, kernel, lease, notify, own_real_servers,
+    services, tracking, vrrp,
 };
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
@@ -223,6 +223,8 @@ impl Daemon {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
         let server_changes = notify::server_changes();
+        let reports = self.eligibility.clone();
+        tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
         self.start_tracking()?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;

@@ -73,13 +73,17 @@ impl Site {
     /// Heals the network while both directors answer. Returns from when on the loser must be silent.
     fn heal(&self, winner: usize, loser: usize) -> Result<u64> {
         [winner, loser].into_iter().try_for_each(|member| self.wait_for_answer(member))?;
+        let (healed_ns, mac) = (now_ns(), self.cluster.nodes()[winner].port.mac);
         self.cluster.lan.heal_all()?;
         let closed_by = now_ns() + nanos(CLOSED_WITHIN);
         for (member, code) in [(winner, r#""code":"fork""#), (loser, r#""code":"fork_lost""#)] {
             self.cluster.eventually_prints(member, &["status", "--json"], code)?;
             self.cluster.eventually_prints(member, &["events"], "leasehold rejoin")?;
         }
-        Ok(closed_by)
+        self.cluster.wait_for("the winner to announce the VIP last", |_| {
+            let last = self.observer.snapshot().records[&VIP].claims.last().copied()?;
+            (last.mac == mac && last.received_ns > healed_ns).then_some(closed_by)
+        })
     }
 
     fn assert_only_answerer(&self, winner: usize, since_ns: u64) -> Result<()> {

@@ -186,6 +186,11 @@ impl ClusterHealth {
         let mut conditions = own;
         conditions.extend(leader.into_iter().flat_map(|found| found.conditions.iter().cloned()));
         conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
+        // The other conditions would blame the side that serves, and advise to stop it.
+        if conditions.iter().any(|condition| condition.code == Code::ForkLost) {
+            conditions
+                .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
+        }
         let worst = conditions.first().map_or(Severity::Notice, |condition| condition.severity);
         let verdict = HealthVerdict::of(worst);
         let has_quorum = conditions.iter().all(|condition| condition.code != Code::NoQuorum);

@@ -205,13 +205,14 @@ impl ForkResolver {
         let names: BTreeSet<&str> =
             sides().map(|side| &*side.name).chain(peers.map(|member| &*member.name)).collect();
         let names = Vec::from_iter(names).join(", ");
+        let outcome = if sides().any(|side| side.has_yielded) { ", which has yielded" } else { "" };
         let loss = match sides().any(|side| side.revisions > own) {
             true => ", with changes of the configuration that this side lacks",
             false => "",
         };
         let reason = format!(
             "the history has forked after a restore or `recover`, and the other side is {names}\
-             {loss}; run `leasehold rejoin` there, which saves that side's configuration"
+             {outcome}{loss}; run `leasehold rejoin` there, which saves its configuration"
         );
         (!names.is_empty()).then(|| Condition::new(Code::Fork, reason))
     }

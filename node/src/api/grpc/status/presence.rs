@@ -120,6 +120,7 @@ impl Presence {
     /// The log alone is not enough: it names an unreachable holder until the lease is reassigned.
     pub(crate) fn is_served(&self, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
+        let holder = holder.filter(|_| self.state.yielded_to.is_none());
         holder.is_some_and(|(node, member)| match self.no_quorum {
             None => self.absence(node, member).is_none(),
             // Renewals may still pass where Raft does not.
@@ -143,6 +144,9 @@ impl Presence {
     pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Successor>) -> Option<String> {
         if self.is_served(lease) {
             return None;
+        }
+        if self.state.yielded_to.is_some() {
+            return Some("this side has lost a fork of the history".to_owned());
         }
         if let Some(lost) = &self.no_quorum {
             return Some(format!("no quorum: {}", lost.voters));
