@@ -150,23 +150,19 @@ fn a_move_outranks_priorities_until_it_is_undone() -> Result<()> {
     cluster.settled_on("web", 0)
 }
 
-/// With slow disks, the leader decides on a grant while the pin is still on its way into the log.
+/// The first grant waits for the script on ds3, which ends while the slow disks store the pin.
 #[test]
 fn a_move_outranks_a_grant_that_the_leader_decided_meanwhile() -> Result<()> {
     let plan = Plan { disk: Some((Make::Layer, 64)), ..Plan::new(find_binary()?) };
     let cluster = Cluster::start(&plan)?;
-    let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()]);
-    cluster.apply("toml", &(config + "director.ds1.priority = 150\n"))?;
-    cluster.cli(0, &["drain", "ds1"])?;
-    let holder = cluster.settled("web")?;
-    let leader = cluster.wait_for("a leader", Cluster::leader)?;
-    let mut disks = cluster.nodes().iter().filter_map(|node| node.disk());
-    disks.try_for_each(|disk| disk.slow_syncs(Duration::from_millis(300)))?;
-    let mark = cluster.daemon(leader)?.mark();
-    cluster.cli(leader, &["undrain", "ds1"])?;
-    cluster.daemon(leader)?.wait_for_line_after(mark, "proposing a handover to ds1", SOON)?;
-    let third = 3 - holder;
-    cluster.cli(leader, &["move", "web", "--to", &cluster.nodes()[third].name])?;
-    assert_eq!(cluster.settled("web")?, third);
-    Ok(())
+    let config = leasehold_lab::cluster::instance("web", 88, &[[192, 168, 1, 100].into()])
+        + "director.ds1.priority = 150\ntrack_script = { chk = {} }\n[script.chk]\n\
+           timeout_ms = 5000\nscript = '/bin/true'\nscript_at.ds3 = '/bin/sleep 0.5'\n";
+    let disks = || cluster.nodes().iter().filter_map(|node| node.disk());
+    cluster.cli(0, &["wait"])?;
+    disks().try_for_each(|disk| disk.slow_syncs(Duration::from_millis(500)))?;
+    cluster.apply("toml", &config)?;
+    cluster.cli(0, &["move", "web", "--to", "ds2"])?;
+    disks().try_for_each(|disk| disk.slow_syncs(Duration::ZERO))?;
+    cluster.settled_on("web", 1)
 }
