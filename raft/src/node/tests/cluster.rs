@@ -28,6 +28,9 @@ use crate::types::Peer;
 /// A timeout that is much longer than any step of these tests.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The shortest election timeout of [`Cluster::with_timeouts`]. The longest is twice that.
+pub(super) const ELECTION_MIN: Duration = Duration::from_millis(500);
+
 pub(super) struct Node {
     pub(super) raft: RaftNode,
     pub(super) disk: Disk,
@@ -49,12 +52,23 @@ impl Node {
 pub(super) struct Cluster {
     pub(super) wires: Arc<Wires>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
+    election_min: Duration,
 }
 
 impl Cluster {
-    /// A cluster of `voters` nodes, numbered from 1, in which node 1 leads.
+    /// A cluster of `voters` nodes, numbered from 1, in which node 1 leads. No election timeout ends
+    /// within [`TIMEOUT`], so only the test moves the leadership, however busy the machine is.
     pub(super) async fn of(voters: u64) -> Self {
-        let mut cluster = Self { wires: Arc::default(), nodes: BTreeMap::new() };
+        Self::new(voters, TIMEOUT * 2).await
+    }
+
+    /// Like [`of`](Self::of), for a test that waits for a timeout.
+    pub(super) async fn with_timeouts(voters: u64) -> Self {
+        Self::new(voters, ELECTION_MIN).await
+    }
+
+    async fn new(voters: u64, election_min: Duration) -> Self {
+        let mut cluster = Self { wires: Arc::default(), nodes: BTreeMap::new(), election_min };
         cluster.start(1, Disk::new()).await;
         cluster.raft(1).found().await.unwrap();
         for id in 2..=voters {
@@ -81,8 +95,9 @@ impl Cluster {
             address: address.clone(),
             timing: Timing {
                 heartbeat: Duration::from_millis(75),
-                election_min: Duration::from_millis(200),
-                election_max: Duration::from_millis(400),
+                election_min: self.election_min,
+                election_max: self.election_min * 2,
+                ttl: self.election_min * 6,
                 ..Timing::profile(Profile::Relaxed)
             },
         };

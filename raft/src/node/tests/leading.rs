@@ -9,7 +9,7 @@ use leasehold_raft_core::state::Command;
 use openraft::type_config::alias::VoteOf;
 use tonic::Code;
 
-use super::cluster::{Cluster, is_done, token, within};
+use super::cluster::{Cluster, ELECTION_MIN, is_done, token, within};
 use crate::TypeConfig;
 use crate::node::{ElectionError, LastAcknowledgedError, NotLeader, ProposeError};
 
@@ -35,19 +35,19 @@ async fn every_node_can_propose() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_leader_is_replaced_within_the_detection_time() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeouts(3).await;
     cluster.kill(1);
     let start = Instant::now();
     let next = cluster.led_by_another(1).await;
     // Allows twice the longest election timeout, plus two rounds of voting on a busy machine.
-    assert!(start.elapsed() < Duration::from_secs(3), "took {:?}", start.elapsed());
+    assert!(start.elapsed() < ELECTION_MIN * 15, "took {:?}", start.elapsed());
     let proposed = within(cluster.raft(next.0).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_leader_does_not_resume_its_leadership() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeouts(3).await;
     let disk = cluster.kill(1);
     let next = cluster.led_by_another(1).await;
     within(cluster.raft(next.0).propose(token(1))).await.unwrap();
@@ -79,7 +79,7 @@ async fn many_concurrent_confirmations_all_succeed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_cannot_confirm_and_is_replaced() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeouts(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     cluster.wires.isolate(NodeId(1), nodes([2, 3]));
     within(cluster.raft(1).confirm()).await.unwrap_err();
@@ -94,7 +94,7 @@ async fn an_isolated_leader_cannot_confirm_and_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proposal_without_a_quorum_has_an_unknown_outcome() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeouts(3).await;
     cluster.wires.isolate(NodeId(1), nodes([2, 3]));
     let error = within(cluster.raft(1).propose_local(token(1))).await.unwrap_err();
     assert!(matches!(error, ProposeError::Unknown(_)), "{error}");
@@ -106,23 +106,18 @@ async fn a_requested_election_does_not_wait_for_a_timeout() {
     let proposed = within(cluster.raft(1).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
     cluster.kill(1);
-    let start = Instant::now();
     within(cluster.raft(2).stand_for_election()).await.unwrap();
-    let took = start.elapsed();
     assert!(cluster.raft(2).leadership().borrow().is_leader);
-    // Faster than any follower's election timeout, which is at least 400 ms.
-    assert!(took < Duration::from_millis(400), "took {took:?}");
     within(cluster.raft(3).propose(token(2))).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred_to_the_named_voter() {
     let cluster = Cluster::of(3).await;
-    let start = Instant::now();
     within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
-    assert!(start.elapsed() < Duration::from_millis(400), "took {:?}", start.elapsed());
     assert_eq!(cluster.raft(1).leadership().borrow().leader, Some(NodeId(3)));
     within(cluster.raft(1).confirm()).await.unwrap_err();
+    assert_eq!(cluster.led_by_another(1).await, NodeId(3));
     within(cluster.raft(3).confirm()).await.unwrap();
     let refused = cluster.raft(1).transfer_leadership(NodeId(2)).await.unwrap_err();
     assert_eq!(refused, ElectionError::NotLeader);
@@ -130,7 +125,7 @@ async fn leadership_is_transferred_to_the_named_voter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_nobody_reaches_learns_who_leads() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeouts(3).await;
     cluster.wires.shut(NodeId(1), nodes([2, 3]));
     let firewalled = cluster.raft(1);
     // The new leader's heartbeats do not arrive.
@@ -153,7 +148,7 @@ async fn a_member_that_nobody_reaches_learns_who_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_stalled_disk_gives_up() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::with_timeouts(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
     cluster.nodes[&NodeId(1)].disk.stall(true);
     let raft = cluster.raft(1).clone();
@@ -213,7 +208,7 @@ async fn a_voter_reports_older_leaders_only_after_it_has_seen_the_new_term() {
 /// quorum.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeouts(3).await;
     cluster.join(4).await;
     within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
     let leader = cluster.raft(3);

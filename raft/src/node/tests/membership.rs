@@ -1,10 +1,8 @@
 //! Tests of adding, promoting, demoting and removing members.
 
-use std::time::Duration;
-
 use leasehold_model::NodeId;
 
-use super::cluster::{Cluster, token, within};
+use super::cluster::{Cluster, ELECTION_MIN, token, within};
 use crate::node::MembershipError;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +58,7 @@ async fn a_new_member_gets_a_snapshot_of_purged_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
-    let mut cluster = Cluster::of(1).await;
+    let mut cluster = Cluster::with_timeouts(1).await;
     cluster.join(2).await;
     cluster.wires.isolate(NodeId(2), [NodeId(1)]);
     let was_read = cluster.nodes[&NodeId(1)].disk.watch_snapshot_reads();
@@ -72,7 +70,7 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
     })
     .await;
     // Sleeps long enough for several attempts to send the snapshot to fail.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(ELECTION_MIN * 10).await;
     assert!(!was_read());
     cluster.wires.heal();
     cluster.applied(last).await;
@@ -80,7 +78,7 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_was_interrupted_can_be_finished() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::with_timeouts(3).await;
     cluster.join(4).await;
     // Abort the promotion after the first of its two entries has been appended.
     let alone =

@@ -9,7 +9,7 @@ use leasehold_raft_core::state::{Command, TimingSource};
 use super::cluster::{Cluster, token, within};
 
 async fn retime(voters: u64) {
-    let cluster = Cluster::of(voters).await;
+    let cluster = Cluster::with_timeouts(voters).await;
     let (first, to) = (cluster.raft(1), Timing::profile(Profile::Lifetime));
     let ended = tokio::spawn({
         let raft = first.clone();
