@@ -14,7 +14,8 @@ use crate::bed::{
     self, Bed, CLIENT_IP, CLIENT_IP6, Client, DIRECTOR_IP, GROUP, VIP, VIP6, ahead, ip, vip,
 };
 
-const SOON: Duration = Duration::from_millis(300);
+/// A deadline that leaves a busy machine the time for a probe.
+const SOON: Duration = Duration::from_secs(2);
 /// Long enough for a reply to arrive over a veth on a busy machine.
 const PATIENCE: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_secs(5);
@@ -57,7 +58,7 @@ fn hold_until_killed(pin_dir: &str) -> ! {
     let mut fence = Fence::open(pin_dir.as_ref()).unwrap();
     fence.attach_all().unwrap();
     fence.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
-    fence.gate().unwrap().open_until(GROUP, ahead(Duration::from_secs(1))).unwrap();
+    fence.gate().unwrap().open_until(GROUP, ahead(SOON)).unwrap();
     loop {
         std::thread::park();
     }

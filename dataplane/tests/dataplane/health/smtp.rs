@@ -187,18 +187,14 @@ async fn a_close_or_reset_is_reported_with_its_step() {
 #[tokio::test]
 async fn a_timeout_is_reported_with_its_step_and_the_partial_line() {
     let silences: [(Replies, &str); 4] = [
-        (vec![b""], "no complete greeting within 100ms"),
-        (vec![b"220 mx1\r\n", b""], "no complete reply to HELO within 100ms"),
-        (vec![b"220 mx1\r\n", b"250 ok\r\n", b""], "no complete reply to QUIT within 100ms"),
-        (
-            vec![b"220-mx1\r\n220 and th"],
-            "no complete greeting within 100ms (received `220 and th`)",
-        ),
+        (vec![b""], "no complete greeting within 2s"),
+        (vec![b"220 mx1\r\n", b""], "no complete reply to HELO within 2s"),
+        (vec![b"220 mx1\r\n", b"250 ok\r\n", b""], "no complete reply to QUIT within 2s"),
+        (vec![b"220-mx1\r\n220 and th"], "no complete greeting within 2s (received `220 and th`)"),
     ];
     for (replies, why) in silences {
         let (address, _server) = serve(replies, Duration::ZERO).await;
-        let short = Check { connect_timeout_ms: 100, ..smtp("lb", &[]) };
-        assert_eq!(text(&ask(&short, address).await), why);
+        assert_eq!(text(&ask(&smtp("lb", &[]), address).await), why);
     }
 }
 
@@ -210,9 +206,8 @@ async fn the_timeout_applies_to_each_whole_reply() {
     ask(&smtp("lb", &[]), address).await.expect("each was in time");
     // Bytes keep arriving, but the line is not complete within the timeout.
     let drops: Replies = vec![b"2\x002\x000\x00 \x00m\x00x\x001\x00 \x00g\x00o\x00\r\n"];
-    let (address, _server) = serve(drops, Duration::from_millis(100)).await;
-    let short = Check { connect_timeout_ms: 400, ..smtp("lb", &[]) };
-    let slow = ask(&short, address).await;
+    let (address, _server) = serve(drops, LIMIT / 4).await;
+    let slow = ask(&smtp("lb", &[]), address).await;
     assert!(matches!(slow, Err(CheckError::Smtp(SmtpError::Timeout(..)))), "{slow:?}");
 }
 

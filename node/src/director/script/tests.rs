@@ -91,10 +91,10 @@ async fn a_hung_program_is_killed_with_its_children() {
         own.display()
     );
     let begun = Instant::now();
-    assert_eq!(run(shell(&text, Duration::from_millis(500))).await, Ended::TimedOut);
+    assert_eq!(run(shell(&text, Duration::from_secs(2))).await, Ended::TimedOut);
     let took = begun.elapsed();
-    assert!(took >= Duration::from_millis(1400), "{took:?}: it was given no time to end");
-    assert!(took < Duration::from_secs(4), "{took:?}");
+    assert!(took >= Duration::from_millis(2900), "{took:?}: it was given no time to end");
+    assert!(took < Duration::from_millis(5500), "{took:?}");
     let own = await_text(&own).await;
     assert!(!Path::new(&format!("/proc/{own}")).exists(), "it was not reaped");
     await_gone(&await_text(&child).await).await;

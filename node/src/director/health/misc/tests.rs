@@ -140,7 +140,7 @@ async fn a_program_that_cannot_start_gives_an_unknown_outcome() {
 
 #[tokio::test]
 async fn a_run_waits_until_the_previous_run_has_exited() {
-    let check = MiscCheck { timeout_ms: Some(200), ..shell("exit 0") };
+    let check = MiscCheck { timeout_ms: Some(2000), ..shell("exit 0") };
     let mut program = Program::new(&check, LONG, &alerts());
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let left: Leftover = Box::pin(async move { drop(ended.await) });
