@@ -1,13 +1,14 @@
 //! Who votes: three members, a pair, and the last director of a dynamic quorum.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Observer, PinDir, Result, Returns, Signal, find_binary, now_ns};
-use leasehold_tests::{INSTANCE, serving};
+use leasehold_tests::{INSTANCE, assert_outages_below, serving};
 
 /// Less than the ttl of the tests, so a lease that expired would show.
-const MAX_GAP_NS: u64 = 900_000_000;
+const MAX_GAP: Duration = Duration::from_millis(900);
 
 fn pair() -> Result<(Cluster, IpAddr)> {
     let vip: IpAddr = "192.168.1.100".parse().expect("an address");
@@ -41,8 +42,7 @@ fn assert_served(
     observer.wait_for(vip, None, SOON)?;
     let seen = observer.stop()?;
     assert_eq!(seen.duplicates(vip, Returns::AtMost(4)), []);
-    let outage = seen.outage(vip, begun);
-    assert!(outage.is_none_or(|outage| outage.length_ns < MAX_GAP_NS), "{outage:?}");
+    assert_outages_below(&seen, begun, MAX_GAP);
     Ok(())
 }
 
