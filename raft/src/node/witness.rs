@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_model::{NodeId, Role};
 use leasehold_proto::peer::CopySnapshotRequest;
 use leasehold_proto::peer::raft_client::RaftClient;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
 
 use super::{Inner, RaftNode};
@@ -45,8 +46,11 @@ impl RaftNode {
         {
             return None;
         }
-        // An election that this node would lose only interrupts the witness's replication.
+        // An election that this node would lose only interrupts the witness's replication. Once an entry
+        // of the witness's term is applied here, this node has all that the witness inherited.
+        let applied = self.engine().raft.data_metrics().borrow_watched().last_applied;
         if self.has_leader()
+            && applied.is_some_and(|id| id.leader_id.term == self.status().term)
             && !self.lacks_committed_entries().await
             && let Err(error) = self.stand_for_election().await
         {
