@@ -102,7 +102,11 @@ impl Renewals {
         if from != self.node && !self.state.accepts(from) {
             return None;
         }
-        self.renewer.handle_clearance(from, self.limited(renewal.clearance), &self.state);
+        // Nobody has compared the history of a sender that is ahead. Its next promise has the same
+        // news, and follows its own comparison.
+        if renewal.applied <= self.state.applied {
+            self.renewer.handle_clearance(from, renewal.clearance, &self.state);
+        }
         let must_know = self.voter.must_know(from);
         let answered = self.answered.entry(from).or_default();
         if renewal.id.incarnation < answered.incarnation {
@@ -215,9 +219,12 @@ impl Renewals {
         Clearance { waited: self.voter.waited(), cleared: self.renewer.cleared() }
     }
 
-    /// A peer that is ahead may have another history, whose indexes must not clear future entries.
-    fn limited(&self, clearance: Clearance) -> Clearance {
-        Clearance { cleared: clearance.cleared.min(self.state.applied), ..clearance }
+    /// Beyond this member's applied index, a peer's history may part from this member's.
+    fn limited(&self, Clearance { waited, cleared }: Clearance) -> Clearance {
+        Clearance {
+            waited: waited.min(self.state.applied),
+            cleared: cleared.min(self.state.applied),
+        }
     }
 
     fn update_detector(&mut self, now: BootNanos) {
