@@ -12,6 +12,7 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Identity, Settings};
 use leasehold_raft::state::State;
 use leasehold_raft::store;
+use serde_json::Value;
 
 use super::client::Target;
 use super::{close, leave, show};
@@ -33,6 +34,11 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
              member that has"
         );
     }
+    if is_about_to_have_quorum(&status) {
+        bail!(
+            "{name} is about to have a quorum, and its side may still win; try again in a moment"
+        );
+    }
     if leave::locking_pid(data_dir).as_deref().is_some_and(leave::runs_in_container) {
         bail!(
             "rejoin can't stop a container; save the output of `leasehold export --local`, stop the \
@@ -51,6 +57,15 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
          `leasehold join` here",
         saved.display()
     ))
+}
+
+/// Whether the member has a leader or reaches a majority of several voters, but does not renew yet.
+fn is_about_to_have_quorum(status: &Value) -> bool {
+    let (cluster, lost) = (&status["cluster"], &status["cluster"]["no_quorum"]);
+    let voters = lost["voters"].as_u64().unwrap_or(0);
+    let silent = lost["silent"].as_array().map_or(0, Vec::len) as u64;
+    let has_majority = voters > 1 && silent * 2 < voters;
+    status["node"]["has_quorum"] != true && (has_majority || !cluster["leader"].is_null())
 }
 
 /// Writes the configuration to a new file beside the data directory. It may contain passwords.
