@@ -34,6 +34,7 @@ pub struct Program {
     directory: Option<PathBuf>,
     log: Option<PathBuf>,
     user: Option<u32>,
+    nice: Option<i8>,
 }
 
 impl Program {
@@ -47,6 +48,7 @@ impl Program {
             directory: None,
             log: None,
             user: None,
+            nice: None,
         }
     }
 
@@ -87,11 +89,20 @@ impl Program {
         self
     }
 
+    /// Changes the program's nice value by this much.
+    pub(crate) fn nice(mut self, by: i8) -> Program {
+        self.nice = Some(by);
+        self
+    }
+
     /// The calling thread must have the directories of `host`.
     fn spawn(&self, host: &Host, cookie: &str) -> Result<Child> {
         // nsenter enters the namespace and execs the program, so the pid is the program's. `ip
         // netns exec` is not used because it would hide the BPF file system.
-        let mut command = Command::new("nsenter");
+        let mut command = Command::new(if self.nice.is_some() { "nice" } else { "nsenter" });
+        if let Some(by) = self.nice {
+            command.args(["-n", &by.to_string(), "nsenter"]);
+        }
         command.arg(format!("--net={}", host.path().display()));
         match self.user {
             None => command.arg("--").arg(&self.program),

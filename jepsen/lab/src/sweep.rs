@@ -38,7 +38,11 @@ pub struct Swept {
 /// disks, namespaces and pins.
 pub fn sweep() -> Swept {
     let mut swept = Swept::default();
-    for process in marked("") {
+    // In another PID namespace, the pid in a cookie does not name the same process as here.
+    let pid_namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
+    let mut processes = marked("");
+    processes.retain(|process| pid_namespace(&process.pid.to_string()) == pid_namespace("self"));
+    for process in processes {
         let owner = cookie(process.pid).and_then(|c| Owner::parse(&c).map(|(owner, _)| owner));
         if owner.is_some_and(|owner| !owner.is_alive())
             && kill(Pid::from_raw(process.pid), Signal::SIGKILL).is_ok()

@@ -11,6 +11,10 @@ use crate::{LabError, Program, Result};
 /// `nobody` stands in for the unit's dynamic user.
 pub(super) const USER: u32 = 65534;
 
+/// Stands in for the unit's `CPUWeight=`. Directors take this value by themselves, unless they start
+/// with another than 0, and would starve a witness that shares their CPUs.
+const NICE: i8 = -15;
+
 /// Sets the daemon's user, and prepares its data directory like `StateDirectory=`: the files change
 /// their owner only if the directory itself has another.
 pub(super) fn as_its_unit_does(daemon: Program, data_dir: &Path) -> Result<Program> {
@@ -21,5 +25,6 @@ pub(super) fn as_its_unit_does(daemon: Program, data_dir: &Path) -> Result<Progr
         fs::set_permissions(data_dir, fs::Permissions::from_mode(0o700))
             .map_err(LabError::system(path))?;
     }
-    Ok(daemon.user(USER))
+    let daemon = daemon.user(USER);
+    Ok(if run("nice", &[])?.trim() == "0" { daemon.nice(NICE) } else { daemon })
 }

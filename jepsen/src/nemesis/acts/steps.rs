@@ -117,6 +117,10 @@ impl Injector for Act {
             let end_ns = fork.contact_ns + nanos(YIELDS_WITHIN + BEYOND_THE_LIMIT);
             std::thread::sleep(Duration::from_nanos(end_ns.saturating_sub(now_ns())));
         }
+        if self.stopped.is_empty() && self.outdated.is_empty() {
+            // An outage also counts while a wiped or restored member is catching up.
+            self.note(world.settle(SETTLES_WITHIN));
+        }
         // A timeout is left to the judge.
         let _ = until("every VIP to reply", SERVES_WITHIN + BEYOND_THE_LIMIT, || {
             self.tick(world);
@@ -227,7 +231,9 @@ impl Act {
 
     fn stop(&mut self, member: usize, world: &mut World) -> Done {
         self.terminate(member, world)?;
-        world.cluster.daemon(member)?.wait(STOPS_WITHIN).map(drop)
+        let status = world.cluster.daemon(member)?.wait(STOPS_WITHIN)?;
+        let failed = || LabError::Argument(format!("the daemon's stop ended with {status}"));
+        status.success().then_some(()).ok_or_else(failed)
     }
 
     fn boot(&mut self, member: usize, world: &mut World) -> Done {
