@@ -71,11 +71,12 @@ impl Args {
 }
 
 /// The events that a run with `--members` counts in its summary.
-const SHOWN: [&str; 12] = [
+const SHOWN: [&str; 13] = [
     "drilled",
     "forked",
     "joined",
     "majority_served",
+    "majority_without_vote",
     "recovered",
     "restored",
     "restored_with_all",

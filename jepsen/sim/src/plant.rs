@@ -33,4 +33,8 @@ pub enum Plant {
     LateServicesAlwaysReported,
     /// With --members: an empty host takes a host that does not answer for empty.
     UnreachableCountsAsEmpty,
+    /// With --members: the founder makes the quorum dynamic, although no operator has asked for that.
+    DynamicByDefault,
+    /// With --members: directors send no statements about forks.
+    ForkStatementsLost,
 }

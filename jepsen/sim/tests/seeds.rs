@@ -49,7 +49,7 @@ fn five_directors_with_the_fast_profile_cause_no_violation() {
 
 #[test]
 fn the_faults_include_revocations_and_changes_of_timing_and_voters() {
-    let run = simulate(&["--seed", "5", "--hours", "0.05", "--trace"]);
+    let run = simulate(&["--seed", "1", "--hours", "0.05", "--trace"]);
     let has = |event| text(&run).contains(&format!("(\"{event}\", "));
     let has_all = ["retimed", "revoked", "voters_changed"].into_iter().all(has);
     assert!(run.status.success() && has_all, "{}", text(&run));
@@ -76,7 +76,7 @@ fn a_planted_bug_is_found_identically_in_two_runs() {
 
 #[test]
 fn an_ignored_revocation_is_found() {
-    let run = simulate(&["--seed", "4", "--hours", "0.3", "--plant", "revocation-ignored"]);
+    let run = simulate(&["--seed", "1", "--hours", "0.3", "--plant", "revocation-ignored"]);
     assert!(!run.status.success() && text(&run).contains("FAILED at"), "{}", text(&run));
 }
 
@@ -98,17 +98,62 @@ fn planted_placement_bugs_are_found() {
     }
 }
 
+/// Runs three seeds with `--members`, by default one in each shape. Each of `events` must occur.
+fn assert_passes_with(options: &[&str], events: &[&str]) {
+    let run = simulate(&[&["--members", "--seeds", "3", "--hours", "0.008"], options].concat());
+    let has_all = events.iter().all(|event| text(&run).contains(&format!(" {event}: ")));
+    assert!(run.status.success() && has_all, "{options:?}: {}", text(&run));
+}
+
 #[test]
 fn starts_stops_wipes_and_rollbacks_leave_one_cluster_that_serves() {
-    let run = simulate(&["--members", "--seed", "1", "--seeds", "8", "--hours", "0.005"]);
-    let has_all =
-        ["stopped: ", "wiped: ", "rolled_back: "].iter().all(|event| text(&run).contains(event));
-    assert!(run.status.success() && has_all, "{}", text(&run));
+    assert_passes_with(&["--act=faults"], &["stopped", "wiped", "rolled_back"]);
+    for directors in ["--directors=4", "--directors=5"] {
+        assert_passes_with(&["--act=faults", "--quorum=dynamic", directors], &["stopped"]);
+    }
+}
+
+#[test]
+fn any_majority_serves_after_a_shutdown() {
+    assert_passes_with(&["--act=shutdown"], &["shut_down", "majority_served"]);
+}
+
+#[test]
+fn one_side_serves_after_a_restore() {
+    assert_passes_with(&["--act=restore"], &["restored", "forked"]);
+    assert_passes_with(&["--act=restore", "--quorum=dynamic"], &["restored", "forked"]);
+}
+
+#[test]
+fn restoring_all_members_together_is_no_fork() {
+    assert_passes_with(&["--act=restore-all"], &["restored_with_all"]);
+}
+
+#[test]
+fn one_side_serves_when_old_members_return_after_recover() {
+    assert_passes_with(&["--act=recover"], &["recovered", "forked"]);
+}
+
+#[test]
+fn a_drill_does_not_stop_a_healthy_cluster() {
+    assert_passes_with(&["--act=drill"], &["drilled"]);
+}
+
+#[test]
+fn a_fork_that_lasts_is_found() {
+    let run = simulate(&["--members", "--act=recover", "--plant=fork-statements-lost"]);
+    assert!(!run.status.success() && text(&run).contains("different histories"), "{}", text(&run));
+}
+
+#[test]
+fn a_majority_that_does_not_serve_is_found() {
+    let run = simulate(&["--members", "--act=shutdown", "--plant=dynamic-by-default"]);
+    assert!(!run.status.success() && text(&run).contains("a majority of the"), "{}", text(&run));
 }
 
 #[test]
 fn a_second_cluster_is_found() {
     let plant = "--plant=unreachable-counts-as-empty";
-    let run = simulate(&["--members", "--seed", "4", "--hours", "1", plant]);
+    let run = simulate(&["--members", "--act=faults", "--seed", "3", "--hours", "1", plant]);
     assert!(!run.status.success() && text(&run).contains("a second cluster"), "{}", text(&run));
 }

@@ -1,7 +1,6 @@
 //! Stands in for a member's keys, which a seed could not repeat. A signature is a hash of the public
 //! key and the message.
 
-use leasehold_model::Role;
 use leasehold_node_core::bootstrap::MemberIdentity;
 use leasehold_node_lease::forks::Keys;
 use leasehold_raft::state::{Predecessor, State, Succession};
@@ -12,7 +11,7 @@ use crate::network::host_of;
 
 pub(super) struct HashKeys {
     pub(super) identity: MemberIdentity,
-    pub(super) role: Role,
+    pub(super) has_ca_key: bool,
 }
 
 impl Keys for HashKeys {
@@ -25,7 +24,7 @@ impl Keys for HashKeys {
     }
 
     fn sign(&self, message: &[u8]) -> Option<String> {
-        (self.role == Role::Director).then(|| sign(&self.identity.cluster, message))
+        self.has_ca_key.then(|| sign(&self.identity.cluster, message))
     }
 
     fn verify(&self, key: &str, message: &[u8], signature: &str) -> bool {

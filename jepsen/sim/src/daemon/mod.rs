@@ -121,11 +121,13 @@ async fn serve(
         ToVoters::new(raft.clone(), wires.clone(), socket, watch::Sender::default());
     let report = ReportSender::new(machine::first_report(parts.role()));
     let identity = parts.ledger().runs[&parts.life].clone();
+    let has_ca_key =
+        parts.role() == Role::Director && parts.plant != Some(Plant::ForkStatementsLost);
     tokio::spawn(forks::run(forks::Inputs {
         raft: raft.clone(),
         name: format!("host-{}", parts.host()),
         incarnation: parts.life.1,
-        keys: Arc::new(HashKeys { identity, role: parts.role() }),
+        keys: Arc::new(HashKeys { identity, has_ca_key }),
         channels,
         report: report.clone(),
     }));

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::joining::{CLUSTER, FOUNDER};
 use super::{Parts, RaftNode};
 use crate::network::{DaemonRun, address_of};
+use crate::plant::Plant;
 
 /// A change of the voters is given up after this long.
 const VOTE_WITHIN: Duration = Duration::from_secs(2);
@@ -96,7 +97,11 @@ async fn record_start(parts: Parts, raft: RaftNode) {
             let (name, address) = ("host-0".to_owned(), address_of(0));
             Command::Found { cluster: CLUSTER.to_owned(), name, address }
         } else if is_new_cluster && format == FORMAT && !state.dynamic_quorum {
-            Command::AutoQuorum
+            if parts.plant == Some(Plant::DynamicByDefault) {
+                Command::DynamicQuorum(true)
+            } else {
+                Command::AutoQuorum
+            }
         } else {
             Command::Started { node, incarnation, format }
         };

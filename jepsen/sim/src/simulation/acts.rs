@@ -1,6 +1,9 @@
 //! The operator's acts of `--members`. Each begins and ends with a whole, healthy cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::ValueEnum;
+use leasehold_model::Code;
 use serde_json::json;
 
 use super::{Checked, SECOND, Simulation};
@@ -60,7 +63,7 @@ impl Simulation {
 
     /// Shuts `hosts` down, at nearly the same time or in turn. They stay off until they are powered on.
     fn shut_down(&mut self, hosts: &[usize]) -> Checked {
-        let longest_pause = self.random.pick(&[0, 1, 5]);
+        let longest_pause = self.random.pick(&[0, 1, 4, 4]);
         for host in hosts.iter().copied() {
             self.site.world.lock().note(host, "shut_down", &json!(null));
             if self.random.one_in(6) {
@@ -123,23 +126,29 @@ impl Simulation {
 
     fn restore_some(&mut self) -> Checked {
         let hosts = self.shuffled_hosts();
-        let count = if self.random.one_in(2) { 1 } else { 1 + self.random.below(hosts.len()) };
-        // The hosts that stop last are the most likely to have the votes.
-        let (others, restored) = hosts.split_at(hosts.len() - count);
-        let copied = if self.random.one_in(3) { restored } else { &hosts };
-        let cold = self.back_up(copied)?.split_off(copied.len() - count);
-        let stopped = if self.random.one_in(3) { &hosts } else { restored };
+        let cold: BTreeMap<_, _> = hosts.iter().copied().zip(self.back_up(&hosts)?).collect();
+        // Only a restored quorum can fork. The host that stopped last knows the voters best.
+        let mut hosts: Vec<usize> = hosts.into_iter().rev().collect();
+        let voters: BTreeSet<_> = cold[&hosts[0]].state.voters.iter().flatten().collect();
+        hosts.sort_by_key(|host| !voters.contains(&cold[host].identity.node));
+        let mut count = voters.len() / 2 + 1;
+        if self.random.one_in(4) {
+            (hosts, count) = (self.shuffled_hosts(), 1 + self.random.below(hosts.len()));
+        }
+        let (restored, others) = hosts.split_at(count);
+        let all = self.shuffled_hosts();
+        let stopped = if self.random.one_in(3) { &all } else { restored };
         self.shut_down(stopped)?;
         self.allow_forks();
-        for (host, cold) in restored.iter().zip(cold) {
+        for host in restored {
             let older = self.any_backup(*host).filter(|_| self.random.one_in(4));
-            self.restore(*host, &older.unwrap_or(cold), "restored");
+            self.restore(*host, older.as_ref().unwrap_or(&cold[host]), "restored");
             self.power_on(*host);
         }
-        if !self.random.one_in(3) {
+        if !self.random.one_in(4) {
             self.separate(restored);
         }
-        self.configure_for(0, 12)?;
+        self.configure_for(1, 8)?;
         self.bring_back(others)
     }
 
@@ -184,7 +193,14 @@ impl Simulation {
     }
 
     fn recover_apart(&mut self) -> Checked {
-        let survivor = self.random.below(self.settings.shape.directors);
+        let directors = self.settings.shape.directors;
+        let mut survivor = self.random.below(directors);
+        // The voter of a pair seldom has a reason to recover.
+        if self.hosts[survivor].applied.sole_voter() == self.hosts[survivor].node()
+            && !self.random.one_in(3)
+        {
+            survivor = (survivor + 1) % directors;
+        }
         let mut others = self.shuffled_hosts();
         others.retain(|host| *host != survivor);
         // To the survivor, a dead port, a dead switch and dead machines look alike.
@@ -199,7 +215,7 @@ impl Simulation {
         self.recover(survivor)?;
         let (second, old_identity) = (others[0], self.hosts[others[0]].identity());
         match self.random.below(6) {
-            0 if second < self.settings.shape.directors => {
+            0 if second < directors => {
                 self.separate(&[second]);
                 self.power_off(second);
                 self.recover(second)?;
@@ -247,7 +263,18 @@ impl Simulation {
         self.inject(Fault::Configure { host: spare });
         self.wait(SECOND)?;
         self.inject(Fault::HealNetwork);
-        if self.wait_until(5 * SECOND, |this| !this.is_served_by(|host| host != spare))? {
+        let mut last_served = self.now;
+        let is_stopped = |this: &Self| {
+            if this.is_served_by(|host| host != spare) {
+                last_served = this.now;
+            }
+            // A planned handover may fall into this time.
+            this.now - last_served > this.ttl()
+                || this.hosts[..spare]
+                    .iter()
+                    .any(|host| host.fork_condition() == Some(Code::ForkLost))
+        };
+        if self.wait_until(5 * SECOND, is_stopped)? {
             return self.fail("a drill has stopped the healthy cluster".to_owned());
         }
         self.power_off(spare);

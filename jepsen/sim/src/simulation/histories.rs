@@ -18,6 +18,8 @@ const YIELDS_WITHIN: u64 = 2 * SECOND;
 pub(super) struct ForkJudge {
     /// Since when two hosts have heard each other, without a change of their histories' relation.
     contacts: BTreeMap<(usize, usize), u64>,
+    /// When each host last had no quorum for its renewals.
+    no_quorum_at: BTreeMap<usize, u64>,
     /// Whether any histories have differed during this act.
     has_forked: bool,
     /// The condition that each host showed last.
@@ -116,6 +118,11 @@ impl Simulation {
         };
         let since = |pair| (pair, self.judge.contacts.get(&pair).copied().unwrap_or(self.now));
         self.judge.contacts = self.pairs().filter(hear).map(since).collect();
+        for host in &self.hosts {
+            if !host.raft().is_some_and(|raft| raft.liveness().borrow().has_quorum) {
+                self.judge.no_quorum_at.insert(host.index, self.now);
+            }
+        }
         let met = |first, second| self.have_met(first, second);
         for (first, second) in self.pairs() {
             if !self.are_forked(first, second) || !met(first, second) {
@@ -133,7 +140,14 @@ impl Simulation {
                 return self.fail(format!("{states}, and neither says so 2 s after contact"));
             }
         }
-        match (0..self.hosts.len()).find(|host| self.answers(*host) && self.is_outnumbered(*host)) {
+        // A majority that is still starting could not take the addresses over.
+        let has_started = |rival: &&Host| {
+            self.judge.no_quorum_at.get(&rival.index).is_none_or(|at| self.now - at > YIELDS_WITHIN)
+        };
+        let half = self.settings.shape.hosts() / 2;
+        let is_outnumbered =
+            |host: &usize| self.majority_against(*host).filter(has_started).count() > half;
+        match (0..self.hosts.len()).filter(|host| self.answers(*host)).find(is_outnumbered) {
             Some(host) => {
                 self.fail(format!("host {host} answers against a majority of the machines"))
             }
@@ -156,15 +170,20 @@ impl Simulation {
         })
     }
 
-    /// Whether `host` has met a majority of the machines that share another history.
-    fn is_outnumbered(&self, host: usize) -> bool {
-        let is_rival =
-            |other: &&Host| self.are_forked(host, other.index) && self.have_met(host, other.index);
+    /// The hosts of another history that `host` has met, if they are a majority of the machines.
+    fn majority_against(&self, host: usize) -> impl Iterator<Item = &Host> {
+        let is_rival = move |other: &&Host| {
+            self.are_forked(host, other.index) && self.have_met(host, other.index)
+        };
         let half = self.settings.shape.hosts() / 2;
-        self.hosts
-            .iter()
-            .filter(is_rival)
-            .any(|rival| self.side_of(rival.index).filter(is_rival).count() > half)
+        let rivals = self.hosts.iter().filter(is_rival);
+        rivals.filter(move |rival| self.side_of(rival.index).filter(is_rival).count() > half)
+    }
+
+    /// A host that answers, although a majority of the machines has another history and its votes.
+    fn answering_minority(&self) -> Option<usize> {
+        let mut answering = (0..self.hosts.len()).filter(|host| self.answers(*host));
+        answering.find(|host| self.majority_against(*host).any(|rival| self.can_lead(rival)))
     }
 
     /// Whether `host` is a voter with the newest state of its side, and that side has a quorum.
@@ -188,16 +207,23 @@ impl Simulation {
             this.hosts.iter().all(|host| host.runs() && !host.is_stopping())
         })?;
         self.wait(YIELDS_WITHIN)?;
+        self.wait_until(self.heal_limit(), |this| this.answering_minority().is_none())?;
+        if let Some(host) = self.answering_minority() {
+            self.fail(format!("host {host} serves, and a majority with the votes never does"))?;
+        }
         self.wait_for_service()
     }
 
     /// Heals all faults, and requires one side to serve. The operator then wipes the other hosts.
     pub(super) fn end_fork(&mut self) -> Checked {
+        if self.judge.has_forked && self.random.one_in(2) {
+            // The operator takes a while to come, and faults go on after the first contact.
+            self.heal();
+            self.inject_for(1, 10)?;
+        }
         let is_served = self.reunite()?;
-        let may_win = |host: &&Host| !self.is_outnumbered(host.index);
-        if let Some(host) =
-            self.hosts.iter().filter(may_win).find(|host| !is_served && self.can_lead(host))
-        {
+        let may_win = |host: &&Host| self.majority_against(host.index).next().is_none();
+        if let Some(host) = self.hosts.iter().find(|host| !is_served && self.can_lead(host)) {
             return self.fail(format!(
                 "no side serves, although that of host {} has a quorum",
                 host.index
@@ -206,6 +232,9 @@ impl Simulation {
         let directors = self.hosts[..self.settings.shape.directors].iter();
         let rank = |host: &&Host| (self.answers(host.index), may_win(host), host.applied.applied);
         let winner = directors.max_by_key(rank).map_or(0, |host| host.index);
+        if is_served && self.majority_against(winner).next().is_some() {
+            self.site.world.lock().note(winner, "majority_without_vote", &json!(null));
+        }
         if is_served {
             self.judge_remedies(winner)?;
         }
