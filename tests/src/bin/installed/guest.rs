@@ -105,6 +105,20 @@ impl Guest {
         Ok(output)
     }
 
+    /// Runs a line in the guest, and prints it with its output.
+    pub(crate) fn show(&mut self, line: &str) -> Result<String> {
+        println!("# {line}");
+        let output = self.run(line)?;
+        output.lines().for_each(|line| println!("  {line}"));
+        Ok(output)
+    }
+
+    /// Like [`Self::show`], but fails unless the output contains `expected`.
+    pub(crate) fn expect(&mut self, line: &str, expected: &str) -> Result<()> {
+        ensure!(self.show(line)?.contains(expected), "`{line}` did not print {expected:?}");
+        Ok(())
+    }
+
     /// Sends a shell line to the guest without waiting for it to finish.
     pub(crate) fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.shell.get_mut(), "{line}")?)

@@ -4,10 +4,11 @@
 
 mod guest;
 mod site;
+mod witness;
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use leasehold_lab::{Observer, now_ns};
 
 use guest::{ADDRESS, MAC};
@@ -34,9 +35,16 @@ real_server = [{ address = "192.168.1.50:80" }]
 "#;
 
 fn main() -> Result<()> {
-    let packages = std::env::args().nth(1).context("run this by `sh .ci/installed`")?;
     leasehold_lab::sweep();
-    let mut site = Site::start(Path::new(&packages))?;
+    match &std::env::args().collect::<Vec<_>>()[..] {
+        [_, part, packages] if part == "witness" => witness::run(Path::new(packages)),
+        [_, part, packages] if part == "director" => director(Path::new(packages)),
+        _ => bail!("run this by `sh .ci/installed`"),
+    }
+}
+
+fn director(packages: &Path) -> Result<()> {
+    let mut site = Site::start(packages)?;
     let steps = [
         install,
         operate,
@@ -56,7 +64,7 @@ fn main() -> Result<()> {
     if outcome.is_err() {
         site.show("journalctl --no-pager -n 60 -u leasehold")?;
     }
-    outcome.inspect(|()| println!("all checks passed"))
+    outcome
 }
 
 /// Installs the package and serves a VIP from a single-node cluster.

@@ -43,18 +43,12 @@ impl Site {
         Ok(Self { guest, peers, folder, packages: packages.to_owned() })
     }
 
-    /// Runs a line in the guest, and prints it with its output.
     pub(crate) fn show(&mut self, line: &str) -> Result<String> {
-        println!("# {line}");
-        let output = self.guest.run(line)?;
-        output.lines().for_each(|line| println!("  {line}"));
-        Ok(output)
+        self.guest.show(line)
     }
 
-    /// Like [`Self::show`], but fails unless the output contains `expected`.
     pub(crate) fn expect(&mut self, line: &str, expected: &str) -> Result<()> {
-        ensure!(self.show(line)?.contains(expected), "`{line}` did not print {expected:?}");
-        Ok(())
+        self.guest.expect(line, expected)
     }
 
     pub(crate) fn upgrade_peers(&mut self) -> Result<()> {
@@ -106,7 +100,7 @@ impl Site {
 }
 
 /// Extracts the package and returns the path of its binary.
-fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
+pub(crate) fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
     let binary = folder.join("usr/bin/leasehold");
     // A running program can be unlinked, but not overwritten.
     let _ = std::fs::remove_file(&binary);

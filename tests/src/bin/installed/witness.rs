@@ -1,0 +1,131 @@
+//! The packaged witness, alone on a machine where no director has ever run. Two native directors
+//! need its vote for a failover.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_lab::cluster::instance;
+use leasehold_lab::{Host, Lan, Mac, PinDir, Process, Program, Returns, Scratch};
+use leasehold_tests::{INSTANCE, emulator, examples, settings};
+
+use crate::guest::{ADDRESS, Guest};
+use crate::site::{LONG, TTL, VIP, unpack};
+
+const UNIT: &str = "leasehold-witness@shop";
+const CLI: &str = "leasehold --data-dir /var/lib/leasehold-witness/shop";
+
+struct Director {
+    daemon: Process,
+    mac: Mac,
+    data_dir: PathBuf,
+}
+
+impl Director {
+    /// Starts ds1 or ds2 with the cluster file in `folder`.
+    fn start(nth: u16, binary: &str, folder: &Path, lan: &Lan) -> Result<Self> {
+        let name = format!("ds{nth}");
+        let host = Host::new(&name)?;
+        let mac = lan.attach(&host, "eth0", nth)?.mac;
+        let daemon = Program::new(&name, binary)
+            .args(["run", "--cluster-file"])
+            .arg(folder.join("cluster.toml"))
+            .arg("--data-dir")
+            .arg(folder.join(&name))
+            .start(&host)?;
+        Ok(Self { daemon, mac, data_dir: folder.join(name) })
+    }
+}
+
+impl Drop for Director {
+    /// Removes the fence, if the host has become a member.
+    fn drop(&mut self) {
+        let _ = self.daemon.kill_tree();
+        if self.data_dir.join("node.json").exists() {
+            let settings = settings(&self.data_dir);
+            let cluster = settings["cluster"].as_str().unwrap_or_default();
+            drop(PinDir::new(format!("/sys/fs/bpf/leasehold/{cluster}-{}", settings["node"])));
+        }
+    }
+}
+
+pub(crate) fn run(packages: &Path) -> Result<()> {
+    let (folder, package) = (Scratch::new()?, packages.join("new.deb"));
+    let binary = unpack(&package, &folder)?.display().to_string();
+    let (lan, client) = (Lan::new("service", "192.168.1.0/24", None)?, Host::new("client")?);
+    lan.attach(&client, "eth0", 50)?;
+
+    let [file, witness_secret] = ["cluster.toml", "witness-secret"].map(|name| folder.join(name));
+    fs::write(&file, cluster_file())?;
+    let secret = folder.join("secret").display().to_string();
+    client.run(&binary, &["secret", "create", &secret])?;
+    fs::write(&witness_secret, client.run(&binary, &["secret", "witness", &secret])?)?;
+
+    let mut guest =
+        Guest::boot(&packages.join("debian.tar"), &[&package, &file, &witness_secret], &lan)?;
+    let start = |nth| Director::start(nth, &binary, &folder, &lan);
+    let directors = [start(1)?, start(2)?];
+    let outcome = set_up(&mut guest)
+        .and_then(|()| fail_over(&client, &directors))
+        .and_then(|()| inspect(&mut guest));
+    if outcome.is_err() {
+        directors.iter().for_each(|director| println!("{}", director.daemon.output().join("\n")));
+        guest.show(&format!("journalctl --no-pager -n 60 -u {UNIT}"))?;
+    }
+    outcome
+}
+
+/// The profile is not the default, because an emulated voter replies slowly.
+fn cluster_file() -> String {
+    format!(
+        "[cluster]\nprofile = \"wan\"\ndirectors.ds1 = \"192.168.1.1\"\n\
+         directors.ds2 = \"192.168.1.2\"\nwitnesses.web1 = \"{ADDRESS}\"\n\
+         {}director.ds1.priority = 150\n",
+        instance(INSTANCE, 88, &[VIP])
+    )
+}
+
+/// Runs the commands of docs/witness.md.
+fn set_up(guest: &mut Guest) -> Result<()> {
+    guest.show("dpkg -i new.deb")?;
+    let commands = &examples("witness.md", "sh")[0];
+    let (_, commands) = commands.split_once("# on the witness\n").context("witness.md")?;
+    commands.lines().try_for_each(|line| guest.show(line).map(drop))?;
+    guest.show(&format!("{CLI} wait --timeout {}s", LONG.as_secs())).map(drop)
+}
+
+/// The holder loses its power, so it can hand over neither its lease nor its vote.
+fn fail_over(client: &Host, [holder, standby]: &[Director; 2]) -> Result<()> {
+    emulator::observe(client, VIP)?.wait_for(VIP, Some(holder.mac), LONG)?;
+    let observer = emulator::observe(client, VIP)?;
+    observer.wait_for(VIP, Some(holder.mac), LONG)?;
+    holder.daemon.freeze_tree()?;
+    holder.daemon.host().ip("link set eth0 down")?;
+    holder.daemon.kill_tree()?;
+    observer.wait_for(VIP, Some(standby.mac), LONG)?;
+    let seen = observer.stop()?;
+    let outage = seen.outage(VIP, seen.started_ns).context("the power loss caused no outage")?;
+    let outage = Duration::from_nanos(outage.length_ns);
+    let duplicates = seen.duplicates(VIP, Returns::AtMost(0));
+    println!(
+        "== power loss of the holder: down for {} ms, {} duplicates",
+        outage.as_millis(),
+        duplicates.len()
+    );
+    ensure!(duplicates.is_empty(), "{duplicates:?}");
+    ensure!(outage <= TTL * 2, "an outage of {:?} is allowed", TTL * 2);
+    Ok(())
+}
+
+/// The witness has run all along, without privileges and without a director's files.
+fn inspect(guest: &mut Guest) -> Result<()> {
+    guest.show(&format!("{CLI} status"))?;
+    guest.expect(&format!("systemctl show -p NRestarts {UNIT}"), "NRestarts=0")?;
+    let status = format!("/proc/$(systemctl show -p MainPID --value {UNIT})/status");
+    guest.expect(&format!("grep -e Uid -e CapEff {status}"), "0000000000000000")?;
+    guest.show("test ! -e /run/leasehold; test ! -e /var/lib/leasehold/node.json")?;
+    let refusal = "/etc/leasehold/shop/cluster.toml lists web1";
+    guest.expect(&format!("! {CLI} leave"), refusal)?;
+    guest.expect(&format!("systemctl stop {UNIT}; ! {CLI} leave"), refusal)
+}
