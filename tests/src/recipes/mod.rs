@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Host, Lan, Observer, Result, Returns, find_binary, site, vm};
 
-use crate::{Folder, emulator, examples};
+use crate::{Folder, emulator, examples, root};
 
 pub use patroni::Patroni;
 
@@ -42,9 +42,14 @@ impl Recipe {
         let page = format!("recipes/{name}.md");
         let file = &examples(&page, "toml")[0];
         let witness = file.contains("[cluster.witnesses]");
+        // The lab gives a witness its own secret and user, so the page must say the same.
+        let text = std::fs::read_to_string(root().join("docs").join(&page)).expect("the page");
+        assert_eq!(text.contains("(../witness.md#setting-it-up)"), witness, "{page}");
+        assert!(!(witness && text.contains("secret to every")), "{page}");
         let cluster = Cluster::start(&Plan {
             directors: 3 - usize::from(witness),
             witness,
+            cluster_file: true,
             logs_grants: true,
             profile,
             ..Plan::new(find_binary()?)
