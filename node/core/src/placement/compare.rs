@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
     Code, Condition, Connectivity, ConnectivityFault, Eligibility, HelloResults, Instance, Network,
-    NodeId, Severity, Vip,
+    NodeId, Revision, Severity, Vip,
 };
 
 use super::candidacy::{Candidacy, candidacy};
@@ -104,7 +104,11 @@ impl<'a> Comparison<'a> {
         });
         if condition.code == Code::ScriptCannotStart {
             let since = condition.since.map(|since| since.revision).unwrap_or_default();
-            if !free.any(|report| report.tracked >= Some(since)) {
+            // A change that has freed another director may free the holder too, once it has checked it.
+            let holder = director.report.filter(|_| slot.holder == Some(director.node));
+            let checked = holder.and_then(|own| own.tracked).unwrap_or(Revision(u64::MAX));
+            if !free.any(|report| report.tracked.is_some_and(|at| (since..=checked).contains(&at)))
+            {
                 condition.ignore_script();
             }
             return;
