@@ -52,6 +52,12 @@ impl Lease for Service {
     ) -> Result<Response<LastAcknowledgedResponse>, Status> {
         Err(Status::unimplemented(""))
     }
+    async fn deliver_statement(
+        &self,
+        _: Request<SignedStatement>,
+    ) -> Result<Response<DeliverStatementResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
     async fn probe_disk(
         &self,
         _: Request<ProbeDiskRequest>,

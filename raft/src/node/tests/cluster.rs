@@ -8,9 +8,9 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::lease_server::{Lease, LeaseServer};
 use leasehold_proto::peer::{
-    DaemonDiedRequest, DaemonDiedResponse, LastAcknowledgedRequest, LastAcknowledgedResponse,
-    ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest,
-    RenewResponse, VoterRenewal, VoterReply,
+    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
+    LastAcknowledgedResponse, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse,
+    RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Outcome};
@@ -202,6 +202,13 @@ impl Lease for TestLeaseService {
         let ago = self.0.last_acknowledged(&request.into_inner().vote)?;
         let ago_nanos = u64::try_from(ago.as_nanos()).unwrap();
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
+    }
+
+    async fn deliver_statement(
+        &self,
+        _: Request<SignedStatement>,
+    ) -> Result<Response<DeliverStatementResponse>, Status> {
+        Err(Status::unimplemented("not here"))
     }
 
     async fn probe_disk(
