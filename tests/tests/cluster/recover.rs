@@ -13,7 +13,8 @@ use serde_json::Value;
 /// Runs `recover` on a member, with `typed` as its standard input.
 fn recover(cluster: &Cluster, index: usize, typed: &str) -> Output {
     let node = &cluster.nodes()[index];
-    let mut child = Command::new("nsenter")
+    let mut command = Command::new("nsenter");
+    command
         .arg(format!("--net={}", node.host.path().display()))
         .arg(find_binary().expect("a binary"))
         .arg("--data-dir")
@@ -21,9 +22,9 @@ fn recover(cluster: &Cluster, index: usize, typed: &str) -> Output {
         .arg("recover")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("nsenter");
+        .stderr(Stdio::piped());
+    let spawned = node.host.with_files(|| command.spawn()).expect("the host's files");
+    let mut child = spawned.expect("nsenter");
     // The write can fail, because the command may exit before it reads its input.
     let _ = child.stdin.take().expect("a pipe").write_all(typed.as_bytes());
     child.wait_with_output().expect("its output")

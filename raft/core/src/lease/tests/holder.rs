@@ -383,6 +383,7 @@ fn summary(holder: &mut Holder) -> String {
             Held(Close { why: Closed::Revoked, .. }) => Some("revoked"),
             Held(Close { why: Closed::Surrendered, .. }) => Some("surrendered"),
             Held(Close { why: Closed::ClockJump, .. }) => Some("clock-jump"),
+            Held(Close { why: Closed::ForkLost, .. }) => Some("fork-lost"),
             Held(Release { .. }) => Some("releases"),
         })
         .collect();
