@@ -46,8 +46,6 @@ pub struct Plan {
     pub binary: PathBuf,
     pub directors: usize,
     pub witness: bool,
-    /// Whether to turn off the dynamic quorum, so that every member keeps its vote.
-    pub fixed_quorum: bool,
     /// Whether the members form the cluster from a cluster file, instead of `init` and `join`.
     pub cluster_file: bool,
     /// The timing profile, as passed to `init --profile`.
@@ -83,7 +81,6 @@ impl Plan {
             binary,
             directors: 3,
             witness: false,
-            fixed_quorum: false,
             cluster_file: false,
             profile: "relaxed",
             subnet: "192.168.1.0/24",
@@ -188,21 +185,8 @@ impl Cluster {
         if plan.cluster_file {
             cluster.form_from_file(plan.profile)?;
         }
-        if plan.fixed_quorum {
-            cluster.fix_quorum()?;
-        }
         cluster.wait_for_voters()?;
         Ok(cluster)
-    }
-
-    /// Turns off the dynamic quorum, so that a clean stop can cost the quorum.
-    pub fn fix_quorum(&self) -> Result<()> {
-        let member = self.any_up()?;
-        // Earlier versions have neither the setting nor the command.
-        if self.status(member).is_some_and(|status| status["cluster"]["quorum"].is_null()) {
-            return Ok(());
-        }
-        self.cli(member, &["quorum", "fixed"]).map(drop)
     }
 
     /// Adds a member and starts it.

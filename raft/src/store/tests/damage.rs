@@ -104,10 +104,10 @@ fn a_log_that_ends_before_what_was_committed_is_damage() {
 fn an_unknown_format_is_refused_and_its_version_named() {
     in_a_directory(async |dir| {
         let mut record = frame::encode(&1).unwrap();
-        record[0] = 9;
+        record[0] = 99;
         frame::seal(&mut record);
         let text = tamper(dir, &[Op::Put(Meta::Format, record)]).await;
-        assert!(text.contains("the format record has format 9"), "{text}");
+        assert!(text.contains("the format record has format 99"), "{text}");
         assert!(text.contains("start the version of leasehold that wrote it"), "{text}");
     });
 }

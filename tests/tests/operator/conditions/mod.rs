@@ -57,7 +57,6 @@ fn members_are_drained_lost_and_too_few() -> Result<()> {
     cluster.eventually_prints(1, &["explain"], "nobody takes over: the quorum needs ds1")?;
     assert!(cluster.cli(0, &["drain", "ds2"])?.contains("the quorum needs its vote"));
 
-    cluster.fix_quorum()?;
     cluster.stop(1)?;
     assert_shown(&cluster, "down", "no_quorum")?;
     let status = cluster.cli(0, &["status"])?;
