@@ -103,6 +103,12 @@ pub fn risk(state: &State) -> Option<Condition> {
         FAULT_TOLERANT.. if state.dynamic_quorum && !state.auto_quorum => {
             (Code::DynamicQuorum, PRICE_OF_DYNAMIC)
         }
+        2.. if state.sole_voter().is_some() => {
+            let text = format!(
+                "the cluster does not survive the death of its voter{now}; start a third member"
+            );
+            return Some(Condition::new(Code::NeedsWitness, text));
+        }
         _ => return None,
     };
     Some(Condition::new(code, format!("{text}{now}")))

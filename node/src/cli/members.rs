@@ -80,10 +80,14 @@ pub(super) fn quorum(
             kind.into()
         });
     };
-    let request = SetQuorumRequest {
-        dynamic: matches!(kind, QuorumKind::Dynamic),
-        automatic: matches!(kind, QuorumKind::Auto),
-    };
+    let automatic = matches!(kind, QuorumKind::Auto);
+    // An earlier version would take the request for `fixed`.
+    if automatic && show::fetch(target)?["cluster"]["quorum_auto"].is_null() {
+        anyhow::bail!(
+            "the daemon runs an earlier version, which lacks `quorum auto`; upgrade it first"
+        );
+    }
+    let request = SetQuorumRequest { dynamic: matches!(kind, QuorumKind::Dynamic), automatic };
     request_change(target, "asking the leader", output, async |mut client| {
         client.set_quorum(request).await
     })

@@ -196,7 +196,8 @@ impl ForkResolver {
             let reason = format!(
                 "the history has forked after a restore or `recover`, and the side of {name} serves \
                  because this side has no quorum{loss}; to keep this history, start its other \
-                 members, and otherwise run `leasehold rejoin` here"
+                 members, or stop {name} and run `leasehold recover` here; to give it up, run \
+                 `leasehold rejoin` here"
             );
             return Some(Condition::new(Code::ForkLost, reason));
         }
@@ -239,6 +240,7 @@ impl ForkResolver {
         };
         let winners = stronger.iter().map(|rival| rival.statement.side.as_winner());
         match winners.max_by_key(|winner| winner.machines) {
+            Some(new) if self.yielded_to().is_some_and(|known| known.machines >= new.machines) => {}
             Some(winner) => self.unlogged = Some(Some(winner)),
             None if weaker.iter().any(|rival| is_winner(&rival.statement.side)) => {
                 self.unlogged = Some(None);
