@@ -31,7 +31,8 @@ pub(super) fn make_private_directory(dir: &Path) -> Result<(), Error> {
 pub(super) fn write(dir: &Path, name: &str, content: &[u8]) -> Result<(), Error> {
     let temporary = dir.join(format!(".{name}.tmp"));
     let path = dir.join(name);
-    let written = write_new(dir, &temporary, content).and_then(|()| fs::rename(&temporary, &path));
+    let written =
+        write_new(&temporary, &path, content).and_then(|()| fs::rename(&temporary, &path));
     if let Err(source) = written {
         // Best effort: the next attempt overwrites a leftover file.
         let _tidied = fs::remove_file(&temporary);
@@ -40,15 +41,16 @@ pub(super) fn write(dir: &Path, name: &str, content: &[u8]) -> Result<(), Error>
     sync_directory(dir)
 }
 
-/// The file gets the owner of `dir`, because root may be writing for a witness's user.
-fn write_new(dir: &Path, path: &Path, content: &[u8]) -> io::Result<()> {
+/// The file gets the owner of the file that it `replaces`: root may be writing for a witness's user.
+fn write_new(path: &Path, replaces: &Path, content: &[u8]) -> io::Result<()> {
     // That user could have left a link here.
     let _leftover = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.set_permissions(fs::Permissions::from_mode(0o600))?;
-    let owner = fs::metadata(dir)?;
-    // This fails without CAP_CHOWN. The writer is then the daemon, which can read its own file.
-    let _handed_over = fchown(&file, Some(owner.uid()), Some(owner.gid()));
+    if let Ok(owner) = fs::symlink_metadata(replaces) {
+        // This fails without CAP_CHOWN. The writer is then the daemon, which can read its own file.
+        let _handed_over = fchown(&file, Some(owner.uid()), Some(owner.gid()));
+    }
     file.write_all(content)?;
     file.sync_all()
 }
