@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use super::args::{Arguments, Command};
 use super::client::Target;
-use super::recover::is_mount_point;
+use super::recover::{is_mount_point, path_to_keep};
 use super::{close, run};
 use crate::director::leftovers;
 use crate::member::cluster_file::{ClusterFile, DEFAULT_PATH};
@@ -239,7 +239,7 @@ fn command_line(pid: i32) -> Vec<String> {
 /// Renames the data directory within its parent, as `recover` does.
 fn set_aside(data_dir: &Path, cluster: &str) -> anyhow::Result<PathBuf> {
     let data_dir = data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
-    let kept = data_dir.with_added_extension(cluster);
+    let kept = path_to_keep(&data_dir, cluster);
     let renamed = std::fs::rename(&data_dir, &kept);
     renamed.with_context(|| format!("renaming {} to {}", data_dir.display(), kept.display()))?;
     Ok(kept)

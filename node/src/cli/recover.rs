@@ -18,6 +18,7 @@ use clap::Args;
 use leasehold_dataplane::fence::Fence;
 use leasehold_model::{NodeId, Role};
 use leasehold_raft::Peer;
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Directory, Identity, Settings, check_address, found};
 use leasehold_raft::state::{Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
@@ -248,9 +249,15 @@ fn predecessor(old: &Identity, state: &State, new: &Identity) -> Predecessor {
     Predecessor { succession, ca_keys: old.ca_keys(), addresses: addresses.collect() }
 }
 
+/// An unused path for a data directory of `cluster`. A host may leave the same cluster more than once.
+pub(super) fn path_to_keep(data_dir: &Path, cluster: &str) -> PathBuf {
+    let path = data_dir.with_added_extension(cluster);
+    if path.exists() { path.with_added_extension(unix_ms().to_string()) } else { path }
+}
+
 /// Renames the old data directory to keep it, and moves the new directory into its place.
 fn swap(data_dir: &Path, made: &NewNode) -> anyhow::Result<()> {
-    let kept = data_dir.with_added_extension(&made.old_cluster);
+    let kept = path_to_keep(data_dir, &made.old_cluster);
     let rename = |from: &Path, to: &Path| {
         std::fs::rename(from, to)
             .with_context(|| format!("renaming {} to {}", from.display(), to.display()))

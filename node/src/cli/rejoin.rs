@@ -53,8 +53,8 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
     directory.wipe()?;
     out::data(&format!(
         "the data of {name} is wiped, and its configuration is saved for `leasehold apply` in {}; \
-         with a cluster file, it joins at its next start; otherwise remove {name} from the cluster that serves, and run \
-         `leasehold join` here",
+         with a cluster file, it joins at its next start; otherwise run `leasehold member \
+         remove {name}` on the side that serves if it lists {name}, and then `leasehold join` here",
         saved.display()
     ))
 }

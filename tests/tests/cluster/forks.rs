@@ -185,8 +185,10 @@ fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
     site.restore(1)?;
     site.recover(1, "ds1\n")?;
     site.assert_only_answerer(0, site.heal(0, 1)?)?;
-    assert!(!site.cluster.cli(0, &["events"])?.contains("has yielded"));
-    Ok(())
+    assert!(!site.cluster.cli(0, &["events"])?.contains("this side has yielded"));
+    // The drill can be repeated on the same host.
+    site.restore(1)?;
+    site.recover(1, "ds1\n")
 }
 
 #[test]

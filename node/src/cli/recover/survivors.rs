@@ -12,7 +12,7 @@ use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::lease::reached_by_quorum;
 use leasehold_raft::network::fetch_state;
-use leasehold_raft::state::{Member, State};
+use leasehold_raft::state::{Comparison, Member, State};
 use serde_json::Value;
 use tonic::transport::Channel;
 
@@ -46,7 +46,7 @@ pub(super) async fn ask(
     let (mut findings, mut states) = (Findings::default(), Vec::new());
     // A side that has lost a fork serves nothing, even with a quorum.
     let has_yielded = own.yielded_to.is_some();
-    for (_, member @ Member { name, .. }, channel) in &answering {
+    for (node, member @ Member { name, .. }, channel) in &answering {
         let status = fetch_status(channel.clone()).await.with_context(|| still_running(member))?;
         let has_quorum =
             !status["cluster"]["leader"].is_null() || status["node"]["has_quorum"] == true;
@@ -55,6 +55,13 @@ pub(super) async fn ask(
         }
         let verifier = (member.role == Role::Witness).then_some(identity);
         match fetch_state(channel.clone(), verifier).await {
+            Ok(state) if differ((identity.node(), own), (*node, &state)) => {
+                findings.notes.push(format!(
+                    "The log of {name} differs from this node's, so its revision {} is not taken. \
+                     `leasehold rejoin` there will save it.",
+                    state.revision
+                ));
+            }
             Ok(state) => states.push((name, state)),
             Err(why) => findings.notes.push(format!(
                 "{name} has revision {}, but its log can't be used ({}). If that revision is \
@@ -84,6 +91,11 @@ pub(super) async fn ask(
         findings.newer = Some(state);
     }
     Ok(findings)
+}
+
+fn differ((first, of_first): (NodeId, &State), (second, of_second): (NodeId, &State)) -> bool {
+    of_first.compare(second, of_second.position(second)) == Comparison::Forked
+        || of_second.compare(first, of_first.position(first)) == Comparison::Forked
 }
 
 fn still_running(Member { name, address, .. }: &Member) -> String {
