@@ -36,9 +36,12 @@ impl ControlService {
 
     async fn has_vote_arrived(&self) -> bool {
         // This member's own state counts too, because an older leader reports no moves.
-        let state = self.state();
+        let (state, limit) = (self.state(), self.raft.reply_limit());
         !(share_a_vote(&state) && self.is_vote_moving(&state))
-            && self.fetch_failover_preview().await.is_some_and(|preview| !preview.moving)
+            && self
+                .fetch_failover_preview_within(limit)
+                .await
+                .is_some_and(|preview| !preview.moving)
     }
 }
 

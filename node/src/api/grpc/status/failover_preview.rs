@@ -24,6 +24,13 @@ impl ControlService {
 
     /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
     pub(crate) async fn fetch_failover_preview(&self) -> Option<FailoverPreview> {
+        self.fetch_failover_preview_within(FETCHED_WITHIN).await
+    }
+
+    pub(crate) async fn fetch_failover_preview_within(
+        &self,
+        limit: Duration,
+    ) -> Option<FailoverPreview> {
         let leadership = self.raft.leadership().borrow().clone();
         if leadership.is_leader || !self.raft.has_leader() {
             return self.compute_failover_preview();
@@ -36,7 +43,7 @@ impl ControlService {
             let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
             serde_json::from_str(&answer.into_inner().json).ok()
         };
-        tokio::time::timeout(FETCHED_WITHIN, fetch).await.ok()?
+        tokio::time::timeout(limit, fetch).await.ok()?
     }
 
     /// Computes the preview. `None` unless this node is the leader and has a quorum.
