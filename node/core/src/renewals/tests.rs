@@ -288,3 +288,18 @@ fn a_bad_renewal_shows_before_its_sender_has_failed() {
     cluster.run(TTL_MS);
     assert_eq!(seen(&cluster), (false, 1, 1));
 }
+
+#[test]
+fn a_renewal_from_a_longer_history_clears_no_revocation() {
+    let mut cluster = Cluster::serving();
+    cluster.without_raft.insert(DS1);
+    let replaces = cluster.state.leases[&GROUP].epoch;
+    cluster.commit(Command::Grant { group: GROUP, holder: DS2, replaces, cause: Cause::Expired });
+    cluster.run(1);
+    let applied = cluster.state.applied + 7;
+    let clearance = Clearance { waited: applied, cleared: applied };
+    let renewal = Renewal { applied, clearance, ..Renewal::default() };
+    cluster.members.get_mut(&DS2).unwrap().handle_renewal(DS3, &renewal, cluster.now);
+    cluster.run(TTL_MS / 2);
+    assert_eq!(cluster.answerer(), Some(DS1));
+}

@@ -130,3 +130,75 @@ fn decode(wire: ForkStatement) -> Option<Statement> {
         },
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use leasehold_raft::state::{Lineage, Succession};
+    use sha2::{Digest, Sha256};
+
+    use super::*;
+
+    /// A signature is the hash of the key's name and the message.
+    struct NamedKey(&'static str);
+
+    fn signature(key: &str, message: &[u8]) -> String {
+        format!("{:?}", Sha256::new().chain_update(key).chain_update(message).finalize())
+    }
+
+    impl Keys for NamedKey {
+        fn ca_keys(&self) -> Vec<String> {
+            vec![self.0.to_owned()]
+        }
+
+        fn node_key(&self) -> Option<String> {
+            None
+        }
+
+        fn sign(&self, message: &[u8]) -> Option<String> {
+            Some(signature(self.0, message))
+        }
+
+        fn verify(&self, key: &str, message: &[u8], given: &str) -> bool {
+            signature(key, message) == given
+        }
+    }
+
+    fn old_cluster() -> State {
+        let mut lineage = Lineage::default();
+        lineage.caught_up.insert(NodeId(2), Some("ds2".to_owned()));
+        State { cluster: "old".to_owned(), lineage: Some(Arc::new(lineage)), ..State::default() }
+    }
+
+    fn successor(ca: &str, survivor: &str) -> Side {
+        let mut proof = Succession::new(&old_cluster(), NodeId(2), "new CA".to_owned());
+        [proof.by_ca, proof.by_survivor] =
+            [ca, survivor].map(|key| signature(key, proof.signed_text().as_bytes()));
+        Side { cluster: "new".to_owned(), succession: Some(proof), ..Side::default() }
+    }
+
+    #[test]
+    fn only_the_own_ca_and_a_ca_that_it_vouches_for_are_believed() {
+        let peer = Side { cluster: "old".to_owned(), machines: 2, ..Side::default() };
+        for (side, signer, is_believed) in [
+            (peer.clone(), "old CA", true),
+            (peer, "a witness", false),
+            (successor("old CA", "ds2"), "new CA", true),
+            (successor("old CA", "ds2"), "a witness", false),
+            (successor("new CA", "ds2"), "new CA", false),
+        ] {
+            let statement = Statement { side, ..Statement::default() };
+            let signed = seal(statement.clone(), &NamedKey(signer)).unwrap();
+            let opened = open(&signed, &old_cluster(), &NamedKey("old CA"));
+            assert_eq!(opened, is_believed.then_some(statement), "{signer}");
+        }
+    }
+
+    #[test]
+    fn a_succession_needs_the_recorded_key_of_its_survivor() {
+        let is_wrong =
+            |key| has_wrong_key(&successor("old CA", key), &old_cluster(), &NamedKey("old CA"));
+        assert_eq!(["ds2", "a removed director"].map(is_wrong), [false, true]);
+    }
+}
