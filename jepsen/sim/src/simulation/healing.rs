@@ -179,6 +179,9 @@ impl Simulation {
         self.wait_until(self.heal_limit(), |this| {
             if this.now.is_multiple_of(SECOND) {
                 this.drain_for(None);
+                // Faults may have refused every change so far.
+                let unconfigured = this.hosts.iter().filter(|host| host.applied.revision.0 == 0);
+                unconfigured.for_each(|host| host.submit(OperatorRequest::RestoreAddress));
             }
             if !this.is_served_by(|_| true) {
                 last_outage = this.now;
