@@ -3,11 +3,11 @@
 mod channels;
 mod client;
 mod leader_query;
-mod log_copy;
+pub(crate) mod log_copy;
 mod server;
 mod signatures;
 mod upload;
-mod wire;
+pub(crate) mod wire;
 
 pub use channels::{ChannelError, Channels, Connections, Transport, into_transport, tuned};
 pub(crate) use channels::{Lane, Peers};

@@ -42,7 +42,13 @@ pub(crate) async fn serve_log(
 /// this node's identity as `verifier`: the log then counts only if directors have signed it.
 pub async fn fetch_state(channel: Channel, verifier: Option<&Identity>) -> Result<State, Status> {
     let mut client = RaftClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
-    let copy = client.copy_log(CopyLogRequest {}).await?.into_inner();
+    replay_copy(client.copy_log(CopyLogRequest {}).await?.get_ref(), verifier)
+}
+
+pub(crate) fn replay_copy(
+    copy: &CopyLogResponse,
+    verifier: Option<&Identity>,
+) -> Result<State, Status> {
     let entries: Vec<Entry> = wire::decode(&copy.entries).map_err(io::Error::from)?;
     let snapshot = Some(&*copy.snapshot).filter(|bytes| !bytes.is_empty());
     if verifier.is_some() {

@@ -21,7 +21,7 @@ pub(super) struct SnapshotHead {
     pub(super) length: u64,
 }
 
-pub(super) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
     serde_json::to_vec(message).expect("openraft's messages have no map keys that JSON lacks")
 }
 

@@ -1,10 +1,12 @@
 //! What a witness can do with the signed entries that it stores.
 
+use leasehold_proto::peer::CopyLogResponse;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 
 use super::*;
-use crate::network::Signatures;
+use crate::network::log_copy::replay_copy;
+use crate::network::{Signatures, wire};
 use crate::state::{self, Command};
 use crate::{CommittedLeaderId, Entry, LogId, Proposal, Vote};
 
@@ -45,4 +47,22 @@ fn a_signed_entry_can_be_neither_changed_nor_moved() {
     }
     let blank = Entry { payload: EntryPayload::Blank, ..entry(3, 7, &plain) };
     assert_eq!(accepted(blank, Some(entry(2, 7, &plain).log_id)), Some(0), "7 is committed");
+}
+
+#[test]
+fn recover_takes_a_log_from_a_witness_only_if_it_is_signed() {
+    let temp = tempfile::tempdir().unwrap();
+    let identity = found_in(&temp.path().join("own")).directory.identity();
+    let own = Signatures::new(identity.clone(), tokio::sync::watch::Sender::default().subscribe());
+    let plain =
+        Proposal::new(state::Entry { at_unix_ms: 0, command: Command::DynamicQuorum(true) });
+    let replayed = |proposal: &Proposal, verifier| {
+        let entries = wire::encode(&vec![entry(1, 0, proposal)]);
+        let state = replay_copy(&CopyLogResponse { snapshot: Vec::new(), entries }, verifier);
+        state.map(|state| state.dynamic_quorum).map_err(|refusal| refusal.code())
+    };
+    let signed = own.sign_entry(&entry(1, 0, &plain)).unwrap();
+    assert_eq!(replayed(&signed, Some(&identity)), Ok(true));
+    assert_eq!(replayed(&plain, Some(&identity)), Err(tonic::Code::PermissionDenied));
+    assert_eq!(replayed(&plain, None), Ok(true), "a director needs no signature");
 }
