@@ -2,7 +2,7 @@
 //!
 //! Changes are made one at a time, and each needs a majority of both the old and the new voters. A
 //! change without that majority would leave the cluster leaderless. Promoting a node that is down
-//! would never finish. Both kinds of change wait, and do not block other changes.
+//! could enlarge the majority. Both kinds of change wait, and do not block other changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,6 +42,8 @@ pub struct MembershipView {
     pub answering: BTreeSet<NodeId>,
     /// The learners that lack at most the last few log entries.
     pub caught_up: BTreeSet<NodeId>,
+    /// The members that the [default quorum counts on](crate::votes::counted_on), even while they are down.
+    pub counted_on: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,6 +100,7 @@ impl MembershipView {
             Step::Remove(node) | Step::Demote(node) => {
                 self.missing_for_removal(node).map(Wait::Quorum)
             }
+            Step::Promote(node) if self.is_third_voter(node) => None,
             Step::Promote(node) if !self.answering.contains(&node) => Some(Wait::Unreachable),
             Step::Promote(node) if !self.caught_up.contains(&node) => Some(Wait::Behind),
             Step::Promote(node) => self.voter_sets.iter().find_map(|set| {
@@ -106,6 +109,13 @@ impl MembershipView {
                 self.no_majority(&more).map(Wait::Quorum)
             }),
         }
+    }
+
+    /// A third vote never hurts: the majority stays two, and `node` can be part of it when it returns.
+    #[must_use]
+    pub fn is_third_voter(&self, node: NodeId) -> bool {
+        let are_two = |set: &BTreeSet<NodeId>| set.len() == 2 && set.is_subset(&self.answering);
+        self.counted_on.contains(&node) && self.voter_sets.iter().all(are_two)
     }
 
     /// If the reachable `voters` are not a majority, returns the unreachable voters.
@@ -159,6 +169,7 @@ mod tests {
             caught_up: learners.clone(),
             learners,
             answering: nodes(answering.iter().copied()),
+            counted_on: BTreeSet::new(),
         }
     }
 
@@ -168,6 +179,17 @@ mod tests {
         let steps = now.steps(&wanted(1..=3));
         assert_eq!(steps.ready, [Step::Promote(NodeId(3))]);
         assert_eq!(steps.waiting, [(Step::Promote(NodeId(2)), Wait::Unreachable)]);
+    }
+
+    #[test]
+    fn a_member_that_is_down_gets_the_third_vote_but_not_the_second() {
+        let ready = |voters, learners| {
+            let now =
+                MembershipView { counted_on: nodes(1..=3), ..view(voters, learners, &[1, 3]) };
+            now.steps(&wanted(1..=3)).ready
+        };
+        assert_eq!(ready(&[1], &[2, 3]), [Step::Promote(NodeId(3))]);
+        assert_eq!(ready(&[1, 3], &[2]), [Step::Promote(NodeId(2))]);
     }
 
     #[test]

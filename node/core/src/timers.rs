@@ -64,7 +64,7 @@ pub const STATEMENT_FRESH_FOR: Duration = Duration::from_secs(1);
 /// How long a fork is reported after the last statement of the other side.
 pub const RIVAL_LISTED_FOR: Duration = Duration::from_secs(5);
 
-/// How long a stop waits for the votes to move. The unit allows 30 s for the whole stop.
+/// How long a stop waits for the votes to move, unless the ttl is long.
 pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
 
 /// How often a stopping member checks whether the quorum still needs it.

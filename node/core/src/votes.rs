@@ -44,6 +44,13 @@ pub fn wanted_voters(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeI
     wanted
 }
 
+/// The members of which any majority must serve under the default quorum: those that have ever caught up.
+#[must_use]
+pub fn counted_on(state: &State) -> BTreeSet<NodeId> {
+    let lineage = state.lineage.iter().filter(|_| state.auto_quorum && !state.dynamic_quorum);
+    lineage.flat_map(|lineage| lineage.caught_up.keys().copied()).collect()
+}
+
 /// Whether `node`, which has announced its stop, may exit. It may if the quorum does not need it, or
 /// if no director is left to take its vote. `voter_sets` is the latest membership in its log.
 #[must_use]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
 use leasehold_node_core::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
-use leasehold_node_core::votes::{may_exit, wanted_voters};
+use leasehold_node_core::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Timing;
@@ -28,6 +28,12 @@ const LOG_AFTER: Duration = Duration::from_secs(10);
 #[must_use]
 pub fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
+}
+
+/// How long a stop waits for the votes to move, which takes up to three changes of the voters.
+#[must_use]
+pub fn give_up_vote_within(timing: &Timing) -> Duration {
+    GIVE_UP_VOTE_WITHIN.max(settle_time(timing) * 3)
 }
 
 /// Changes the membership whenever this node leads. Runs until Raft stops.
@@ -127,7 +133,7 @@ pub async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
     tokio::select! {
         () = given_up => return,
         () = quorum_is_lost(raft) => {}
-        () = tokio::time::sleep(GIVE_UP_VOTE_WITHIN) => {}
+        () = tokio::time::sleep(give_up_vote_within(&raft.timing())) => {}
     }
     tracing::warn!("could not give up the vote; the quorum may be lost until this node starts");
 }
@@ -156,6 +162,7 @@ fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView {
             .filter(|node| raft.is_nearly_caught_up(*node))
             .collect(),
         learners: learners.into_keys().collect(),
+        counted_on: counted_on(&raft.state().borrow()),
     }
 }
 
@@ -210,6 +217,9 @@ async fn take_step(raft: &RaftNode, step: Step) -> bool {
             let Some(member) = state.members.get(&id) else { return true };
             let peer = Peer { name: member.name.clone(), address: member.address.clone() };
             raft.add_learner(id, peer).await
+        }
+        Step::Promote(id) if current_view(raft, raft.timing().ttl).is_third_voter(id) => {
+            raft.add_voter(id).await
         }
         Step::Promote(id) => raft.promote(id).await,
         Step::Demote(id) => raft.demote(id).await,

@@ -13,6 +13,7 @@ use leasehold_node_lease::holding::Order;
 use leasehold_node_lease::{ReportSender, membership};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Cause, State};
+use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -25,6 +26,9 @@ use crate::support::thread::{Thread, die};
 
 /// How long a shutdown waits for the lease releases to commit. After that, the leases just expire.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
+
+/// What systemd must allow a stop, besides the time to give up the vote.
+const REST_OF_STOP: Duration = Duration::from_secs(10);
 
 /// How long clients of the control socket get to read their last response.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -62,7 +66,7 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
     // The guard may have exited before the SIGCHLD handler was installed.
     check_guard(&mut running.guard)?;
     // Ignore errors: the daemon may be running without systemd.
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+    let _ = sd_notify::notify(&[NotifyState::Ready]);
     tracing::info!(id = %running.node, dir = %running.address.data_dir().display(), "up");
     loop {
         tokio::select! {
@@ -75,7 +79,9 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
         }
     }
     tracing::info!("received a stop signal; handing over");
-    let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
+    let limit = membership::give_up_vote_within(&running.raft.timing()) + REST_OF_STOP;
+    let micros = u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
+    let _ = sd_notify::notify(&[NotifyState::Stopping, NotifyState::ExtendTimeoutUsec(micros)]);
     stop(running).await
 }
 

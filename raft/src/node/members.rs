@@ -74,6 +74,11 @@ impl RaftNode {
     /// Makes a learner a voter, once it has caught up with the log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         self.caught_up(node).await?;
+        self.add_voter(node).await
+    }
+
+    /// Makes a learner a voter, however far behind it is.
+    pub async fn add_voter(&self, node: NodeId) -> Result<(), MembershipError> {
         let is_stopping = |state: &State| state.dynamic_quorum && state.stopped.contains_key(&node);
         if is_stopping(&self.inner.state.borrow()) {
             return Err(MembershipError::Refused(format!("node {node} is stopping")));

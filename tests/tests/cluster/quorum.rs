@@ -151,3 +151,15 @@ fn any_two_of_three_serve_after_a_shutdown_and_a_removal_makes_them_a_pair() -> 
     cluster.cli(0, &["move", INSTANCE, "--to", "ds2"])?;
     wait_for_voters(&cluster, &["ds2"])
 }
+
+#[test]
+fn a_member_that_was_off_when_the_third_joined_is_part_of_a_majority() -> Result<()> {
+    let (mut cluster, vip) = pair()?;
+    cluster.stop(1)?;
+    cluster.add("ds3", "director", "relaxed")?;
+    wait_for_voters(&cluster, &["ds1", "ds2", "ds3"])?;
+    cluster.switch_off(0)?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    cluster.run(1)?;
+    observer.wait_for(vip, None, SOON).map(drop)
+}

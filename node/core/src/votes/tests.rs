@@ -68,6 +68,7 @@ impl Site {
                     .chain(self.state.stopped.keys().copied())
                     .collect(),
                 caught_up: self.up(),
+                counted_on: counted_on(&self.state),
             };
             let wanted = all.iter().map(|node| (*node, wanted.contains(node))).collect();
             match view.steps(&wanted).ready.first().filter(|_| self.has_quorum()) {
