@@ -111,7 +111,7 @@ impl MembershipView {
         }
     }
 
-    /// A third vote never hurts: the majority stays two, and `node` can be part of it when it returns.
+    /// With a third vote the majority stays two, and `node` can be part of it when it returns.
     #[must_use]
     pub fn is_third_voter(&self, node: NodeId) -> bool {
         let are_two = |set: &BTreeSet<NodeId>| set.len() == 2 && set.is_subset(&self.answering);

@@ -154,12 +154,16 @@ fn any_two_of_three_serve_after_a_shutdown_and_a_removal_makes_them_a_pair() -> 
 
 #[test]
 fn a_member_that_was_off_when_the_third_joined_is_part_of_a_majority() -> Result<()> {
-    let (mut cluster, vip) = pair()?;
-    cluster.stop(1)?;
-    cluster.add("ds3", "director", "relaxed")?;
-    wait_for_voters(&cluster, &["ds1", "ds2", "ds3"])?;
-    cluster.switch_off(0)?;
-    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
-    cluster.run(1)?;
-    observer.wait_for(vip, None, SOON).map(drop)
+    for role in ["director", "witness"] {
+        let (mut cluster, vip) = pair()?;
+        cluster.stop(1)?;
+        cluster.add("third", role, "relaxed")?;
+        wait_for_voters(&cluster, &["ds1", "ds2", "third"])?;
+        cluster.switch_off(0)?;
+        let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+        cluster.run(1)?;
+        observer.wait_for(vip, None, SOON)?;
+        cluster.cli(1, &["instance", "set", INSTANCE, "advert_int_ms=2000"])?;
+    }
+    Ok(())
 }
