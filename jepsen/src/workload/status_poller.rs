@@ -17,7 +17,8 @@ use crate::history::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateR
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// A starved machine takes seconds, and the loser of a fork is judged by its last reply.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The maximum number of reports; further reports are dropped. Even a long run produces fewer.
 const REPORTS_MAX: usize = 500_000;
