@@ -57,11 +57,12 @@ fn recover_takes_a_log_from_a_witness_only_if_it_is_signed() {
     let plain =
         Proposal::new(state::Entry { at_unix_ms: 0, command: Command::DynamicQuorum(true) });
     let replayed = |proposal: &Proposal, verifier| {
-        let entries = wire::encode(&vec![entry(1, 0, proposal)]);
+        let first = Entry { payload: EntryPayload::Blank, ..entry(1, 0, proposal) };
+        let entries = wire::encode(&[first, entry(1, 1, proposal)].as_slice());
         let state = replay_copy(&CopyLogResponse { snapshot: Vec::new(), entries }, verifier);
         state.map(|state| state.dynamic_quorum).map_err(|refusal| refusal.code())
     };
-    let signed = own.sign_entry(&entry(1, 0, &plain)).unwrap();
+    let signed = own.sign_entry(&entry(1, 1, &plain)).unwrap();
     assert_eq!(replayed(&signed, Some(&identity)), Ok(true));
     assert_eq!(replayed(&plain, Some(&identity)), Err(tonic::Code::PermissionDenied));
     assert_eq!(replayed(&plain, None), Ok(true), "a director needs no signature");
