@@ -64,7 +64,7 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             return;
         }
         let is_founder = settings.node == NodeId(1);
-        let command = if is_founder && lacks_default_quorum(&now) {
+        let command = if is_founder && now.lacks_default_quorum() {
             Command::AutoQuorum
         } else if !now.cluster.is_empty() || !is_founder {
             Command::Started { node: settings.node, incarnation, format: FORMAT }
@@ -92,13 +92,6 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             }
         }
     }
-}
-
-/// Whether the cluster is new, and its founder has yet to set the quorum.
-fn lacks_default_quorum(state: &State) -> bool {
-    let is_first_start = state.has_start(NodeId(1), 0);
-    let is_new = is_first_start && state.revision.0 == 0 && state.predecessor.is_none();
-    is_new && !state.auto_quorum && !state.dynamic_quorum
 }
 
 /// Proposes `started` again whenever a member restarts or the leader changes, until all members are
@@ -131,26 +124,5 @@ async fn repeat(raft: &RaftNode, started: Command) {
         if gone {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use leasehold_raft::state::Entry;
-
-    use super::*;
-
-    #[test]
-    fn the_founder_sets_the_quorum_once_even_if_two_members_joined_first() {
-        let mut state = State::default();
-        let [cluster, name, address] = ["c", "ds1", "ds1:7400"].map(str::to_owned);
-        let entry = |command| Entry { at_unix_ms: 0, command };
-        state.apply(1, &entry(Command::Found { cluster, name, address }));
-        let member = state.members[&NodeId(1)].clone();
-        state.members.extend([(NodeId(2), member.clone()), (NodeId(3), member)]);
-        assert!(lacks_default_quorum(&state));
-        state.apply(4, &entry(Command::AutoQuorum));
-        assert!(!state.dynamic_quorum, "three members keep a fixed quorum");
-        assert!(!lacks_default_quorum(&state));
     }
 }

@@ -89,14 +89,10 @@ async fn record_start(parts: Parts, raft: RaftNode) {
         if known >= Some(incarnation) {
             return;
         }
-        let is_new_cluster = node == FOUNDER
-            && known == Some(0)
-            && state.revision.0 == 0
-            && state.predecessor.is_none();
         let command = if node == FOUNDER && state.cluster.is_empty() {
             let (name, address) = ("host-0".to_owned(), address_of(0));
             Command::Found { cluster: CLUSTER.to_owned(), name, address }
-        } else if is_new_cluster && format == FORMAT && !state.dynamic_quorum {
+        } else if node == FOUNDER && format == FORMAT && state.lacks_default_quorum() {
             if parts.plant == Some(Plant::DynamicByDefault) {
                 Command::DynamicQuorum(true)
             } else {

@@ -8,6 +8,14 @@ use super::{Outcome, State};
 pub const FAULT_TOLERANT: usize = 3;
 
 impl State {
+    /// Whether the cluster is new, and its founder has yet to set the quorum.
+    #[must_use]
+    pub fn lacks_default_quorum(&self) -> bool {
+        let is_first_start = self.has_start(NodeId(1), 0);
+        let is_new = is_first_start && self.revision.0 == 0 && self.predecessor.is_none();
+        is_new && !self.auto_quorum && !self.dynamic_quorum
+    }
+
     /// The member that has the only vote, if there is just one vote.
     #[must_use]
     pub fn sole_voter(&self) -> Option<NodeId> {

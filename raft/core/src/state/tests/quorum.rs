@@ -39,3 +39,17 @@ fn an_explicit_setting_never_changes() {
         }
     }
 }
+
+#[test]
+fn the_founder_sets_the_quorum_once_even_if_two_members_joined_first() {
+    let mut state = State::default();
+    let [cluster, name, address] = ["c", "ds1", "ds1:7400"].map(str::to_owned);
+    let entry = |command| Entry { at_unix_ms: 0, command };
+    state.apply(1, &entry(Command::Found { cluster, name, address }));
+    let member = state.members[&NodeId(1)].clone();
+    state.members.extend([(NodeId(2), member.clone()), (NodeId(3), member)]);
+    assert!(state.lacks_default_quorum());
+    state.apply(4, &entry(Command::AutoQuorum));
+    assert!(!state.dynamic_quorum, "three members keep a fixed quorum");
+    assert!(!state.lacks_default_quorum());
+}
