@@ -338,8 +338,9 @@ fn tokens(session: &mut Session) -> Result<()> {
     fn join<'a>(name: &'a str, listen: &'a str, token: &'a str) -> [&'a str; 8] {
         ["join", "--name", name, "--listen", listen, "--token", token, "192.168.1.1:7400"]
     }
-    let expiring = session.cluster.cli(0, &["token", "create", "--expires", "1"])?;
+    // In this order, because a new token deletes those that have expired.
     let token = session.cluster.cli(0, &["token", "create"])?;
+    let expiring = session.cluster.cli(0, &["token", "create", "--expires", "1"])?;
     let (expiring, token) = (expiring.trim().to_owned(), token.trim().to_owned());
     session.ask("(a token, used)", "j1", &join("j1", "192.168.1.1:7491", &token))?;
     session.ask("a token that was used", "j2", &join("j2", "192.168.1.1:7492", &token))?;
@@ -396,8 +397,8 @@ fn interfaces(session: &mut Session) -> Result<()> {
     session.apply("(an interface that is missing)", "q.toml", &missing)?;
     let explained = session.cluster.wait_for("the instance to be given up", |this| {
         let text = this.cli(0, &["explain", "VI_1"]).ok()?;
-        // `explain` names the interface from the moment the lease is released.
-        (text.contains("eth9") && !text.contains("holds it")).then_some(text)
+        // The director may report its failure to bind after it has lost the lease.
+        (text.contains("no interface eth9") && !text.contains("holds it")).then_some(text)
     })?;
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");
     write!(session.transcript, "# what explain says of it\n{}\n\n", why.trim())
