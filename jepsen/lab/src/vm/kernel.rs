@@ -82,8 +82,14 @@ fn emulated(job: &Job, shared: &Path) -> Result<Command> {
     command
         .args(qemu_arguments(&folder, Path::new("/"), shared))
         .args(["-cpu", "qemu64,+rdrand", "-m", &job.memory_mib.to_string()])
+        // The guest's clock counts a nanosecond for each instruction. With the host's clock, the
+        // timers of three daemons fire faster than a busy host can emulate their work.
+        .args(["-icount", "shift=0"])
         .args(["-serial", "file:/dev/stderr", "-serial", "stdio"])
-        .args(["-append", "console=ttyS0 panic=-1 quiet mitigations=off OUTPUT=/dev/ttyS1"]);
+        .args([
+            "-append",
+            "console=ttyS0 panic=-1 quiet mitigations=off norandmaps OUTPUT=/dev/ttyS1",
+        ]);
     Ok(command)
 }
 
