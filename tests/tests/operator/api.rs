@@ -218,59 +218,30 @@ fn rollback_to_a_document_that_became_invalid_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// docs/api.md mentions every call, field and enum value. Each call's fields are under that call's
-/// heading.
+/// The .proto file is the reference of the API.
 #[test]
 fn the_documentation_has_every_call_and_field() {
-    let text = fs::read_to_string(root().join("docs/api.md")).expect("docs/api.md");
-    let missing = missing(&proto(), &text);
-    assert_eq!(missing, Vec::<String>::new(), "docs/api.md does not say");
+    assert_eq!(undocumented(&proto()), Vec::<&str>::new(), "control.proto needs a comment on each");
 }
 
-fn missing(proto: &str, docs: &str) -> Vec<String> {
-    let mut missing = Vec::new();
-    let mut around: Vec<String> = Vec::new();
-    let lines = proto.lines().map(|line| line.split("//").next().unwrap_or_default().trim());
-    for line in lines.filter(|line| !line.is_empty()) {
-        let words: Vec<&str> = line.split([' ', '(', ')', '{', ';']).collect();
-        match words.as_slice() {
-            ["rpc", name, ..] if !docs.contains(&format!("\n### `{name}`\n")) => {
-                missing.push(format!("the call {name}"));
-            }
-            ["message", name, ..] => {
-                if !docs.contains(&format!("`{name}`")) {
-                    missing.push(format!("the message {name}"));
-                }
-                around.push((*name).to_owned());
-            }
-            ["enum" | "service" | "oneof", name, ..] => around.push((*name).to_owned()),
-            [before @ .., "=", _, _] | [before @ .., "=", _] if !around.is_empty() => {
-                let field = before.last().copied().unwrap_or_default();
-                let message = around.first().cloned().unwrap_or_default();
-                // Search from the first mention of the message to the next heading.
-                let from = docs.find(&format!("`{message}`")).map_or("", |at| &docs[at..]);
-                let part = from.split("\n#").next().unwrap_or_default();
-                if !part.contains(&format!("`{field}`")) {
-                    missing.push(format!("{field} of {message}"));
-                }
-            }
-            _ => {}
-        }
-        if line.ends_with('}') {
-            around.pop();
-        }
-    }
-    missing
+/// The calls, fields and enum values that have no comment on the line above.
+fn undocumented(proto: &str) -> Vec<&str> {
+    let needs_comment = |line: &str| {
+        let is_item = line.starts_with(' ') && line.ends_with(';');
+        is_item && !line.contains("//") && !line.contains("_UNSPECIFIED")
+    };
+    (proto.lines().zip(proto.lines().skip(1)))
+        .filter(|(above, line)| needs_comment(line) && !above.trim().starts_with("//"))
+        .map(|(_, line)| line.trim())
+        .collect()
 }
 
 #[test]
 fn an_undocumented_call_or_field_is_detected() {
-    let proto = "service A {\n  rpc B(C) returns (D);\n}\nmessage C {\n  // e = 1;\n  \
-                 optional uint64 e = 1;\n  enum F {\n    G = 0;\n  }\n}\nmessage D {}\n";
-    let docs = "\n### `B`\n`C`: `e`, `G`; `D`\n";
-    assert_eq!(missing(proto, docs), Vec::<String>::new());
-    assert_eq!(missing(proto, &docs.replace("`e`", "e")), ["e of C"]);
-    assert_eq!(missing(proto, &docs.replace("`G`", "G")), ["G of C"]);
-    assert_eq!(missing(proto, &docs.replace("### `B`", "### B")), ["the call B"]);
-    assert_eq!(missing(proto, "\n### `B`\n`C`\n# `e` `G`\n`D`\n"), ["e of C", "G of C"]);
+    let proto = "service A {\n  // b\n  rpc B(C) returns (C);\n}\nmessage C {\n  // e\n  \
+                 optional uint64 e = 1;\n  enum F {\n    // g\n    G = 0;\n  }\n}\n";
+    assert_eq!(undocumented(proto), Vec::<&str>::new());
+    assert_eq!(undocumented(&proto.replace("// b", "")), ["rpc B(C) returns (C);"]);
+    assert_eq!(undocumented(&proto.replace("// e", "")), ["optional uint64 e = 1;"]);
+    assert_eq!(undocumented(&proto.replace("// g", "")), ["G = 0;"]);
 }
