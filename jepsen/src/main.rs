@@ -31,7 +31,7 @@ struct Cli {
 enum Case {
     /// Model-check the lease protocol's state machines in every order of events, within bounds
     Model {
-        /// Check only this scope, such as revocation or voters; docs/jepsen.md lists them
+        /// Check only this scope, such as revocation or voters; docs/contributors/jepsen.md lists them
         #[arg(long)]
         scope: Option<Scope>,
         /// Number of time steps to explore; the run time grows steeply with it

@@ -75,7 +75,7 @@ impl Profile {
         }
     }
 
-    /// The profile's ttl, as given in docs/SPECIFICATION.md, "Time".
+    /// The profile's ttl, as given in docs/contributors/SPECIFICATION.md, "Time".
     #[must_use]
     pub fn ttl(self) -> Duration {
         match self {

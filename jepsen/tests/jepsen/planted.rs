@@ -23,7 +23,7 @@ fn every_planted_fault_can_still_be_planted() {
         );
         names.push(path);
     }
-    assert_eq!(names.len(), 8, "docs/jepsen.md must list every patch");
+    assert_eq!(names.len(), 8, "docs/contributors/jepsen.md must list every patch");
     names.sort();
     // Check all patches in one call, because they are applied together for one build.
     let output = Command::new("git")

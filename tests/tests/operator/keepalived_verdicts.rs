@@ -1,5 +1,5 @@
 //! Runs Debian's keepalived and Leasehold on every file of the importer's corpus.
-//! `data/keepalived-verdicts.toml` explains each disagreement, and `docs/keepalived-verdicts.md` is
+//! `data/keepalived-verdicts.toml` explains each disagreement, and `data/keepalived-verdicts.md` is
 //! generated from the results.
 //!
 //! `LEASEHOLD_REWRITE=1` regenerates that document. Review the diff.
@@ -166,7 +166,7 @@ fn every_disagreement_with_keepalived_is_explained() -> Result<()> {
     text.push_str("\n| file | keepalived 2.2.7 | Leasehold | why they differ |\n");
     text.push_str("| --- | --- | --- | --- |\n");
     text.push_str(&table);
-    let path = root().join("docs/keepalived-verdicts.md");
+    let path = root().join("tests/data/keepalived-verdicts.md");
     if std::env::var_os("LEASEHOLD_REWRITE").is_some() {
         fs::write(&path, &text).expect("the document is written");
     }

@@ -1,5 +1,5 @@
 //! The random faults of `--members`: clean stops, wipes and rollbacks.
-//! docs/simulation.md has the rule for when a host may lose its data.
+//! docs/contributors/simulation.md has the rule for when a host may lose its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Measures the recipes that the arguments name, beside keepalived: see docs/BENCHMARKS.md.
+//! Measures the recipes that the arguments name, beside keepalived.
+//! See docs/contributors/BENCHMARKS.md.
 #![expect(clippy::print_stdout, reason = "the table is this program's output")]
 
 mod client;

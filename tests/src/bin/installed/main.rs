@@ -92,7 +92,7 @@ fn create_cluster(site: &mut Site) -> Result<()> {
     site.show("leasehold status").map(drop)
 }
 
-/// Runs the commands of docs/operating.md. The last commands hand the VIP to keepalived and remove
+/// Runs everyday commands of the manual. The last commands hand the VIP to keepalived and remove
 /// Leasehold.
 fn operate(site: &mut Site) -> Result<()> {
     site.show("leasehold export > cluster.toml; leasehold apply cluster.toml")?;
