@@ -86,6 +86,8 @@ fn emulated(job: &Job, shared: &Path) -> Result<Command> {
         // timers of three daemons fire faster than a busy host can emulate their work.
         .args(["-icount", "shift=0"])
         .args(["-serial", "file:/dev/stderr", "-serial", "stdio"])
+        // `norandmaps` speeds up process starts: with random addresses, QEMU would translate a
+        // program anew for each run.
         .args([
             "-append",
             "console=ttyS0 panic=-1 quiet mitigations=off norandmaps OUTPUT=/dev/ttyS1",
