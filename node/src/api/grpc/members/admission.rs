@@ -37,6 +37,9 @@ pub(crate) const MAX_CONCURRENT_JOINS: usize = 16;
 /// the token.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a join waits for this daemon's start to be recorded.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[tonic::async_trait]
 impl Admission for AdmissionService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
@@ -48,8 +51,7 @@ impl Admission for AdmissionService {
                 if caller == Caller::Node(member) { NodeRights::Full } else { NodeRights::Witness };
             return self.renew(member, rights, &request.into_inner()).map(Response::new);
         }
-        let stranger = request.remote_addr();
-        self.log_outcome(stranger, self.admit(request.into_inner()).await)
+        self.log_outcome(request.remote_addr(), self.admit(request.into_inner()).await)
     }
 
     async fn inquire(&self, request: Request<Signed>) -> Result<Response<Signed>, Status> {
@@ -68,15 +70,16 @@ pub(super) fn refused(error: impl std::fmt::Display) -> Status {
 impl AdmissionService {
     fn log_outcome(
         &self,
-        stranger: Option<std::net::SocketAddr>,
+        from: Option<std::net::SocketAddr>,
         answer: Result<JoinResponse, Status>,
     ) -> Result<Response<JoinResponse>, Status> {
+        let from = from.map(|address| tracing::field::display(address.ip()));
         match &answer {
-            Ok(joined) => tracing::info!(?stranger, id = joined.node, "a machine joined"),
+            Ok(joined) => tracing::info!(from, id = joined.node, "a machine joined"),
             Err(refusal) => {
                 if let Some(unlogged) = self.refusals.due(Instant::now()) {
                     let why = refusal.message();
-                    tracing::warn!(?stranger, why, unlogged, "a join was refused");
+                    tracing::warn!(from, why, unlogged, "a join was refused");
                 }
             }
         }
@@ -122,6 +125,7 @@ impl AdmissionService {
         role: Role,
         signing: &SigningRequest,
     ) -> Result<JoinResponse, Status> {
+        self.wait_for_start().await?;
         let proposed = check_proposal(self.raft.propose(command).await)?;
         let Outcome::Admitted { node, .. } = proposed.outcome else {
             return Err(Status::internal("internal error: unexpected result of a join"));
@@ -165,6 +169,17 @@ impl AdmissionService {
         let certificate_pem =
             signed.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })
+    }
+
+    /// A founder must set the quorum before anyone joins. It records its start after that.
+    async fn wait_for_start(&self) -> Result<(), Status> {
+        let (Settings { node, incarnation, .. }, mut state) = (&self.settings, self.raft.state());
+        let started = state.wait_for(|state| state.has_start(*node, *incarnation));
+        match tokio::time::timeout(START_TIMEOUT, started).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Err(_) => Err(Status::unavailable("it is still starting, or has no quorum; try again")),
+        }
     }
 
     /// Waits for the token to appear in the state, so that an unknown token causes no log write.

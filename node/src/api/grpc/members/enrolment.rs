@@ -52,10 +52,6 @@ impl AdmissionService {
                 "it has no quorum; if the voters are lost for good, run `leasehold recover` there",
             ));
         }
-        // A founder sets the quorum before it records its start.
-        if !self.raft.state().borrow().has_start(self.settings.node, self.settings.incarnation) {
-            return Err(Status::unavailable("it is still starting"));
-        }
         let signing = SigningRequest::parse(&csr).map_err(refused)?;
         let replaces = self.predecessor(&member).await?;
         let ListedMember { name, address, role } = member;
