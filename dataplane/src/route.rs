@@ -262,7 +262,7 @@ fn route(
     Some(found)
 }
 
-fn address(attribute: &RouteAddress) -> Option<IpAddr> {
+pub(crate) fn address(attribute: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(v4) = attribute {
         Some((*v4).into())
     } else if let RouteAddress::Inet6(v6) = attribute {

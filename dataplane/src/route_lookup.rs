@@ -10,13 +10,30 @@ use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage};
 use rtnetlink::Handle;
 
 use crate::DataplaneError;
-use crate::route::{PROTOCOL, number};
+use crate::route::{PROTOCOL, address, number};
 
 /// The route that a packet to `to` would take. `None` if `to` is unreachable.
 ///
 /// # Errors
 /// If the lookup fails, or matches a route that rejects traffic, such as a blackhole.
 pub async fn look_up(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>, DataplaneError> {
+    Ok(route_to(handle, to).await?.map(|route| RouteLookup {
+        prefix: route.header.destination_prefix_length,
+        interface: route.attributes.iter().find_map(|attribute| {
+            if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None }
+        }),
+        ours: u8::from(route.header.protocol) == PROTOCOL,
+    }))
+}
+
+/// The gateway that a packet to `to` would be sent to, if its route has exactly one.
+pub async fn gateway_to(handle: &Handle, to: IpAddr) -> Option<IpAddr> {
+    route_to(handle, to).await.ok()??.attributes.iter().find_map(|attribute| {
+        if let RouteAttribute::Gateway(via) = attribute { address(via) } else { None }
+    })
+}
+
+async fn route_to(handle: &Handle, to: IpAddr) -> Result<Option<RouteMessage>, DataplaneError> {
     let mut message = RouteMessage::default();
     let header = &mut message.header;
     header.address_family = number(Family::of(to));
@@ -33,11 +50,5 @@ pub async fn look_up(handle: &Handle, to: IpAddr) -> Result<Option<RouteLookup>,
         }
         Err(source) => return Err(DataplaneError::Read { what: "route to clients", source }),
     };
-    Ok(found.first().map(|route| RouteLookup {
-        prefix: route.header.destination_prefix_length,
-        interface: route.attributes.iter().find_map(|attribute| {
-            if let RouteAttribute::Oif(index) = attribute { Some(*index) } else { None }
-        }),
-        ours: u8::from(route.header.protocol) == PROTOCOL,
-    }))
+    Ok(found.into_iter().next())
 }

@@ -114,7 +114,7 @@ struct Inner {
     engines: watch::Receiver<Arc<Engine>>,
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
-    removed: watch::Receiver<bool>,
+    removed: watch::Sender<bool>,
     settings: watch::Receiver<RaftSettings>,
     renewals: idle::RenewalStatus,
     last_round: heartbeat::LastRound,
@@ -181,14 +181,13 @@ impl RaftNode {
             acks: Acks::new(boot_now()),
         };
         let (engine, returned) = context.start(state_machine).await?;
-        let removed = watch::Sender::default();
         let engines = watch::Sender::new(engine);
         let inner = Arc::new(Inner {
             node,
             engines: engines.subscribe(),
             state,
             leadership: context.leadership.subscribe(),
-            removed: removed.subscribe(),
+            removed: watch::Sender::default(),
             settings: context.settings.subscribe(),
             renewals: idle::RenewalStatus::default(),
             last_round: context.last_round.clone(),
@@ -204,7 +203,7 @@ impl RaftNode {
             tokio::spawn(context.follow_timing(Arc::downgrade(&inner), engines, returned)),
             tokio::spawn(campaign::run(Arc::downgrade(&inner))),
             tokio::spawn(heartbeat::run(Arc::downgrade(&inner))),
-            tokio::spawn(leader_discovery::run(Arc::downgrade(&inner), removed)),
+            tokio::spawn(leader_discovery::run(Arc::downgrade(&inner))),
             tokio::spawn(witness::copy_snapshots(Arc::downgrade(&inner), copy_requests)),
         ];
         inner.tasks.get_or_init(|| tasks.map(|task| task.abort_handle()));

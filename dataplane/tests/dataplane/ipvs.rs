@@ -46,6 +46,7 @@ fn with_ipvs(body: impl FnOnce() -> Result<()>) -> Result<()> {
 
 fn sync_daemon(interface: &str) -> SyncDaemon {
     SyncDaemon {
+        interface_at: [].into(),
         interface: interface.to_owned(),
         instance: None,
         id: 5,

@@ -97,7 +97,8 @@ fn proofs(calls: &[Call<'_>]) -> BTreeMap<Revision, Proof> {
                 | F::Command(_)
                 | F::Start(_)
                 | F::Stop(_)
-                | F::Voters(_),
+                | F::Voters(_)
+                | F::Provisional(_),
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
             ) => {}
         }
@@ -112,9 +113,13 @@ fn attempts(calls: &[Call<'_>]) -> BTreeSet<u64> {
         .filter_map(|call| match call.f() {
             F::Write(write) => Some(write.value),
             F::Cas(cas) => Some(cas.value),
-            F::Read(_) | F::Get(_) | F::Command(_) | F::Start(_) | F::Stop(_) | F::Voters(_) => {
-                None
-            }
+            F::Read(_)
+            | F::Get(_)
+            | F::Command(_)
+            | F::Start(_)
+            | F::Stop(_)
+            | F::Voters(_)
+            | F::Provisional(_) => None,
         })
         .collect()
 }

@@ -60,7 +60,13 @@ pub fn spans(history: &[Op]) -> Vec<Span> {
                 }
             }
             (
-                F::Read(_) | F::Write(_) | F::Cas(_) | F::Get(_) | F::Command(_) | F::Voters(_),
+                F::Read(_)
+                | F::Write(_)
+                | F::Cas(_)
+                | F::Get(_)
+                | F::Command(_)
+                | F::Voters(_)
+                | F::Provisional(_),
                 Kind::Invoke | Kind::Ok | Kind::Fail | Kind::Info,
             ) => {}
         }

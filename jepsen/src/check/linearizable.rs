@@ -199,7 +199,8 @@ impl Step {
                 | F::Command(_)
                 | F::Start(_)
                 | F::Stop(_)
-                | F::Voters(_),
+                | F::Voters(_)
+                | F::Provisional(_),
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
             ) => return None,
         };

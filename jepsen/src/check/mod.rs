@@ -7,6 +7,7 @@
 
 mod availability;
 mod calls;
+mod confirmation;
 mod convergence;
 mod durability;
 mod epochs;
@@ -89,7 +90,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 10] = [
+pub const CHECKERS: [Checker; 11] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -130,6 +131,11 @@ pub const CHECKERS: [Checker; 10] = [
         name: "durability",
         guarantee: "every acknowledged change is in every member's history",
         judge: durability::judge,
+    },
+    Checker {
+        name: "confirmation",
+        guarantee: "a change that waits for confirmation is rolled back unless it is confirmed",
+        judge: confirmation::judge,
     },
     Checker {
         name: "epochs",

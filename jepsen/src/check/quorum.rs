@@ -132,6 +132,7 @@ fn voter_sets(setup: &Setup, history: &[Op]) -> Vec<(Nanos, Vec<Vec<String>>)> {
                 F::Read(_)
                 | F::Write(_)
                 | F::Cas(_)
+                | F::Provisional(_)
                 | F::Get(_)
                 | F::Command(_)
                 | F::Start(_)

@@ -124,7 +124,12 @@ impl<'a> Order<'a> {
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
             )
             | (
-                F::Get(_) | F::Command(_) | F::Start(_) | F::Stop(_) | F::Voters(_),
+                F::Get(_)
+                | F::Command(_)
+                | F::Start(_)
+                | F::Stop(_)
+                | F::Voters(_)
+                | F::Provisional(_),
                 Kind::Ok | Kind::Fail | Kind::Info | Kind::Invoke,
             ) => {}
         }
@@ -269,7 +274,7 @@ fn describe(call: &Call<'_>) -> String {
         F::Read(_) => "read".to_owned(),
         F::Write(write) => format!("write of {}", write.value),
         F::Cas(cas) => format!("cas of {} on revision {}", cas.value, cas.if_revision),
-        F::Get(_) | F::Command(_) | F::Start(_) | F::Stop(_) | F::Voters(_) => {
+        F::Get(_) | F::Command(_) | F::Start(_) | F::Stop(_) | F::Voters(_) | F::Provisional(_) => {
             call.f().name().to_owned()
         }
     };

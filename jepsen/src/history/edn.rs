@@ -52,6 +52,7 @@ fn value(f: &F) -> String {
         F::Read(read) => read.found.map_or_else(|| "nil".to_owned(), version),
         F::Write(write) => write.value.to_string(),
         F::Cas(cas) => format!("[{} {}]", cas.if_revision, cas.value),
+        F::Provisional(change) => format!("[{} {}]", change.earlier.value, change.value),
         F::Get(get) => text(&get.vip.to_string()),
         F::Command(command) => list(&command.words),
         F::Start(fault) | F::Stop(fault) => self::fault(fault),
@@ -67,6 +68,9 @@ fn extras(f: &F) -> Vec<(&'static str, String)> {
             write.revision.iter().map(|number| ("revision", number.to_string())).collect()
         }
         F::Cas(cas) => cas.revision.iter().map(|number| ("revision", number.to_string())).collect(),
+        F::Provisional(change) => {
+            change.successor.iter().map(|next| ("successor", version(*next))).collect()
+        }
         F::Get(get) => get.by.iter().map(|by| ("by", text(by))).collect(),
         F::Command(command) => command.node.iter().map(|node| ("node", text(node))).collect(),
         F::Start(_) | F::Stop(_) | F::Voters(_) => Vec::new(),

@@ -91,6 +91,9 @@ pub enum F {
     Write(Write),
     /// `apply --if-revision`.
     Cas(Cas),
+    /// The wait of a change for its confirmation; the change itself is a `Cas`. `ok` means that it
+    /// was confirmed, and `fail` that nobody tried to confirm it.
+    Provisional(Provisional),
     /// One request through a VIP.
     Get(Get),
     /// An operator command other than a read or write: `move`, `drain`, `member promote`.
@@ -141,6 +144,18 @@ pub struct Cas {
     pub revision: Option<Revision>,
 }
 
+/// A change that is made with `apply --confirm-within`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provisional {
+    /// The version that the change replaces.
+    pub earlier: Version,
+    pub value: u64,
+    pub within_ns: Nanos,
+    /// In the completion: the version that directly follows the change, if that was seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<Version>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Get {
     pub vip: IpAddr,
@@ -172,6 +187,7 @@ impl F {
             F::Read(_) => "read",
             F::Write(_) => "write",
             F::Cas(_) => "cas",
+            F::Provisional(_) => "provisional",
             F::Get(_) => "get",
             F::Command(_) => "command",
             F::Start(_) => "start",

@@ -72,7 +72,7 @@ impl Active {
     pub fn poll(&mut self, world: &mut World) -> Result<(), LabError> {
         for place in (0..self.faults.len()).rev() {
             let now = now_ns();
-            if self.faults[place].heal_ns <= now {
+            if self.faults[place].heal_ns <= now && !self.faults[place].injector.is_busy() {
                 self.heal(place, world)?;
                 continue;
             }
@@ -93,6 +93,8 @@ impl Active {
     /// Heals every fault, continuing after errors, and returns the errors.
     pub fn heal_all(&mut self, world: &mut World) -> Vec<LabError> {
         let mut failed = Vec::new();
+        // A busy fault is healed last, since it may be waiting for a quorum.
+        self.faults.sort_by_cached_key(|active| !active.injector.is_busy());
         while let Some(last) = self.faults.len().checked_sub(1) {
             failed.extend(self.heal(last, world).err());
         }

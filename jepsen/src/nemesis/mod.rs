@@ -8,6 +8,7 @@ mod active;
 mod acts;
 mod address_moved;
 mod disk;
+mod edits;
 mod firewall;
 mod kernel;
 mod late_answers;
@@ -100,6 +101,10 @@ pub enum Kind {
     Wipe,
     Restore,
     Recover,
+    Reload,
+    Confirmed,
+    Unconfirmed,
+    Pause,
 }
 
 impl Kind {
@@ -191,7 +196,11 @@ impl Kind {
             | Kind::MemoryPressure
             | Kind::Move
             | Kind::Drain
-            | Kind::Churn => false,
+            | Kind::Churn
+            | Kind::Reload
+            | Kind::Confirmed
+            | Kind::Unconfirmed
+            | Kind::Pause => false,
         }
     }
 
@@ -255,6 +264,9 @@ impl Kind {
             Kind::Shutdown | Kind::OffInTurn | Kind::Wipe | Kind::Restore | Kind::Recover => {
                 (seconds(1), seconds(3))
             }
+            // These last until their steps are done.
+            Kind::Reload | Kind::Confirmed | Kind::Unconfirmed => (ttl, ttl * 2),
+            Kind::Pause => (seconds(2), seconds(4)),
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),
         };
@@ -318,6 +330,10 @@ impl Kind {
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),
+            Kind::Pause => operator::pause(random, site),
+            Kind::Reload => edits::reload(random, site),
+            Kind::Confirmed => edits::confirmed(random, site),
+            Kind::Unconfirmed => edits::unconfirmed(random, site),
             Kind::AddressMoved => address_moved::address(random, site),
         }
     }
@@ -410,6 +426,11 @@ pub trait Injector: Debug {
 
     /// Does the fault's periodic work.
     fn tick(&mut self, _world: &mut World) {}
+
+    /// Whether the fault needs more than its time.
+    fn is_busy(&self) -> bool {
+        false
+    }
 
     /// Called when the time is up. The fault counts as active until this returns.
     fn before_heal(&mut self, _world: &mut World) {}

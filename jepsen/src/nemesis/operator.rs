@@ -1,4 +1,4 @@
-//! Routine operator actions, run among the other faults: move, drain and configuration changes.
+//! Routine operator actions, run among the other faults: move, drain, pause and configuration changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,9 @@ use crate::workload::document::{Change, QueuedChange};
 /// Timeout for `undrain`. After a timeout, the command is repeated at the end of the run.
 const UNDRAIN_WITHIN: Duration = Duration::from_secs(8);
 
+/// Without `resume`, a pause lasts into the next faults.
+const PAUSE_FOR: &str = "10s";
+
 pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let (instance, to) = (random.below(site.instances), random.below(site.directors));
     Box::new(Move { instance, to, choice: random.word(), errand: None })
@@ -22,6 +25,11 @@ pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 pub(super) fn drain(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     let target = Target::director(random, site);
     Box::new(Drain { target, choice: random.word(), errand: None, drained: None })
+}
+
+pub(super) fn pause(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    let (director, resumes) = (random.below(site.directors), random.chance(50));
+    Box::new(Pause { director, resumes, errand: None })
 }
 
 pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
@@ -102,6 +110,40 @@ impl Injector for Move {
     }
 
     fn heal(&mut self, _: &mut World) -> Result<Outcome, LabError> {
+        Ok(outcome(self.errand.take()))
+    }
+}
+
+/// Runs `leasehold pause`, and possibly `resume` at the heal.
+#[derive(Debug)]
+struct Pause {
+    director: usize,
+    resumes: bool,
+    errand: Option<BackgroundCommand>,
+}
+
+impl Pause {
+    fn run(&self, world: &World, words: &[&str]) -> BackgroundCommand {
+        let desk = world.cluster.member_cli(self.director);
+        run_recorded(&desk, &world.recorder, world.name(self.director), words)
+    }
+}
+
+impl Injector for Pause {
+    fn legend(&self) -> String {
+        format!("pause {PAUSE_FOR}{}", if self.resumes { ", then resume" } else { "" })
+    }
+
+    fn inject(&mut self, world: &mut World) -> Result<InjectionResult, Skipped> {
+        self.errand = Some(self.run(world, &["pause", PAUSE_FOR]));
+        Ok(InjectionResult::installed(Vec::new(), Effect::default()))
+    }
+
+    fn heal(&mut self, world: &mut World) -> Result<Outcome, LabError> {
+        if self.resumes {
+            // If this fails, the pause ends by itself.
+            self.run(world, &["resume"]);
+        }
         Ok(outcome(self.errand.take()))
     }
 }

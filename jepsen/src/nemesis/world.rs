@@ -76,6 +76,8 @@ pub struct World {
     pub back: Option<Lan>,
     /// The stopped processes, once for each fault that keeps them stopped.
     pub(super) stopped: Vec<i32>,
+    /// Whether a reload or a change that needs confirming is under way.
+    pub(super) is_editing: bool,
     /// For each member, how many faults keep its daemon from running.
     held: BTreeMap<usize, usize>,
     /// For each directed path, how many faults cut it.
@@ -102,6 +104,7 @@ impl World {
             observer: None,
             back: None,
             stopped: Vec::new(),
+            is_editing: false,
             held: BTreeMap::new(),
             cuts: BTreeMap::new(),
         }

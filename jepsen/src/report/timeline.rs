@@ -222,7 +222,7 @@ fn title(call: &Call<'_>) -> String {
         }
         F::Get(get) => format!("get {}: {}", get.vip, get.by.as_deref().unwrap_or("no reply")),
         F::Command(command) => command.words.join(" "),
-        F::Start(_) | F::Stop(_) | F::Voters(_) => call.f().name().to_owned(),
+        F::Start(_) | F::Stop(_) | F::Voters(_) | F::Provisional(_) => call.f().name().to_owned(),
     };
     let error = call.completed.and_then(|op| op.error.as_deref()).unwrap_or("");
     let process = call.invoked.process;

@@ -66,7 +66,12 @@ impl Report {
             };
             match op.f {
                 F::Start(_) | F::Stop(_) | F::Voters(_) => {}
-                F::Read(_) | F::Write(_) | F::Cas(_) | F::Get(_) | F::Command(_) => {
+                F::Read(_)
+                | F::Write(_)
+                | F::Cas(_)
+                | F::Provisional(_)
+                | F::Get(_)
+                | F::Command(_) => {
                     operations.entry(op.f.name()).or_default()[place] += 1;
                 }
             }

@@ -3,6 +3,7 @@
 
 pub mod client;
 pub mod document;
+pub(crate) mod editor;
 pub mod register;
 pub mod status_poller;
 pub mod web;

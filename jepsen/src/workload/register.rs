@@ -11,7 +11,7 @@ use leasehold_lab::LabError;
 use leasehold_proto::control::{ApplyRequest, ExportRequest};
 use leasehold_random::Random;
 use tokio::runtime::Runtime;
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinHandle;
 use tonic::Status;
 
@@ -64,6 +64,11 @@ impl Shared {
     /// Waits for the operations in flight. Later operations go to `members`; with none, they pause.
     pub fn call_only(&self, members: &[usize]) {
         *self.called.blocking_write() = members.to_vec();
+    }
+
+    /// Waits for the operations in flight. No other begins until the result is dropped.
+    pub(crate) fn pause(&self) -> RwLockWriteGuard<'_, Vec<usize>> {
+        self.called.blocking_write()
     }
 }
 

@@ -48,6 +48,18 @@ fn the_old_voter_of_a_recovered_pair_yields() {
     assert_acts_pass(&settings(2, &[Kind::Recover]));
 }
 
+#[test]
+fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
+    let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
+    let report = assert_passes(&Settings { witness: true, ..settings(2, &kinds) });
+    let details = ["SIGHUP", "leader killed", "leader killed", "pause"];
+    for (kind, detail) in kinds.into_iter().zip(details) {
+        let mut done = report.faults.iter().filter(|fault| fault.outcome == Outcome::Installed);
+        assert!(done.any(|fault| fault.kind == kind && fault.legend.contains(detail)), "{kind:?}");
+    }
+    assert_valid(&report, &["one-answerer", "versions", "durability", "confirmation"]);
+}
+
 /// The time is enough for one fault of each kind, even on a slow machine.
 fn settings(directors: usize, kinds: &[Kind]) -> Settings {
     Settings {
@@ -72,7 +84,11 @@ fn installed(report: &Report) -> usize {
 fn assert_acts_pass(settings: &Settings) {
     let report = assert_passes(settings);
     assert_eq!(installed(&report), settings.kinds.len());
-    for name in ["majority", "one-history"] {
+    assert_valid(&report, &["majority", "one-history"]);
+}
+
+fn assert_valid(report: &Report, checkers: &[&str]) {
+    for &name in checkers {
         let judged = report.judged.iter().find(|(checker, _)| checker.name == name);
         assert_eq!(judged.expect("a checker").1.verdict, Verdict::Valid, "{name}");
     }

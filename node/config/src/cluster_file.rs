@@ -1,20 +1,22 @@
-//! The cluster file: a `[cluster]` section that lists the members, and optionally a first
+//! The cluster file: a `[cluster]` section that lists the members, and optionally the
 //! configuration in the same file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv6Addr;
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use leasehold_model::Role;
+use leasehold_model::{Config, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::{Diagnostic, Place};
+use crate::{Diagnostic, Place, document};
 
 const DEFAULT_PORT: u16 = 7400;
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
     /// Each director's address.
+    #[serde(default)]
     pub directors: BTreeMap<String, String>,
     #[serde(default)]
     pub witnesses: BTreeMap<String, String>,
@@ -22,6 +24,27 @@ pub struct ClusterSection {
     pub secret_file: Option<String>,
     /// The first timing profile.
     pub profile: Option<String>,
+    /// A profile, `auto` or a ttl.
+    pub timing: Option<String>,
+    pub quorum: Option<QuorumSetting>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QuorumSetting {
+    Auto,
+    Fixed,
+    Dynamic,
+}
+
+impl fmt::Display for QuorumSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Auto => "auto",
+            Self::Fixed => "fixed",
+            Self::Dynamic => "dynamic",
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +56,34 @@ pub struct ListedMember {
 }
 
 impl ClusterSection {
+    /// Each table that has a key, followed by an empty line.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        let Self { directors, witnesses, secret_file, profile, timing, quorum } = self.clone();
+        let quorum = quorum.map(|quorum| quorum.to_string());
+        let own = [
+            ("secret_file", secret_file),
+            ("profile", profile),
+            ("timing", timing),
+            ("quorum", quorum),
+        ];
+        let own =
+            own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
+        let tables =
+            [("cluster", own), ("cluster.directors", directors), ("cluster.witnesses", witnesses)];
+        let tables = tables.into_iter().filter(|(_, keys)| !keys.is_empty());
+        tables
+            .map(|(name, keys)| {
+                format!(
+                    "[{name}]\n{}\n",
+                    toml::Table::from_iter(
+                        keys.into_iter().map(|(key, value)| (key, value.into()))
+                    )
+                )
+            })
+            .collect()
+    }
+
     /// The directors by name, and then the witnesses.
     #[must_use]
     pub fn members(&self) -> Vec<ListedMember> {
@@ -97,20 +148,52 @@ pub fn parse(file: &str, section: &str) -> Result<ClusterSection, Diagnostic> {
         let line = number(before.matches('\n').count());
         Diagnostic::error(Some(Place { file: file.to_owned(), line, column }), message)
     };
-    let parsed: File = toml::from_str(section).map_err(|error| {
-        error_at(error.span().map_or(0, |span| span.start), error.message().to_owned())
-    })?;
+    let parsed: File =
+        toml::from_str(section).map_err(|error| match document::pasted(section).next() {
+            Some((offset, pasted)) => {
+                Diagnostic { hint: pasted.hint, ..error_at(offset, pasted.message) }
+            }
+            None => error_at(error.span().map_or(0, |span| span.start), error.message().to_owned()),
+        })?;
     let start = section.find('[').unwrap_or_default();
     let Some(cluster) = parsed.cluster.filter(|cluster| !cluster.directors.is_empty()) else {
         let why = "no director is listed; add a line NAME = \"ADDRESS\" under [cluster.directors]";
         return Err(error_at(start, why.to_owned()));
     };
+    let mut addresses = cluster.directors.values().chain(cluster.witnesses.values());
+    if let Some(address) = addresses.find(|address| is_mistyped_ipv4(address)) {
+        let why = format!("{address} is not an IPv4 address; write four numbers from 0 to 255");
+        return Err(error_at(section.find(address).unwrap_or(start), why));
+    }
     let mut seen = BTreeSet::new();
     let mut words = cluster.members().into_iter().flat_map(|member| [member.name, member.address]);
     match words.find(|word| !seen.insert(word.clone())) {
         Some(word) => Err(error_at(start, format!("{word} is listed twice; remove one entry"))),
         None => Ok(cluster),
     }
+}
+
+/// Digits and dots alone are no host name.
+fn is_mistyped_ipv4(address: &str) -> bool {
+    let host = address.split(':').next().unwrap_or_default();
+    let is_numeric = host.contains('.') && host.chars().all(|c| c == '.' || c.is_ascii_digit());
+    is_numeric && host.parse::<IpAddr>().is_err()
+}
+
+/// The mistakes that show only if the members and the configuration are read together.
+#[must_use]
+pub fn check_together(members: &[ListedMember], config: &Config) -> Vec<Diagnostic> {
+    let vips = config.vip_index();
+    let errors = members.iter().filter_map(|ListedMember { name, address, .. }| {
+        let address = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
+        let instance = vips.of(address)?;
+        let why =
+            format!("VIP {address} of instance {instance} is the address of the member {name}");
+        Some(Diagnostic::error(None, why).hint("choose an unused address for the VIP"))
+    });
+    let directors = members.iter().filter(|member| member.role == Role::Director);
+    let directors = directors.map(|member| member.name.clone()).collect();
+    errors.chain(document::check_directors(config, &directors)).collect()
 }
 
 #[cfg(test)]
@@ -142,6 +225,10 @@ mod tests {
     fn mistakes_are_named_with_their_line() {
         let cases = [
             ("[global]\n[cluster]\nsecret = 'x'\n", "c.toml:3:1", "unknown field `secret`"),
+            ("[cluster.directors]\na = '192.0.2.1111'", "c.toml:2:6", "not an IPv4 address"),
+            ("[cluster.directors]\na\u{a0}= 'h'", "c.toml:2:2", "a non-breaking space"),
+            ("[cluster.directors]\na = \u{201c}h\u{201d}", "c.toml:2:5", "a typographic quote"),
+            ("[cluster]\nquorum = 'fix'", "c.toml:2:10", "`fixed`"),
             ("[global]\n", "c.toml:1:1", "no director is listed"),
             (
                 "\n[cluster.directors]\na = 'h'\nb = 'h:7400'",

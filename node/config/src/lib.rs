@@ -8,6 +8,7 @@ mod diagnostic;
 pub mod document;
 pub mod edit;
 pub mod keepalived;
+pub mod redact;
 pub mod servers;
 pub mod text;
 pub mod words;

@@ -19,7 +19,8 @@ pub struct Gateways(BTreeMap<(String, IpAddr), Debounced>);
 impl Gateways {
     /// Loads the gateways of `director` from `config`. Unchanged gateways keep their results.
     pub fn handle_config(&mut self, config: &Config, director: &str) {
-        let tracked = config.instances.values().flat_map(|instance| tracked(instance, director));
+        let tracked =
+            config.instances_at(director).flat_map(|(_, instance)| tracked(instance, director));
         let before = std::mem::take(&mut self.0);
         let known = |gateway: &_| before.get(gateway).copied().unwrap_or(Debounced::new(true));
         self.0 = tracked.map(|gateway| (gateway.clone(), known(&gateway))).collect();

@@ -4,6 +4,7 @@
 //! arguments, and results are return values.
 
 pub mod bootstrap;
+pub mod cluster_file;
 pub mod cluster_health;
 pub mod displacements;
 pub mod events;
@@ -15,6 +16,7 @@ pub mod listen_address;
 pub mod member;
 pub mod membership;
 pub mod notify;
+pub mod ok_to_stop;
 pub mod other_clusters;
 pub mod placement;
 pub mod plan;

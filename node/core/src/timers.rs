@@ -1,4 +1,4 @@
-//! Every fixed time that affects who holds a VIP. docs/placement.md and docs/quorum.md show the values.
+//! Every fixed time that affects who holds a VIP. The manual and the specification show the values.
 
 use std::time::Duration;
 
@@ -7,6 +7,15 @@ use leasehold_model::Backoff;
 /// The longest wait for directors to check a new configuration. Without a limit, a hanging check
 /// could keep a VIP down, or on the worse director.
 pub const CHECKED_WITHIN: Duration = Duration::from_secs(3);
+
+/// In a preflight: the time for reading tracked files, the time in which checks are started, and
+/// the time after which a check has failed.
+pub const PREFLIGHT_FILES_WITHIN: Duration = Duration::from_secs(2);
+pub const PREFLIGHT_STARTS_WITHIN: Duration = Duration::from_secs(4);
+pub const PREFLIGHT_CHECK_WITHIN: Duration = Duration::from_secs(10);
+
+/// The longest wait for a director's preflight. It exceeds the sum of the three times above.
+pub const PREFLIGHT_WITHIN: Duration = Duration::from_secs(20);
 
 /// How long a director must have been eligible before groups move to it just to balance the load.
 /// The delay keeps VIPs away from a flapping director.
@@ -88,7 +97,10 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_same_values() {
-        let page = include_str!("../../../docs/placement.md");
+        let page = concat!(
+            include_str!("../../../docs/placement.md"),
+            include_str!("../../../docs/contributors/SPECIFICATION.md")
+        );
         let s = |span: Duration| span.as_secs();
         let minutes = |span: Duration| span.as_secs() / 60;
         for text in [
@@ -112,7 +124,7 @@ mod tests {
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
             format!("at least {} s", s(services_within(Duration::ZERO))),
         ] {
-            assert!(page.contains(&text), "docs/placement.md lacks {text:?}");
+            assert!(page.contains(&text), "the rules of placement lack {text:?}");
         }
         let text = format!("given up after {} s", s(GIVE_UP_VOTE_WITHIN));
         assert!(include_str!("../../../docs/quorum.md").contains(&text), "{text}");

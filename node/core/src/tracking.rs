@@ -18,9 +18,11 @@
 //! With `follow_role`, a director is a standby unless its scripts and endpoints of weight 0 have passed.
 
 mod debounce;
+mod links;
 mod parse;
 #[cfg(test)]
 mod role_tests;
+mod steady;
 #[cfg(test)]
 mod tests;
 
@@ -31,7 +33,10 @@ use leasehold_model::{
 };
 
 pub use debounce::{Quorum, Streak};
+pub use links::Links;
+pub(crate) use links::{LINK, is_service_check};
 pub use parse::{ProcessName, content_warning, number};
+pub use steady::Steadiness;
 
 /// The current state of everything that this director tracks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,6 +59,13 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// Whether each tracked script succeeds. Scripts without a result are missing.
+    #[must_use]
+    pub fn script_results(&self) -> BTreeMap<String, bool> {
+        let known = self.scripts.iter().filter(|(_, state)| **state != ItemState::Unknown);
+        known.map(|(name, state)| (name.clone(), *state == ItemState::Healthy)).collect()
+    }
+
     /// Whether every script, process and file in `tracked` has a result.
     #[must_use]
     pub fn are_complete(&self, tracked: &Tracking) -> bool {
@@ -90,6 +102,7 @@ pub struct Verdict {
     pub unusable: Vec<Condition>,
     /// The instance follows a role, and this director has it.
     pub claims_role: bool,
+    pub links: Links,
 }
 
 impl Verdict {
@@ -102,10 +115,16 @@ impl Verdict {
     pub fn conditions(&self) -> impl Iterator<Item = Condition> {
         let fault = self.fault.iter().map(|(code, why)| Condition::new(*code, why));
         let remark = self.remark.iter().map(|why| Condition::new(Code::TrackingWarning, why));
+        let subject = |links| if self.links == links { LINK } else { "" };
+        let fault = fault.map(move |fault| fault.about(subject(Links::Fault)));
+        let remark = remark.map(move |remark| remark.about(subject(Links::Weighted)));
         let claim = self.claims_role.then(|| Condition::new(Code::RoleClaimed, "has the role"));
         fault.chain(claim).chain(remark).chain(self.unusable.iter().cloned())
     }
 }
+
+/// The reason of [`Code::NeverHolds`].
+pub(crate) const NEVER_HOLDS: &str = "never_holds is set for it";
 
 /// A tracked file is a fault if its number times its weight is this or less.
 const FILE_FAULT: i64 = -254;
@@ -164,15 +183,14 @@ pub fn predict_report(
         let delta = report.priority_delta.entry(name.clone()).or_default();
         *delta = delta.saturating_sub(old.priority_delta).saturating_add(new.priority_delta);
         let known = now.conditions.of(Some(&name)).iter().find(|known| is_fault(known));
-        let known = known.map(|known| (known.code, known.reason.clone()));
-        let other = known.filter(|fault| Some(fault) != old.fault.as_ref());
+        let other = known.filter(|known| old.fault != Some((known.code, known.reason.clone())));
         let other =
-            other.filter(|(code, _)| *code != Code::RoleStandby || follows_role(after, &name));
+            other.filter(|known| known.code != Code::RoleStandby || follows_role(after, &name));
         if follows_role(after, &name) && !follows_role(before, &name) {
             report.conditions.add(&name, Code::RoleClaimed, "may have the role");
         }
-        if let Some((code, why)) = new.fault.or(other) {
-            report.conditions.add(&name, code, why);
+        if let Some(fault) = new.conditions().find(is_fault).or_else(|| other.cloned()) {
+            report.conditions.insert(Some(&name), fault);
         }
     }
     report
@@ -186,7 +204,12 @@ fn evaluate_part(
     part: fn(Tracking) -> Tracking,
 ) -> BTreeMap<String, Verdict> {
     let mut verdicts = BTreeMap::new();
-    for unit in config.units() {
+    for name in config.never_held_by(director) {
+        // As with any fault, a holder releases the instance even if no other director can take it.
+        let fault = Some((Code::NeverHolds, NEVER_HOLDS.to_owned()));
+        verdicts.insert(name.to_owned(), Verdict { fault, ..Verdict::default() });
+    }
+    for unit in config.units_at(director) {
         let group = unit.sync_group.map(|group| group.tracking_at(director));
         for (name, instance) in unit.members {
             let tracking = part(combined(config, &instance.tracking_at(director), group.as_ref()));
@@ -203,8 +226,9 @@ fn evaluate_part(
 /// are left out, so they are neither run nor read.
 #[must_use]
 pub fn tracked_items(config: &Config, director: &str) -> Tracking {
-    let groups = config.units().into_iter().filter_map(|unit| unit.sync_group);
-    let of_instances = config.instances.values().map(|instance| instance.tracking_at(director));
+    let groups = config.units_at(director).into_iter().filter_map(|unit| unit.sync_group);
+    let of_instances =
+        config.instances_at(director).map(|(_, instance)| instance.tracking_at(director));
     let each = of_instances.chain(groups.map(|group| group.tracking_at(director)));
     let mut all = each.fold(Tracking::default(), Tracking::with);
     all.endpoints.retain(|name, _| config.endpoints.contains_key(name));
@@ -271,6 +295,7 @@ struct Item<'a> {
     reverse: bool,
 }
 
+const INTERFACE: &str = "tracked interface";
 const SCRIPT: &str = "script";
 const ENDPOINT: &str = "endpoint";
 
@@ -304,6 +329,7 @@ impl Evaluator<'_> {
             fault: code.map(|code| (code, reasons.join("; "))),
             remark: self.remark(&items, tracking),
             unusable: unusable.collect(),
+            links: self.links(&items),
             claims_role: role_checks.peek().is_some()
                 && role_checks.all(|item| self.effect(item).is_ok()),
         }
@@ -317,14 +343,12 @@ impl Evaluator<'_> {
         let item =
             |kind, name, state, (weight, reverse)| Item { kind, name, state, weight, reverse };
         let interfaces = tracking.interfaces.iter().map(|(name, entry)| {
-            // This director may have its own name for the instance's interface.
-            let own = *name == self.instance.interface;
-            let name = if own { self.instance.interface_at(self.director) } else { name };
+            let name = self.instance.interface_name_at(name, self.director);
             let state = match self.facts.interfaces_up.contains(name) {
                 true => ItemState::Healthy,
                 false => ItemState::Failed("is down or missing".to_owned()),
             };
-            item("tracked interface", name, state, weight(*entry, Weight::default(), 0))
+            item(INTERFACE, name, state, weight(*entry, Weight::default(), 0))
         });
         let scripts = tracking.scripts.iter().filter_map(|(name, entry)| {
             let script = self.config.scripts.get(name)?;

@@ -45,8 +45,13 @@ pub(crate) async fn commit(
     Settled { definite, reply: reply(result) }
 }
 
-/// Logs a proposed change of a lease, once for each instance of its group.
+/// Logs a proposed change. That of a lease is logged once for each instance of its group.
 fn log(state: &State, change: &Command) {
+    if let Command::CommonResults { results, .. } = change {
+        for (script, _) in results.iter().filter(|(_, passes)| *passes) {
+            tracing::info!(%script, "the script passes on a holder and a standby");
+        }
+    }
     let name = |node: &NodeId| state.name_of(*node);
     let (group, epoch, what, cause) =
         if let Command::Grant { group, holder, replaces, cause } = change {

@@ -43,16 +43,16 @@ pub async fn reconcile(raft: RaftNode) {
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
-        let steps = {
+        let (steps, view) = {
             let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
             let state = state.borrow_and_update().clone();
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
             if now.is_leader && is_settled {
                 let view = current_view(&raft, timing.ttl);
-                view.steps(&wanted(&raft, &state, &view))
+                (view.steps(&wanted(&raft, &state, &view)), Some(view))
             } else {
-                Steps::default()
+                (Steps::default(), None)
             }
         };
         if !steps.waiting.is_empty() {
@@ -64,12 +64,12 @@ pub async fn reconcile(raft: RaftNode) {
             steps.ready.into_iter().filter(|step| keeps_voters(step) || raft.voters_are_settled());
         // Prefer steps that have not failed yet, so that a failing step does not block the rest.
         let next = ready.min_by_key(|step| failed.get(step).copied());
-        let taken = match next {
-            Some(step) if take_step(&raft, step).await => {
+        let taken = match next.zip(view) {
+            Some((step, view)) if take_step(&raft, step, &view).await => {
                 failed.remove(&step);
                 true
             }
-            Some(step) => {
+            Some((step, _)) => {
                 failed.insert(step, boot_now());
                 false
             }
@@ -105,7 +105,7 @@ pub async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
     let (node, mut states) = (raft.node(), raft.state());
     let is_shared = {
         let state = states.borrow();
-        state.dynamic_quorum && state.members.len() > 1
+        state.dynamic_quorum && state.members.len() > 1 && !*raft.removed().borrow()
     };
     if !is_shared || !(raft.has_leader() || raft.liveness().borrow().has_quorum) {
         return;
@@ -208,7 +208,7 @@ pub fn quorum_error(raft: &RaftNode, within: Duration, node: NodeId) -> Option<S
 }
 
 /// Carries out one membership change. Returns true on success.
-async fn take_step(raft: &RaftNode, step: Step) -> bool {
+async fn take_step(raft: &RaftNode, step: Step, view: &MembershipView) -> bool {
     let state = raft.state().borrow().clone();
     let member = state.name_of(step.node().unwrap_or_else(|| raft.node()));
     let result = match step {
@@ -218,9 +218,7 @@ async fn take_step(raft: &RaftNode, step: Step) -> bool {
             let peer = Peer { name: member.name.clone(), address: member.address.clone() };
             raft.add_learner(id, peer).await
         }
-        Step::Promote(id) if current_view(raft, raft.timing().ttl).is_third_voter(id) => {
-            raft.add_voter(id).await
-        }
+        Step::Promote(id) if view.is_third_voter(id) => raft.add_voter(id).await,
         Step::Promote(id) => raft.promote(id).await,
         Step::Demote(id) => raft.demote(id).await,
         Step::Remove(id) => raft.remove(id).await,

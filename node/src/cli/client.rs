@@ -35,7 +35,7 @@ pub(super) struct CallError(pub(super) tonic::Status);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size limit of a response. The status JSON is several times as long as the configuration.
-const RESPONSE_LIMIT: usize = 8 * MESSAGE_LIMIT;
+pub(super) const RESPONSE_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// On a slow link, a keepalive ping queues behind the file that is being sent.
@@ -101,7 +101,13 @@ impl Target {
         self.connect.is_some()
     }
 
-    async fn channel(&self) -> anyhow::Result<Channel> {
+    /// Another node, with the same client certificate. `None` if the target is not remote.
+    pub(super) fn redirected(&self, address: &str) -> Option<Self> {
+        let (_, certificate) = self.connect.clone()?;
+        Some(Self { connect: Some((address.to_owned(), certificate)), ..self.clone() })
+    }
+
+    pub(super) async fn channel(&self) -> anyhow::Result<Channel> {
         if let Some((address, file)) = &self.connect {
             let text = std::fs::read_to_string(file)
                 .with_context(|| format!("reading the client certificate {}", file.display()))?;
@@ -133,10 +139,8 @@ impl Target {
             if causes.any(|error| error.downcast_ref().is_some_and(is_denied)) {
                 return anyhow!("no permission to use {shown}; run the command as root, with sudo");
             }
-            anyhow!(
-                "no daemon answers on {shown} ({why}); start it with `leasehold run`, or check \
-                 --data-dir"
-            )
+            let advice = super::units::advice_without_daemon(&self.data_dir);
+            anyhow!("no daemon answers on {shown} ({why}); {advice}")
         })
     }
 }

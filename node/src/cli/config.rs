@@ -7,7 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use leasehold_model::Config;
-use leasehold_node_config::{Diagnostic, cluster_file, document, keepalived, text};
+use leasehold_node_config::cluster_file::{check_together, split};
+use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 use leasehold_raft::state::is_small;
 
@@ -15,15 +16,17 @@ use super::args::{Apply, Export, Import, Output};
 use super::client::Target;
 use super::include::Disk;
 use super::progress::with_replication_progress;
-use super::{keep_serving, revisions};
+use super::{cluster_file, keep_serving, revisions};
 use crate::api::grpc::backends::BEYOND_NFTABLES;
-use crate::member::cluster_file::ClusterFile;
+use crate::member::cluster_file::{ClusterFile, parse_document};
 use crate::support::out;
 
-/// A configuration file, without the `[cluster]` section that it may have.
+/// A configuration file or a cluster file.
 struct Document {
     name: String,
+    /// Without the `[cluster]` section.
     text: String,
+    cluster: Option<ClusterFile>,
     is_keepalived: bool,
 }
 
@@ -35,13 +38,17 @@ impl Document {
         let text = read(path)?;
         let extension = path.extension().map(|suffix| suffix.to_string_lossy().to_lowercase());
         match extension.as_deref().or(is_stdin.then_some("toml")) {
-            Some("conf") => Ok(Self { name, text, is_keepalived: true }),
+            Some("conf") => Ok(Self { name, text, cluster: None, is_keepalived: true }),
             Some("toml") => {
-                let (section, document) = cluster_file::split(&text);
-                if !section.trim().is_empty() {
-                    ClusterFile::parse(path, &text)?;
-                }
-                Ok(Self { name, text: document, is_keepalived: false })
+                let (section, document) = split(&text);
+                let cluster =
+                    (!section.trim().is_empty()).then(|| ClusterFile::parse(path, &section));
+                Ok(Self {
+                    name,
+                    text: document,
+                    cluster: cluster.transpose()?,
+                    is_keepalived: false,
+                })
             }
             Some(_) | None => {
                 bail!(
@@ -59,38 +66,77 @@ impl Document {
     fn parse(&self) -> anyhow::Result<Config> {
         let (config, diagnostics) = match self.is_keepalived {
             true => keepalived::to_config(&self.sources(), &Disk),
-            false => parse_file(&self.name, &self.text),
+            false => parse_document(&self.name, &self.text),
         };
         accept(config, &diagnostics, &[(&self.name, &self.text)])
+    }
+
+    /// Like [`parse`](Self::parse), but `None` for a cluster file without a configuration.
+    fn stated_config(&self) -> anyhow::Result<Option<Config>> {
+        Ok(Some(self.parse()?)
+            .filter(|config| self.cluster.is_none() || *config != Config::default()))
     }
 }
 
 pub(super) fn check(file: &Path, output: Output) -> anyhow::Result<()> {
     let document = Document::read(file)?;
-    let Config { instances, virtual_servers, .. } = document.parse()?;
+    let config = document.parse()?;
+    let together = match &document.cluster {
+        Some(cluster) => check_together(&cluster.members, &config),
+        None if config == Config::default() => {
+            bail!(
+                "{} has neither members nor a configuration; check that it is the right file",
+                document.name
+            )
+        }
+        None => Vec::new(),
+    };
+    let Config { instances, virtual_servers, .. } = accept(Some(config), &together, &[])?;
     let (name, instances, servers) = (document.name, instances.len(), virtual_servers.len());
     let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
     out::done(&message, false, output.json)
 }
 
 pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
-    let file = Document::read(&args.file)?;
-    let (config, Document { name, text, is_keepalived }) = (file.parse()?, &file);
-    if config.instances.is_empty() && !args.allow_empty {
+    let file = Document::read(&cluster_file::locate(target, args.file.as_ref())?)?;
+    let Document { name, text, cluster, is_keepalived } = &file;
+    let config = file.stated_config()?.or_else(|| args.allow_empty.then(Config::default));
+    if config.as_ref().is_some_and(|config| config.instances.is_empty()) && !args.allow_empty {
         bail!(
             "{name} has no instances, so applying it would remove every VIP; pass --allow-empty \
              to confirm"
         );
     }
+    let has_settings = cluster.as_ref().is_some_and(|cluster| !cluster.settings.is_empty());
+    if has_settings || config.is_none() || args.confirm_within.is_some() {
+        // This call fails on a daemon of an earlier version, which would ignore those parts.
+        cluster_file::compare(target, 0)?;
+    }
     let request = ApplyRequest {
+        cluster_section: cluster.iter().map(|cluster| cluster.section.trim()).collect(),
+        confirm_within_ms: args
+            .confirm_within
+            .map(|time| time.as_millis().try_into())
+            .transpose()?,
         if_revision: args.if_revision,
         dry_run: args.dry_run,
         message: args.message.clone(),
         allow_empty: args.allow_empty,
         ..ApplyRequest::default()
     };
-    let request = keep_serving::confirm(target, &config, request, args.keep_serving);
-    let answer = request.and_then(|request| submit(target, &config, request)).or_else(|error| {
+    let attempt = |config: &Config| {
+        let request = keep_serving::confirm(target, config, request.clone(), args.keep_serving)?;
+        submit(target, config, request)
+    };
+    let answer = match &config {
+        Some(config) if *is_keepalived => apply_imported(config, attempt),
+        Some(config) => attempt(config),
+        None => {
+            out::note(&format!("{name} has no configuration, so the configuration stays as it is"));
+            send(target, ApplyRequest { config: serde_json::to_vec(&config)?, ..request })
+        }
+    };
+    let answer = answer.or_else(|error| {
         // The daemon never sees the file, so its errors have no line numbers. Repeat the daemon's
         // nftables check here to get the line numbers.
         let refusal = error.to_string();
@@ -102,17 +148,48 @@ pub(super) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         let lines = with_source_lines(&Vec::from_iter(&all), &[(name, text)]);
         bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
     })?;
-    if !args.json && !answer.summary.is_empty() && !is_small(&config) {
+    if !args.json && !answer.summary.is_empty() && config.is_some_and(|config| !is_small(&config)) {
         out::note(&answer.summary);
     }
-    revisions::print_applied(&answer, name, args.dry_run, args.json)
+    if cluster.is_some() && !args.dry_run {
+        // The change is made. If this call fails, the daemon's next poll does the same.
+        drop(cluster_file::compare(target, answer.revision));
+    }
+    revisions::print_applied(&answer, name, args.dry_run, args.json)?;
+    if let Some(time) = args.confirm_within.filter(|_| answer.changed && !args.dry_run) {
+        let time = humantime::format_duration(time);
+        out::note(&format!("it is rolled back in {time}, unless you run `leasehold confirm`"));
+    }
+    Ok(())
 }
 
-fn parse_file(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
-    match document::undecoded(name, toml) {
-        Some(error) => (None, vec![error]),
-        None => document::parse_toml(name, toml),
-    }
+/// Applies a keepalived.conf. The import adds `rebalance = false`, which the operator can't take out
+/// of such a file. So it is dropped if a member runs a version without that setting.
+fn apply_imported(
+    config: &Config,
+    attempt: impl Fn(&Config) -> anyhow::Result<ApplyResponse>,
+) -> anyhow::Result<ApplyResponse> {
+    /// What such a member says itself, and what a newer leader says of it.
+    const REFUSALS: [&str; 2] = ["unknown field `rebalance`", "runs an earlier version"];
+    attempt(config).or_else(|error| {
+        let mut plain = config.clone();
+        plain.instances.values_mut().for_each(|instance| instance.rebalance = true);
+        if plain == *config || !REFUSALS.iter().any(|text| error.to_string().contains(text)) {
+            return Err(error);
+        }
+        let answer = attempt(&plain)?;
+        out::note(
+            "warning: a member runs an earlier version, so instances may still move between \
+             equal priorities; apply the file again after the upgrade",
+        );
+        Ok(answer)
+    })
+}
+
+/// A file's configuration and `[cluster]` section, as far as it has them.
+pub(super) fn read_for_diff(path: &Path) -> anyhow::Result<(Option<Config>, Option<ClusterFile>)> {
+    let document = Document::read(path)?;
+    Ok((document.stated_config()?, document.cluster))
 }
 
 /// Applies `config`, with the options in `request`.
@@ -123,6 +200,10 @@ pub(super) fn submit(
 ) -> anyhow::Result<ApplyResponse> {
     let request = ApplyRequest { config: serde_json::to_vec(config)?, ..request };
     let target = if is_small(config) { target } else { &target.with_long_timeout() };
+    send(target, request)
+}
+
+fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse> {
     let target = target.revising(request.dry_run);
     let answer = target.call(async |mut node| {
         with_replication_progress(node.clone(), node.apply(request)).await
@@ -163,7 +244,7 @@ pub(super) fn import(args: &Import) -> anyhow::Result<()> {
     }
     for (file, _) in texts.iter().filter(|(_, text)| text.trim().is_empty()) {
         out::note(&format!(
-            "{file}: warning: the file is empty, so its director will be only a spare"
+            "{file}: warning: the file is empty, so its director will hold nothing"
         ));
     }
     out::data(&document::to_toml(&config))
@@ -173,7 +254,15 @@ pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     if let Some(node) = &args.keepalived {
         return export_keepalived(target, args, node);
     }
-    let answer = fetch(target, args)?;
+    let mut answer = fetch(target, args)?;
+    if args.to_cluster_file {
+        return cluster_file::rewrite(target, &answer, args.json);
+    }
+    if args.cluster {
+        answer.toml = cluster_file::whole(&answer)?;
+    } else if args.revision.is_none() && !args.json {
+        cluster_file::note_omitted_settings(&answer);
+    }
     if args.json {
         let output = serde_json::json!({"revision": answer.revision, "toml": answer.toml});
         return out::data(&output.to_string());
@@ -190,7 +279,7 @@ fn fetch(target: &Target, args: &Export) -> anyhow::Result<ExportResponse> {
 /// can't express.
 fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
     let (name, toml) = match &args.from {
-        Some(file) => (file.display().to_string(), read(file)?),
+        Some(file) => (file.display().to_string(), split(&read(file)?).1),
         None => ("the configuration".to_owned(), fetch(target, args)?.toml),
     };
     let (config, diagnostics) = document::parse_toml(&name, &toml);

@@ -11,8 +11,8 @@ use tonic::Code;
 
 use super::args::{Global, Instance, Vs};
 use super::client::{CallError, Target};
-use super::config;
 use super::edit_args::{EditArgs, Kind, exit_with_usage_error};
+use super::{config, keep_serving};
 use crate::api::grpc::edit::{apply_edit, parse_edit, with_summary};
 use crate::support::out;
 
@@ -101,30 +101,41 @@ pub(super) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
         message: args.message.clone(),
         dry_run: args.dry_run,
         allow_empty: args.allow_empty,
-        author: String::new(),
+        ..EditRequest::default()
     };
     if let Err(why) = parse_edit(&request) {
         exit_with_usage_error(&K::NAME, why.message());
     }
-    let editing = target.revising(args.dry_run);
-    let answer = match editing.call(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_locally(target, &request),
-        answer => answer.map(tonic::Response::into_inner),
-    };
-    let answer = answer.map_err(print_all_but_last)?;
-    for warning in &answer.warnings {
-        out::note(warning);
+    if !args.dry_run && keep_serving::can_ask() {
+        let dry_run = EditRequest { dry_run: true, preflight: true, ..request.clone() };
+        keep_serving::warn_and_ask(&send(target, &dry_run)?)?;
+    }
+    let answer = send(target, &request)?;
+    for line in answer.warnings.iter().chain(&answer.effects) {
+        out::note(line);
     }
     let message = outcome_message(args.dry_run, &answer);
     if !args.json {
         return out::data(&message);
     }
-    let ApplyResponse { revision, changed, warnings, .. } = answer;
-    let done = serde_json::json!({
+    let ApplyResponse { revision, changed, warnings, effects, .. } = answer;
+    let mut done = serde_json::json!({
         "message": message, "revision": revision, "changed": changed, "warnings": warnings,
         "dry_run": args.dry_run,
     });
+    if !effects.is_empty() {
+        done["effects"] = effects.into();
+    }
     out::data(&done.to_string())
+}
+
+fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
+    let editing = target.revising(request.dry_run);
+    let answer = match editing.call(async |mut client| client.edit(request.clone()).await) {
+        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_locally(target, request),
+        answer => answer.map(tonic::Response::into_inner),
+    };
+    answer.map_err(print_all_but_last)
 }
 
 /// The fallback for a leader of version 0.1.0, which lacks the `Edit` call: fetches the

@@ -9,19 +9,20 @@ use crate::support::out;
 pub(super) const MAX_WIDTH: usize = 100;
 
 /// Each heading with its commands, in the order of the help.
-const GROUPS: [(&str, &[&str]); 7] = [
-    ("Set up", &["init", "token", "join", "secret", "run", "wait", "realserver", "static-pod"]),
-    ("Inspect", &["status", "health", "explain", "events", "ipvs", "bfd"]),
+const GROUPS: [(&str, &[&str]); 8] = [
+    (
+        "Every day",
+        &["status", "explain", "events", "check", "diff", "reload", "rollback", "ok-to-stop"],
+    ),
+    ("Maintain", &["drain", "undrain", "move", "unpin", "pause", "resume", "silence", "wait"]),
     (
         "Configure",
-        &[
-            "apply", "check", "import", "export", "instance", "vs", "rs", "global", "timing",
-            "history", "diff", "rollback",
-        ],
+        &["apply", "confirm", "history", "export", "instance", "vs", "rs", "global", "timing"],
     ),
-    ("Maintain", &["move", "unpin", "drain", "undrain", "silence"]),
+    ("Monitor", &["health", "ipvs", "bfd"]),
+    ("Set up", &["secret", "import", "run", "init", "token", "join", "realserver", "static-pod"]),
     ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),
-    ("Repair", &["doctor", "close", "recover", "rejoin"]),
+    ("Repair", &["doctor", "bundle", "close", "recover", "rejoin"]),
     ("Other", &["demo", "completion", "manual", "help"]),
 ];
 
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn the_help_has_usage_groups_and_options() {
         let help = group_commands(Arguments::command()).render_help().to_string();
-        for part in ["Usage: leasehold", "\n\nSet up:\n  init         Create", "--data-dir"] {
+        for part in ["Usage: leasehold", ">\n\nEvery day:\n  status       Show", "--data-dir"] {
             assert!(help.contains(part), "{part:?} is missing from:\n{help}");
         }
         assert!(!help.contains("Commands:"), "{help}");

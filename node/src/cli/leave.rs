@@ -21,18 +21,15 @@ use serde_json::Value;
 use super::args::{Arguments, Command};
 use super::client::Target;
 use super::recover::{is_mount_point, path_to_keep};
-use super::{close, run};
+use super::{close, units};
 use crate::director::leftovers;
-use crate::member::cluster_file::{ClusterFile, DEFAULT_PATH};
+use crate::member::cluster_file::ClusterFile;
 use crate::support::out;
 use crate::support::paths::pin_dir;
 
 /// Enough time for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Has a data directory for each instance of `leasehold-witness@.service`.
-const WITNESS_UNIT_DATA_DIRS: &str = "/var/lib/leasehold-witness";
 
 pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
@@ -48,7 +45,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let daemon_pid = locking_pid(data_dir);
     if let Some(path) = cluster_file(data_dir, daemon_pid.as_deref()).filter(|path| path.exists()) {
-        refuse_if_listed(&path, &name)?;
+        refuse_if_listed(&path, &name, role)?;
     }
     let standing = fetch_membership(target, &name)?;
     if daemon_pid.as_deref().is_some_and(runs_in_container) {
@@ -95,13 +92,14 @@ pub(super) fn locking_pid(data_dir: &Path) -> Option<String> {
     Some(pid)
 }
 
-/// An invalid file counts too: the node would join again as soon as somebody corrects it.
-fn refuse_if_listed(path: &Path, name: &str) -> anyhow::Result<()> {
+/// An invalid file counts too: the node would join again as soon as somebody corrects it. A host
+/// that is listed with another name or role leaves in order to join as that.
+fn refuse_if_listed(path: &Path, name: &str, role: Role) -> anyhow::Result<()> {
     let shown = path.display();
     let file = ClusterFile::read(path).with_context(|| {
         format!("{shown} may list {name}, which would join again (delete that file here first)")
     })?;
-    if file.members.iter().any(|member| member.name == name) {
+    if file.members.iter().any(|member| member.name == name && member.role == role) {
         bail!("{shown} lists {name}, so it would join again; delete that file here first");
     }
     Ok(())
@@ -112,10 +110,10 @@ fn cluster_file(data_dir: &Path, daemon_pid: Option<&str>) -> Option<PathBuf> {
     match daemon_pid.and_then(cluster_file_option) {
         // systemd gives the witness's unit a copy of the file, which lasts as long as the daemon.
         Some(copy) if copy.starts_with("/run/credentials") => {
-            witness_unit_file(data_dir).or(Some(copy))
+            units::witness_file(data_dir).or(Some(copy))
         }
         Some(chosen) => Some(chosen),
-        None => witness_unit_file(data_dir).or_else(|| run::default_cluster_file(data_dir)),
+        None => units::cluster_file(data_dir),
     }
 }
 
@@ -125,15 +123,6 @@ fn cluster_file_option(pid: &str) -> Option<PathBuf> {
     let Command::Run(options) = &daemon.command else { return None };
     let directory = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
     Some(directory.join(options.cluster_file.as_ref()?))
-}
-
-/// The cluster file of the instance of `leasehold-witness@.service` that has `data_dir`, if any.
-fn witness_unit_file(data_dir: &Path) -> Option<PathBuf> {
-    // For a dynamic user, systemd links the data directory to another place.
-    let (data_dir, default) = (data_dir.canonicalize().ok()?, Path::new(DEFAULT_PATH));
-    let instance = data_dir.file_name()?;
-    let of_unit = Path::new(WITNESS_UNIT_DATA_DIRS).join(instance).canonicalize().ok()?;
-    (of_unit == data_dir).then_some(default.with_file_name(instance).join(default.file_name()?))
 }
 
 /// This node's membership, as its daemon knows it.

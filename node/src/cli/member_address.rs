@@ -13,7 +13,8 @@ use leasehold_raft::store;
 
 use super::args::Join;
 use super::client::{CallError, Target};
-use super::setup::{self, how_to_start};
+use super::setup;
+use super::units::how_to_start;
 use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;

@@ -1,9 +1,11 @@
 //! Commands that change the membership or move leases.
 
+use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
-    ChangeMemberRequest, Done, DrainRequest, MoveRequest, SetQuorumRequest, SilenceRequest,
+    ChangeMemberRequest, Done, DrainRequest, MoveRequest, PauseRequest, SetQuorumRequest,
+    SilenceRequest,
 };
 use serde_json::json;
 use tonic::transport::Channel;
@@ -56,13 +58,38 @@ pub(super) fn r#move(
 
 pub(super) fn drain(
     target: &Target,
-    node: String,
+    node: Option<String>,
     drain: bool,
     output: Output,
 ) -> anyhow::Result<()> {
+    let node = node.map_or_else(|| own_name(target), Ok)?;
     let doing = format!("{} {node}", if drain { "draining" } else { "undraining" });
     request_change(&target.with_long_timeout(), &doing, output, async |mut client| {
         client.drain(DrainRequest { node, drain }).await
+    })
+}
+
+fn own_name(target: &Target) -> anyhow::Result<String> {
+    let status = show::fetch(target)?;
+    Ok(status["node"]["name"].as_str().context("the daemon's status lacks its name")?.to_owned())
+}
+
+/// Begins a pause, or ends it if `seconds` is 0.
+pub(super) fn pause(
+    target: &Target,
+    seconds: u64,
+    message: Option<String>,
+    output: Output,
+) -> anyhow::Result<()> {
+    let request = PauseRequest { seconds, message: message.unwrap_or_default() };
+    let too_old = "the daemon runs an earlier version, which can't pause; upgrade it first";
+    request_change(target, "asking the leader", output, async |mut client| {
+        match client.pause(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                Err(Status::failed_precondition(too_old))
+            }
+            result => result,
+        }
     })
 }
 

@@ -4,9 +4,11 @@
 
 mod args;
 mod bfd;
+mod bundle;
 mod ca;
 mod client;
 mod close;
+mod cluster_file;
 mod config;
 mod credentials;
 #[cfg(feature = "demo")]
@@ -27,6 +29,7 @@ mod leave;
 mod manual;
 mod member_address;
 mod members;
+mod ok_to_stop;
 mod overview;
 mod progress;
 mod realserver;
@@ -40,6 +43,7 @@ mod sheet;
 mod show;
 mod static_pod;
 mod timing;
+mod units;
 mod wait;
 
 use std::process::ExitCode;
@@ -47,13 +51,25 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::daemon::first_process;
-use crate::support::out;
+use crate::support::{out, signals};
 use args::{Arguments, Command};
 
 pub(crate) fn main() -> ExitCode {
+    let arguments = signals::with_requests_blocked(prepare);
+    arguments.and_then(dispatch).unwrap_or_else(|error| out::fail(&error))
+}
+
+/// Parses the command line, and sets what signals do to that command.
+fn prepare() -> anyhow::Result<Arguments> {
     let matches = help::group_commands(examples::add_to_help(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    dispatch(arguments).unwrap_or_else(|error| out::fail(&error))
+    if matches!(
+        arguments.command,
+        Command::Run(_) | Command::Guard(_) | Command::Bfd(_) | Command::Close(_)
+    ) {
+        signals::survive_requests()?;
+    }
+    Ok(arguments)
 }
 
 fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
@@ -67,7 +83,11 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Run(args) => run::run(arguments.data_dir, &args),
         Command::Secret { command } => setup::secret(&command),
         Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
-        Command::Check { file, output } => config::check(&file, output),
+        Command::Check { file, output } => {
+            config::check(&cluster_file::locate(&target, file.as_ref())?, output)
+        }
+        Command::Reload { dry_run, output } => cluster_file::reload(&target, dry_run, output),
+        Command::Confirm { revision, output } => revisions::confirm(&target, revision, output),
         Command::Quorum { kind, output } => members::quorum(&target, kind, output),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
         Command::Token { command } => credentials::token(&target, command),
@@ -77,6 +97,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Apply(args) => config::apply(&target, &args),
         Command::Import(args) => config::import(&args),
         Command::Doctor(args) => doctor::command::run(&target, &args),
+        Command::Bundle { cluster_file } => bundle::bundle(&target, cluster_file),
         Command::Bfd(args) => bfd::bfd(&args),
         Command::Close(args) => close::close(&arguments.data_dir, &args),
         Command::Leave => leave::leave(&target),
@@ -111,6 +132,9 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Drain { node, output } => members::drain(&target, node, true, output),
         Command::Undrain { node, output } => members::drain(&target, node, false, output),
         Command::Timing(args) => timing::timing(&target, &args),
+        Command::OkToStop(args) => ok_to_stop::ok_to_stop(&target, args),
+        Command::Pause(args) => members::pause(&target, args.duration, args.message, args.output),
+        Command::Resume(output) => members::pause(&target, 0, None, output),
         Command::Silence(args) => members::silence(&target, args),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -1,6 +1,7 @@
 //! Renders the status JSON as text: the verdict first, then the tables.
 
 use leasehold_node_core::events::time_of_day;
+use leasehold_raft::state::FORMAT;
 use serde_json::Value;
 
 use super::health;
@@ -14,28 +15,28 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value, shows_all: bool) {
     health::render(sheet, &health::of_status(status), limit / 2);
     sheet.gap();
     let cluster = &status["cluster"];
-    let (id, term, revision) =
-        (str_or_dash(&cluster["id"]), &cluster["term"], &cluster["revision"]);
-    let leader = leader(cluster);
-    sheet.line(
-        Tone::Plain,
-        &format!("cluster {id}  leader {leader}  term {term}  revision {revision}"),
-    );
-    sheet.gap();
-    nodes(sheet, status);
-    sheet.gap();
     let (shown, hidden) =
         shorten(&status["instances"], limit, |_| 1, |instance| instance["unserved"].is_string());
-    instances(sheet, &shown, cluster["no_quorum"]["others_may_serve"] == true);
+    instances(sheet, &shown, cluster);
     note_hidden(sheet, hidden, "instances");
     adverts(sheet, &shown);
+    sheet.gap();
+    nodes(sheet, status);
     let rows = |server: &Value| 1 + each(&server["real_servers"]).count();
     let has_fault = |server: &Value| {
         server["quorum"] != true || each(&server["real_servers"]).any(|real| real["state"] != "up")
     };
     let (shown, hidden) = shorten(&status["virtual_servers"], limit, rows, has_fault);
-    virtual_servers(sheet, shown);
+    let stated = each(&status["health"]["conditions"]).take(limit / 2);
+    let stated: Vec<_> = stated.filter_map(|condition| condition["reason"].as_str()).collect();
+    virtual_servers(sheet, shown, &stated);
     note_hidden(sheet, hidden, "virtual servers");
+    sheet.gap();
+    let (id, term, revision) =
+        (str_or_dash(&cluster["id"]), &cluster["term"], &cluster["revision"]);
+    let leader = leader(cluster);
+    let line = format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}");
+    sheet.line(Tone::Dim, &line);
 }
 
 /// The items of `list` that fit into `limit` rows, and the number of the others. If not all fit,
@@ -82,7 +83,8 @@ fn leader(cluster: &Value) -> String {
 }
 
 pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
-    let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", ""])];
+    let mut rows =
+        vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION", ""])];
     for node in each(&status["nodes"]) {
         let absent = &node["absent"];
         let state = match str_or_dash(&node["state"]) {
@@ -100,50 +102,68 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
                 (Some(true), _) => "yes",
                 (Some(false) | None, _) => "no",
             }),
-            state_cell(state),
+            match state == "up" && each(&node["troubles"]).next().is_some() {
+                true => (Tone::Warning, state.to_owned()),
+                false => state_cell(state),
+            },
             plain(str_or_dash(&node["address"])),
+            plain(match (node["version"].as_str(), node["format"].as_u64()) {
+                (Some(version), _) => version,
+                (None, Some(format)) if format < u64::from(FORMAT) => "older",
+                (None, _) => "-",
+            }),
             plain(since.unwrap_or_default()),
         ]);
     }
     sheet.table(&rows);
 }
 
-/// `is_cut_off`: this member can't tell who serves.
-fn instances(sheet: &mut Sheet, instances: &[&Value], is_cut_off: bool) {
-    let mut rows = vec![heading(["INSTANCE", "HOLDER", "EPOCH", "STATE", "LEASE", "VIPS"])];
+fn instances(sheet: &mut Sheet, instances: &[&Value], cluster: &Value) {
+    // Such a member can't tell who serves.
+    let is_cut_off = cluster["no_quorum"]["others_may_serve"] == true;
+    let mut rows = vec![heading(["INSTANCE", "HOLDER", "STATE", "PRIORITIES", "VIPS"])];
     for instance in instances {
-        let (state, lease) = state_and_lease(instance);
-        let state = if is_cut_off { "unknown" } else { state };
         let holders = each(&instance["holders"]).map(|holder| str_or_dash(holder).to_owned());
         let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
+        let (tone, mut state) = state_cell(if is_cut_off { "unknown" } else { state(instance) });
+        match instance["pin"].as_str() {
+            Some(pin) if instance["holder"] == pin => state += ", pinned",
+            Some(pin) => state += &format!(", pinned to {pin}"),
+            None => {}
+        }
+        state.extend(cluster["pause"].is_object().then_some(", paused"));
         rows.push([
             plain(str_or_dash(&instance["name"])),
             plain(holders.unwrap_or_else(|| str_or_dash(&instance["holder"]).to_owned())),
-            plain(instance["epoch"].to_string()),
-            state_cell(state),
-            plain(lease),
+            (tone, state),
+            plain(priorities(instance)),
             plain(each(&instance["vips"]).map(str_or_dash).collect::<Vec<_>>().join(" ")),
         ]);
     }
     sheet.table(&rows);
 }
 
-/// An instance's STATE and LEASE columns. The JSON states `held` and `assigned` are both shown as
-/// `served`. The holder reports `held`; other members report `assigned`, because they do not know
-/// the time left.
-fn state_and_lease(instance: &Value) -> (&str, String) {
-    let is_stale = instance["unserved"].is_string() && instance["holder"].is_string();
-    let state = match str_or_dash(&instance["state"]) {
-        _ if is_stale => "unserved",
+/// An instance's state. The holder reports `held` and the other members `assigned`, and both are
+/// shown as `served`.
+fn state(instance: &Value) -> &str {
+    match str_or_dash(&instance["state"]) {
+        _ if instance["unserved"].is_string() && instance["holder"].is_string() => "unserved",
         "held" | "assigned" => "served",
         state => state,
+    }
+}
+
+/// The directors that have a priority, with what tracking adds: `ds1=150-60 ds2=100`.
+fn priorities(instance: &Value) -> String {
+    let describe = |(director, priority): (&String, &Value)| {
+        let configured = priority["configured"].as_i64().filter(|number| *number > 0)?;
+        Some(match priority["effective"].as_i64().map_or(0, |effective| effective - configured) {
+            0 => format!("{director}={configured}"),
+            delta => format!("{director}={configured}{delta:+}"),
+        })
     };
-    let lease = match instance["lease_ms_left"].as_u64() {
-        Some(left) => format!("{left} ms left"),
-        None if state == "served" => "remote".to_owned(),
-        None => "-".to_owned(),
-    };
-    (state, lease)
+    let all = instance["priorities"].as_object().into_iter().flatten().filter_map(describe);
+    all.reduce(|all, next| format!("{all} {next}")).unwrap_or_else(|| "-".to_owned())
 }
 
 /// Lists problems with the VRRP adverts that this node receives and sends.
@@ -161,8 +181,13 @@ fn adverts(sheet: &mut Sheet, instances: &[&Value]) {
     }
 }
 
-/// Adds the table of virtual servers, each followed by one row per real server.
-pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<Item = &'a Value>) {
+/// Adds the table of virtual servers, each followed by one row per real server. It does not repeat
+/// the faults that are `stated` above it.
+pub(super) fn virtual_servers<'a>(
+    sheet: &mut Sheet,
+    servers: impl IntoIterator<Item = &'a Value>,
+    stated: &[&str],
+) {
     let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
     let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
     let bare = |name: String, state: &str, note: &str| {
@@ -183,7 +208,7 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
                 plain(count(&real["weight"])),
                 state_cell(str_or_dash(&real["state"])),
                 plain(format!("{}/{}", count(&real["active"]), count(&real["inactive"]))),
-                plain(note(real)),
+                plain(note(real, stated)),
             ]);
         }
         if let Some(sorry) = server["sorry_server"]["address"].as_str() {
@@ -200,8 +225,11 @@ pub(super) fn virtual_servers<'a>(sheet: &mut Sheet, servers: impl IntoIterator<
 
 /// The NOTE column: why a real server is down, any override, and which directors disagree on its
 /// health.
-fn note(real: &Value) -> String {
-    let mut notes = Vec::from_iter(real["why"].as_str().map(str::to_owned));
+fn note(real: &Value, stated: &[&str]) -> String {
+    let subject = format!("real server {} ", str_or_dash(&real["address"]));
+    let is_new =
+        |why: &&str| !stated.iter().any(|line| line.starts_with(&subject) && line.ends_with(why));
+    let mut notes = Vec::from_iter(real["why"].as_str().filter(is_new).map(str::to_owned));
     if let Some(setting) = real["override"].as_str() {
         notes.push(format!("override: {setting}"));
     }
@@ -270,7 +298,7 @@ mod tests {
             "real_servers": real_servers,
         });
         let mut sheet = Sheet::default();
-        virtual_servers(&mut sheet, [&server]);
+        virtual_servers(&mut sheet, [&server], &[]);
         assert_eq!(
             sheet.text,
             "\
@@ -287,13 +315,13 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     #[test]
     fn a_healthy_instance_is_served_on_every_member() {
         let cases = [
-            (json!({"state": "held", "lease_ms_left": 812}), "served", "812 ms left"),
-            (json!({"holder": "ds1", "state": "assigned"}), "served", "remote"),
-            (json!({"holder": "ds1", "state": "assigned", "unserved": "why"}), "unserved", "-"),
-            (json!({"state": "unassigned", "unserved": "why"}), "unassigned", "-"),
+            (json!({"state": "held", "lease_ms_left": 812}), "served"),
+            (json!({"holder": "ds1", "state": "assigned"}), "served"),
+            (json!({"holder": "ds1", "state": "assigned", "unserved": "why"}), "unserved"),
+            (json!({"state": "unassigned", "unserved": "why"}), "unassigned"),
         ];
-        for (instance, state, lease) in cases {
-            assert_eq!(state_and_lease(&instance), (state, lease.to_owned()));
+        for (instance, shown) in cases {
+            assert_eq!(state(&instance), shown);
         }
     }
 
@@ -327,7 +355,7 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     fn a_virtual_server_with_too_few_real_servers_is_down() {
         let server = json!({"name": "192.168.1.100:80", "scheduler": "rr", "quorum": false});
         let mut sheet = Sheet::default();
-        virtual_servers(&mut sheet, [&server]);
+        virtual_servers(&mut sheet, [&server], &[]);
         let text = sheet.text;
         assert!(text.contains("down") && text.contains("too few real servers"), "{text}");
         assert!(!text.contains("quorum"), "{text}");

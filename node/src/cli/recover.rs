@@ -23,7 +23,7 @@ use leasehold_raft::identity::{Directory, Identity, Settings, check_address, fou
 use leasehold_raft::state::{Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
 
-use super::setup::how_to_start;
+use super::units::how_to_start;
 use crate::director::guard;
 use crate::director::leftovers;
 use crate::member::own_address;
@@ -124,8 +124,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMemb
         .collect();
     if others.is_empty() && state.yielded_to.is_none() {
         bail!(
-            "{name} is the cluster's only member, so there is nothing to recover; start it with \
-             `leasehold run`"
+            "{name} is the cluster's only member, so there is nothing to recover; start its daemon"
         );
     }
     Ok(others)

@@ -7,15 +7,18 @@ use anyhow::bail;
 use clap::Args;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
-    self, ApplyResponse, Changed, ExportRequest, ExportResponse, HistoryRequest, RollbackRequest,
-    WatchRequest, changed,
+    self, ApplyResponse, Changed, ConfirmRequest, ExportRequest, ExportResponse, HistoryRequest,
+    RollbackRequest, WatchRequest, changed,
 };
 use serde_json::{Value, json};
 use similar::TextDiff;
 
+use super::args::Output;
 use super::client::Target;
+use super::members::request_change;
 use super::progress::with_replication_progress;
 use super::show::align;
+use super::{cluster_file, keep_serving};
 use crate::support::out;
 use crate::support::utc::utc;
 
@@ -44,10 +47,13 @@ pub(super) struct History {
 
 #[derive(Debug, Args)]
 pub(super) struct Diff {
-    /// The earlier revision.
-    a: u64,
+    /// The earlier revision. Without it, a file is compared with what runs.
+    a: Option<u64>,
     /// The later revision. The default is the current revision.
     b: Option<u64>,
+    /// The file to compare. The default is this host's cluster file.
+    #[arg(long, conflicts_with = "a")]
+    file: Option<std::path::PathBuf>,
     /// Read this node's copy, which may be out of date. Works without a quorum.
     #[arg(long)]
     local: bool,
@@ -133,11 +139,14 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
 }
 
 pub(super) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
+    if args.a.is_none() {
+        return cluster_file::diff(target, args.file.as_ref(), args.local);
+    }
     let fetch = |revision| {
         let request = ExportRequest { local: args.local, revision };
         target.call(async |mut client| client.export(request).await)
     };
-    let a = fetch(Some(args.a))?.into_inner();
+    let a = fetch(args.a)?.into_inner();
     let b = fetch(args.b)?.into_inner();
     out::text(&unified(&a, &b))
 }
@@ -148,8 +157,23 @@ fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
         let [number, time, author, message] = row(origin);
         format!("revision {number}\t{time}\t{author}\t{message}").trim_end().to_owned()
     };
-    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&a.toml, &b.toml);
-    diff.unified_diff().context_radius(3).header(&heading(a), &heading(b)).to_string()
+    unified_texts((&heading(a), &a.toml), (&heading(b), &b.toml))
+}
+
+/// Each side has a heading and a text.
+pub(super) fn unified_texts(before: (&str, &str), after: (&str, &str)) -> String {
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before.1, after.1);
+    diff.unified_diff().context_radius(3).header(before.0, after.0).to_string()
+}
+
+pub(super) fn confirm(
+    target: &Target,
+    revision: Option<u64>,
+    output: Output,
+) -> anyhow::Result<()> {
+    let request = ConfirmRequest { revision };
+    request_change(target, "confirming", output, async |mut client| client.confirm(request).await)
+        .map_err(cluster_file::explain_unimplemented)
 }
 
 pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
@@ -172,15 +196,29 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             (previous, args.if_revision.or(Some(current)))
         }
     };
-    let (message, author) = (args.message.clone(), String::new());
-    let request = RollbackRequest { revision, if_revision, dry_run, message, author, allow_empty };
-    let answer = target
-        .with_long_timeout()
-        .revising(dry_run)
-        .call(async |mut client| {
+    let message = args.message.clone();
+    let request = RollbackRequest {
+        revision,
+        if_revision,
+        dry_run,
+        message,
+        allow_empty,
+        ..Default::default()
+    };
+    let send = |request: RollbackRequest| {
+        target.with_long_timeout().revising(request.dry_run).call(async |mut client| {
             with_replication_progress(client.clone(), client.rollback(request)).await
-        })?
-        .into_inner();
+        })
+    };
+    // A rollback is often a repair, so a failed dry run does not stop it.
+    if !dry_run
+        && keep_serving::can_ask()
+        && let Ok(planned) =
+            send(RollbackRequest { dry_run: true, preflight: true, ..request.clone() })
+    {
+        keep_serving::warn_and_ask(planned.get_ref())?;
+    }
+    let answer = send(request)?.into_inner();
     print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
 }
 
@@ -203,15 +241,28 @@ pub(super) fn print_applied(
     let ApplyResponse { revision, changed, warnings, plan_json, plan_text, .. } = answer;
     if json {
         let mut output = json!({"revision": revision, "changed": changed, "warnings": warnings});
-        if dry_run {
+        if !answer.changed_settings.is_empty() {
+            output["changed_settings"] = json!(answer.changed_settings);
+        }
+        if !answer.effects.is_empty() {
+            output["effects"] = json!(answer.effects);
+        }
+        if !plan_json.is_empty() {
             output["plan"] = serde_json::from_str(plan_json)?;
         }
         return out::data(&output.to_string());
     }
-    for warning in warnings {
-        out::note(warning);
+    for line in warnings.iter().chain(&answer.effects) {
+        out::note(line);
     }
+    answer.changed_settings.iter().try_for_each(|line| out::data(line))?;
+    let keeps_config = !answer.changed_settings.is_empty()
+        && match dry_run {
+            true => serde_json::from_str::<Value>(plan_json)?["changes"] == json!([]),
+            false => answer.summary.is_empty(),
+        };
     out::data(&match (dry_run, changed) {
+        _ if keeps_config => format!("the configuration stays at revision {revision}"),
         (true, true) => format!("{document} would replace revision {revision}\n{plan_text}"),
         (true, false) => format!("{document} equals revision {revision}"),
         (false, true) => format!("revision {revision} is now active"),
@@ -278,6 +329,7 @@ mod tests {
         let export = |number, toml: &str| ExportResponse {
             toml: toml.to_owned(),
             revision: number,
+            cluster_section: String::new(),
             origin: Some(revision(number, "first\nsecond")),
         };
         let (a, b) = (export(4, "a = 1\nb = 2\n"), export(7, "a = 1\nb = 3\n"));

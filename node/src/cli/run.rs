@@ -10,7 +10,7 @@ use crate::daemon;
 use crate::director::guard;
 use crate::director::guard::watchdog;
 use crate::member::cluster_file::DEFAULT_PATH;
-use crate::support::{log, priority};
+use crate::support::{log, priority, signals};
 
 /// Threads that serve the control API. With two, a large `apply` does not block `status`.
 const OPERATOR_THREADS: usize = 2;
@@ -65,6 +65,8 @@ pub(super) fn default_cluster_file(data_dir: &Path) -> Option<PathBuf> {
 }
 
 pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
+    // This comes first: the log's thread would otherwise take a signal, and end the guard.
+    signals::block_requests_and_stops()?;
     log::start(None)?;
     if args.real_time {
         priority::raise_guard();

@@ -1,9 +1,10 @@
-//! `init`, `join` and `secret`: each writes its files and exits. Running one again changes nothing.
+//! `init`, `join` and `secret`: each writes its files and exits. Apart from `secret rotate`, a second
+//! run changes nothing.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use leasehold_model::{NodeId, Role};
 use leasehold_proto::peer::JoinResponse;
 use leasehold_proto::peer::admission_client::AdmissionClient;
@@ -14,8 +15,9 @@ use leasehold_raft::identity::{
 use leasehold_raft::lease::Timing;
 use tonic::Code;
 
-use super::args::{DATA_DIR, Init, Join, Output, Secret};
+use super::args::{Init, Join, Output, Secret};
 use super::client::Target;
+use super::units::how_to_start;
 use super::{config, member_address};
 use crate::member::dial::cause;
 use crate::member::own_address;
@@ -24,14 +26,6 @@ use crate::support::out;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The directories in which the systemd unit may be installed.
-const UNIT_DIRS: [&str; 4] = [
-    "/etc/systemd/system",
-    "/usr/local/lib/systemd/system",
-    "/usr/lib/systemd/system",
-    "/lib/systemd/system",
-];
 
 pub(super) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
     let addresses = Addresses::from(&args.addresses);
@@ -122,51 +116,38 @@ async fn request_admission(pending: &PendingJoin, args: &Join) -> anyhow::Result
     }
 }
 
-/// `secret create` and `secret witness`.
 pub(super) fn secret(command: &Secret) -> anyhow::Result<()> {
     match command {
+        Secret::Create { file, output } if file.exists() => {
+            SharedSecret::read(file)?;
+            let shown = file.display();
+            let message = format!(
+                "nothing changed: {shown} already has a secret; to replace it, run `leasehold \
+                 secret rotate {shown}`"
+            );
+            out::done(&message, false, output.json)
+        }
         Secret::Create { file, output } => {
-            let is_new = !file.exists();
-            if is_new { SharedSecret::create(file) } else { SharedSecret::read(file).map(drop) }?;
+            SharedSecret::create(file)?;
             let message = format!("the secret is in {}; copy it to every director", file.display());
-            out::done(&message, is_new, output.json)
+            out::done(&message, true, output.json)
+        }
+        Secret::Rotate { file, output } => {
+            let shown = file.display();
+            ensure!(file.is_file(), "{shown} is not a file; give the path of the secret");
+            // A slip of the path must not overwrite the cluster file.
+            ensure!(
+                config::read(file)?.trim().lines().count() <= 1,
+                "{shown} has several lines, so it may not be a secret; if it is, delete it and run \
+                 `leasehold secret create {shown}`"
+            );
+            SharedSecret::rotate(file)?;
+            let message = format!(
+                "the new secret is in {shown}; copy it to every director, give each witness the \
+                 output of `leasehold secret witness {shown}`, and restart that witness"
+            );
+            out::done(&message, true, output.json)
         }
         Secret::Witness { file } => out::data(SharedSecret::read(file)?.reveal_for_witness()),
-    }
-}
-
-/// The command that starts the daemon for `data_dir` on this machine.
-pub(super) fn how_to_start(data_dir: &Path) -> String {
-    let has_unit = |folder: &&str| Path::new(folder).join("leasehold.service").exists();
-    let is_installed = Path::new("/run/systemd/system").exists() && UNIT_DIRS.iter().any(has_unit);
-    start_command(data_dir, is_installed)
-}
-
-/// The systemd unit uses the default data directory, so any other directory needs `leasehold run`.
-fn start_command(data_dir: &Path, has_unit: bool) -> String {
-    const SYSTEMCTL: &str = "systemctl enable --now leasehold";
-    match (data_dir == Path::new(DATA_DIR), has_unit) {
-        (true, true) => SYSTEMCTL.to_owned(),
-        (true, false) => {
-            format!("leasehold run (or install the systemd unit, and run {SYSTEMCTL})")
-        }
-        (false, _) => format!("leasehold run --data-dir {}", data_dir.display()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_start_command_is_systemctl_only_if_the_unit_would_work() {
-        let default = Path::new(DATA_DIR);
-        assert_eq!(start_command(default, true), "systemctl enable --now leasehold");
-        let by_hand = start_command(default, false);
-        assert!(
-            by_hand.starts_with("leasehold run (") && by_hand.contains("systemctl"),
-            "{by_hand}"
-        );
-        assert_eq!(start_command(Path::new("/srv/a"), true), "leasehold run --data-dir /srv/a");
     }
 }

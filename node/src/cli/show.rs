@@ -78,7 +78,7 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
         out::note("none configured");
     }
     let mut sheet = Sheet::for_stdout();
-    overview::virtual_servers(&mut sheet, servers);
+    overview::virtual_servers(&mut sheet, servers, &[]);
     out::text(&sheet.text)
 }
 

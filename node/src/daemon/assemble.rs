@@ -1,5 +1,7 @@
 //! Starts the daemon's tasks and threads, and connects them with channels.
 
+mod director;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::Channels;
 use super::start::Http;
 use super::stop::{Running, Serving};
-use crate::api::grpc::config::first;
+use crate::api::grpc::config::confirm;
+use crate::api::grpc::config::file::{LocalFile, follow, reload};
 use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::peers::Peers;
@@ -35,12 +38,7 @@ use crate::api::grpc::transport::serve::{self, Services};
 use crate::api::grpc::transport::standard_services;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
-use crate::director::health::summary;
-use crate::director::services::VirtualServers;
-use crate::director::{
-    after_fork, connectivity, guard, handover, health, kernel, lease, notify, own_real_servers,
-    services, tracking, vrrp,
-};
+use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
@@ -51,9 +49,6 @@ use crate::support::{paths, priority};
 
 /// The capacity of the lease thread's command queue: one command for every possible group.
 const ORDERS: usize = 4096;
-
-/// The capacity of the queues for foreign adverts. Dropping the excess is safe, as adverts repeat.
-const ADVERTS: usize = 256;
 
 /// The resources that the `start` module has opened.
 pub(super) struct Parts {
@@ -97,7 +92,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         timing,
         raft: raft.clone(),
         dialer: dialer.clone(),
-        cluster_file: parts.cluster_file,
+        cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, directory.path().into())),
     };
     let node = raft.node();
     daemon.start_events(operators);
@@ -164,7 +159,7 @@ struct Daemon {
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
-    cluster_file: Option<PathBuf>,
+    cluster_file: Option<Arc<LocalFile>>,
 }
 
 impl Daemon {
@@ -217,141 +212,6 @@ impl Daemon {
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
 
-    /// Starts the threads that only a director has. Returns the threads to join at shutdown, in the
-    /// order in which they exit.
-    fn start_director(&self, fence: Option<Fence>) -> anyhow::Result<Vec<(&'static str, Thread)>> {
-        let Self { channels, settings, .. } = self;
-        let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
-        let server_changes = notify::server_changes();
-        let reports = self.eligibility.clone();
-        tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
-        self.start_tracking()?;
-        self.start_checks(server_changes.0)?;
-        let services = self.start_services()?;
-        let inputs = kernel::Inputs {
-            name: settings.name.clone(),
-            fence,
-            pin_dir: self.pin_dir.clone(),
-            timing: self.timing,
-            sources: self.dialer.sources.clone(),
-            state: self.raft.state(),
-            desired: channels.desired.reader(),
-            open: self.pin_dir.is_none().then(|| channels.open.reader()),
-            services_ready: channels.services_ready.reader(),
-            clearance: channels.clearance.reader(),
-            reannounce: reannounce.1,
-            programmed: channels.programmed.writer(),
-            report: self.report.clone(),
-            bound: channels.bound.writer(),
-            claims: channels.claims.writer(),
-            reporter: self.reporter.clone(),
-            orders: self.orders.clone(),
-        };
-        let kernel = thread::spawn("kernel", move || kernel::run(inputs))?;
-        let notify = notify::spawn(notify::Inputs {
-            name: settings.name.clone(),
-            state: self.state.clone(),
-            open: channels.open.reader(),
-            bound: channels.bound.reader(),
-            eligibility: self.eligibility.clone(),
-            lower_adverts: lower_adverts.1,
-            server_changes: server_changes.1,
-            reporter: self.reporter.clone(),
-            report: self.report.clone(),
-            tallies: channels.tallies.writer(),
-        })?;
-        let inputs = vrrp::Inputs {
-            node: settings.node,
-            incarnation: settings.incarnation,
-            name: settings.name.clone(),
-            state: self.state.clone(),
-            leadership: self.raft.leadership(),
-            open: channels.open.reader(),
-            claims: channels.claims.reader(),
-            report: self.report.clone(),
-            vrrp: channels.vrrp.writer(),
-            farewells: channels.farewells.writer(),
-            reannounce: reannounce.0,
-            lower_adverts: lower_adverts.0,
-            orders: self.orders.clone(),
-        };
-        let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
-        // The notify thread exits last: it reports STOP after the leases are closed.
-        Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
-    }
-
-    /// Starts the tracking and connectivity threads, which determine this director's eligibility.
-    fn start_tracking(&self) -> anyhow::Result<()> {
-        let Self { channels, settings, .. } = self;
-        let inputs = tracking::Inputs {
-            node: settings.node,
-            name: settings.name.clone(),
-            state: self.state.clone(),
-            report: self.report.clone(),
-            sources: self.dialer.sources.clone(),
-            numbers: channels.numbers.writer(),
-            scripts: channels.scripts.writer(),
-            orders: self.orders.clone(),
-        };
-        thread::spawn("tracking", move || tracking::run(inputs))?;
-        let inputs = connectivity::Inputs {
-            node: settings.node,
-            name: settings.name.clone(),
-            cluster: self.dialer.identity.cluster().to_owned(),
-            incarnation: settings.incarnation,
-            state: self.state.clone(),
-            report: self.report.clone(),
-            clearance: channels.clearance.writer(),
-            links: channels.links.writer(),
-            orders: self.orders.clone(),
-        };
-        thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)
-    }
-
-    /// Starts the thread that checks real servers and reports the failed servers to the leader.
-    fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
-        let channels = &self.channels;
-        let summary = summary::Inputs {
-            state: self.state.clone(),
-            health: channels.health.reader(),
-            reasons: channels.reasons.reader(),
-            report: self.report.clone(),
-        };
-        let inputs = health::Inputs {
-            node: self.settings.node,
-            sources: self.dialer.sources.clone(),
-            sockets: health::socket_limit()?,
-            state: self.state.clone(),
-            open: channels.open.reader(),
-            numbers: channels.numbers.reader(),
-            health: channels.health.writer(),
-            reasons: channels.reasons.writer(),
-            server_changes,
-        };
-        let both = async move || {
-            tokio::join!(health::run(inputs), summary::run(summary));
-        };
-        thread::spawn("health", both).map(drop)
-    }
-
-    /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
-    fn start_services(&self) -> anyhow::Result<Thread> {
-        let channels = &self.channels;
-        let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
-        thread::spawn("handover", move || handover::run(asked, done))?;
-        let journal = paths::services_journal(&self.dialer.identity);
-        let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
-        let inputs = services::Inputs {
-            servers: servers.with_context(|| journal.display().to_string())?,
-            desired: channels.desired.reader(),
-            programmed: channels.programmed.reader(),
-            health: channels.health.reader(),
-            report: self.report.clone(),
-            services_ready: channels.services_ready.writer(),
-        };
-        thread::spawn("services", move || services::run(inputs))
-    }
-
     fn recorder(&self) -> events::Recorder {
         events::Recorder { reporter: self.reporter.clone(), raft: self.raft.clone() }
     }
@@ -369,13 +229,16 @@ impl Daemon {
 
     /// Starts the tasks that change the cluster as an operator would.
     fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
+        operators.spawn(crate::api::grpc::status::state_dump::on_signal(control.clone()));
         operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
-        let Some(file) = self.cluster_file.clone() else { return };
+        operators.spawn(reload::on_sighup(control.clone()));
         if control.view.is_director {
-            operators.spawn(first::follow_cluster_file(control.clone(), file, self.report.clone()));
-        } else {
-            operators.spawn(crate::member::witness_secret::watch(file, self.report.clone()));
+            operators.spawn(confirm::revert_when_due(self.raft.clone()));
         }
+        let Some(file) = self.cluster_file.clone() else { return };
+        let (settings, report) = (self.settings.clone(), self.report.clone());
+        operators.spawn(crate::member::secret::watch(file.path.clone(), settings, report));
+        operators.spawn(follow::run(control.clone(), file, self.report.clone()));
     }
 
     fn start_http(
@@ -390,7 +253,7 @@ impl Daemon {
             store,
             pin_dir: self.pin_dir.clone(),
             tallies: self.channels.tallies.reader(),
-            scripts: self.channels.scripts.reader(),
+            tracked: self.channels.tracked.reader(),
             keepalived_names: http.keepalived_names,
         };
         let site = http::Site::new(control, sources);
@@ -445,7 +308,10 @@ impl Daemon {
             identity: dialer.identity.clone(),
             peers: Peers::new(dialer.clone(), raft.clone()),
             authors: Authors::default(),
+            file: self.cluster_file.clone(),
             writers: Arc::default(),
+            tracked: self.channels.tracked.reader(),
+            sources: dialer.sources.clone(),
             disk,
             unfit,
         };
@@ -473,7 +339,7 @@ impl Daemon {
                 raft: raft.clone(),
                 dialer: dialer.clone(),
                 settings: self.settings.clone(),
-                cluster_file: self.cluster_file.clone(),
+                cluster_file: self.cluster_file.as_ref().map(|file| file.path.clone()),
                 refusals: RefusalLog::default(),
                 join_permits: Semaphore::new(MAX_CONCURRENT_JOINS),
             },

@@ -16,7 +16,6 @@ use leasehold_raft::identity::{
     Directory, Purpose, SharedSecret, Token, complete_join, found, node_endpoint, prepare_join,
     unverified_endpoint,
 };
-use leasehold_raft::lease::Timing;
 use tonic::transport::{Channel, Endpoint};
 
 use super::start::require_rights;
@@ -55,15 +54,15 @@ pub(super) async fn run(data_dir: &Path, path: &Path, name: Option<&str>) -> any
 }
 
 /// This machine, as the cluster file describes it.
-struct Host {
-    own: ListedMember,
+pub(crate) struct Host {
+    pub(crate) own: ListedMember,
     file: ClusterFile,
-    secret: SharedSecret,
+    pub(crate) secret: SharedSecret,
 }
 
 impl Host {
     /// `None` if this machine has no listed address. The network may not be up yet.
-    fn read(path: &Path, name: Option<&str>) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn read(path: &Path, name: Option<&str>) -> anyhow::Result<Option<Self>> {
         let file = ClusterFile::read(path)?;
         file.config()?;
         let (secret, shown) = (file.secret()?, path.display());
@@ -163,7 +162,7 @@ impl Founding {
             Step::Wait(why) => bail!(why),
             Step::Found => {
                 server.set_joining();
-                let timing = timing::initial(Timing::profile(host.file.profile));
+                let timing = timing::initial(host.file.first_timing());
                 let cluster = found(data_dir, &own.name, own.address.as_str(), timing)?.cluster;
                 tracing::info!(cluster, "every listed host is empty; founded the cluster");
                 Ok(())

@@ -11,6 +11,7 @@ use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::renewals::{Liveness, PathStatus};
+use leasehold_node_core::tracking::Facts;
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
@@ -18,7 +19,7 @@ use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::notify::Tallies;
 use crate::director::services::Loads;
-use crate::director::tracking::{Numbers, ScriptResults};
+use crate::director::tracking::Numbers;
 use crate::director::vrrp::VrrpView;
 use crate::member::datagrams::LinkPaths;
 
@@ -68,8 +69,8 @@ pub(super) struct Channels {
     pub(super) no_quorum: Latest<Option<NoQuorum>>,
     /// notify → metrics: each instance's state and transitions.
     pub(super) tallies: Latest<Tallies>,
-    /// tracking → metrics: which tracked scripts succeed.
-    pub(super) scripts: Latest<ScriptResults>,
+    /// tracking → metrics, preflight: the result of every tracked item.
+    pub(super) tracked: Latest<Facts>,
 }
 
 /// Both ends of a [`watch`] channel.

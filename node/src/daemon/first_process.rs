@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::director::guard;
+use crate::support::signals;
 
 /// Runs this process's command line as a child. Returns its exit code once its guard has ended too.
 pub(crate) fn supervise(data_dir: &Path) -> anyhow::Result<ExitCode> {
@@ -27,13 +28,19 @@ async fn run_daemon() -> anyhow::Result<i32> {
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let (mut hangup, mut child_ended) =
         (signal(SignalKind::hangup())?, signal(SignalKind::child())?);
-    let child = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).spawn();
+    let (mut user1, mut user2) =
+        (signal(SignalKind::user_defined1())?, signal(SignalKind::user_defined2())?);
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(std::env::args_os().skip(1));
+    let child = signals::with_requests_blocked(|| command.spawn());
     let daemon = Pid::from_raw(child.context("starting the daemon")?.id().try_into()?);
     loop {
         tokio::select! {
             _ = terminate.recv() => kill(daemon, Signal::SIGTERM)?,
             _ = interrupt.recv() => kill(daemon, Signal::SIGINT)?,
             _ = hangup.recv() => kill(daemon, Signal::SIGHUP)?,
+            _ = user1.recv() => kill(daemon, Signal::SIGUSR1)?,
+            _ = user2.recv() => kill(daemon, Signal::SIGUSR2)?,
             _ = child_ended.recv() => if let Some(code) = reap(daemon) {
                 return Ok(code);
             },

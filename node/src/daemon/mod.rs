@@ -2,7 +2,7 @@
 //! and `stop` shuts them down in order.
 
 mod assemble;
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod channels;
 pub(crate) mod first_process;
 mod start;

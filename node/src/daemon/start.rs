@@ -156,6 +156,7 @@ fn require_writable(directory: &Path) -> anyhow::Result<()> {
 }
 
 async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
+    let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     Ok(match role {
         Role::Director => Eligibility {
             // Read the links before the first report, or the leader would consider them all down.
@@ -163,9 +164,10 @@ async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
             without_neighbours: links::without_neighbours(),
             ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
             other_clusters_checked: Some(Revision::default()),
+            version,
             ..Eligibility::default()
         },
-        Role::Witness => Eligibility::default(),
+        Role::Witness => Eligibility { version, ..Eligibility::default() },
     })
 }
 

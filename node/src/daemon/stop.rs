@@ -67,7 +67,8 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
     check_guard(&mut running.guard)?;
     // Ignore errors: the daemon may be running without systemd.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
-    tracing::info!(id = %running.node, dir = %running.address.data_dir().display(), "up");
+    let dir = running.address.data_dir().display().to_string();
+    tracing::info!(target: "leasehold::daemon", id = %running.node, %dir, "the daemon is up");
     loop {
         tokio::select! {
             _ = terminate.recv() => break,

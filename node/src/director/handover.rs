@@ -14,7 +14,11 @@ use leasehold_raft::state::State;
 use tokio::sync::watch;
 
 /// Runs until the lease thread ends.
-pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sender<u64>) {
+pub(crate) async fn run(
+    director: String,
+    mut asked: watch::Receiver<Handover>,
+    done: watch::Sender<u64>,
+) {
     while asked.changed().await.is_ok() {
         let (request, begun) = (asked.borrow_and_update().clone(), boot_now());
         let groups = request.remaining(*done.borrow(), begun);
@@ -23,7 +27,7 @@ pub(crate) async fn run(mut asked: watch::Receiver<Handover>, done: watch::Sende
             && let Some(until) = groups.into_values().min()
             && !leaving.services.is_empty()
         {
-            match handover::send(daemon, &leaving, until) {
+            match handover::send(&daemon.at(&director), &leaving, until) {
                 Ok(count) => {
                     let took = boot_now().since(begun);
                     tracing::info!(count, ?took, "connections were sent to the other directors");

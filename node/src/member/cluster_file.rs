@@ -1,15 +1,17 @@
 //! Reads the cluster file and its secret, and builds the messages between its hosts.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Config, Role};
 use leasehold_node_config::cluster_file::{self, ListedMember};
-use leasehold_node_config::{document, text};
+use leasehold_node_config::{Diagnostic, document, text};
 use leasehold_node_core::bootstrap::HostState;
+use leasehold_node_core::cluster_file::{Contents, Settings, TimingSetting};
 use leasehold_proto::peer::Signed;
 use leasehold_raft::identity::{Purpose, SharedSecret, check_address, check_name};
-use leasehold_raft::lease::Profile;
+use leasehold_raft::lease::{Profile, Timing};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -20,7 +22,10 @@ const DEFAULT_SECRET: &str = "secret";
 
 pub(crate) struct ClusterFile {
     pub(crate) members: Vec<ListedMember>,
-    pub(crate) profile: Profile,
+    pub(crate) profile: Option<Profile>,
+    pub(crate) settings: Settings,
+    /// The text of the `[cluster]` section.
+    pub(crate) section: String,
     pub(crate) secret_path: PathBuf,
     name: String,
     document: String,
@@ -28,23 +33,26 @@ pub(crate) struct ClusterFile {
 
 impl ClusterFile {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-        Self::parse(path, &text::decode(&bytes))
+        Self::parse(path, &read_text(path)?)
     }
 
     pub(crate) fn parse(path: &Path, text: &str) -> anyhow::Result<Self> {
-        let (name, (section, document)) = (path.display().to_string(), cluster_file::split(text));
-        let section = cluster_file::parse(&name, &section).map_err(|error| anyhow!("{error}"))?;
+        let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
+        let section = cluster_file::parse(&name, &text).map_err(|error| anyhow!("{error}"))?;
         let members = section.members();
         for member in &members {
             let checked = check_name(&member.name).and_then(|()| check_address(&member.address));
             checked.with_context(|| name.clone())?;
         }
-        let profile = section.profile.as_deref().unwrap_or("default").parse::<Profile>();
+        let profile = section.profile.as_deref().map(str::parse::<Profile>).transpose();
+        let timing = section.timing.as_deref().map(parse_timing).transpose();
+        let timing = timing.with_context(|| format!("{name}: timing in [cluster]"))?;
         let secret = section.secret_file.as_deref().unwrap_or(DEFAULT_SECRET);
         Ok(Self {
             members,
             profile: profile.with_context(|| name.clone())?,
+            settings: Settings { timing, quorum: section.quorum },
+            section: text,
             secret_path: path.parent().unwrap_or(path).join(secret),
             name,
             document,
@@ -55,13 +63,52 @@ impl ClusterFile {
         Ok(SharedSecret::read(&self.secret_path)?)
     }
 
-    /// The first configuration, if the file has one.
+    /// The timing with which the cluster is founded. Hosts that need a long ttl need it from the start.
+    pub(crate) fn first_timing(&self) -> Timing {
+        let default = Timing::profile(Profile::Default);
+        let stated = self.settings.timing.and_then(|setting| setting.timing().ok()?);
+        let longer = stated.filter(|timing| timing.name().is_some() && timing.ttl > default.ttl);
+        self.profile.map(Timing::profile).or(longer).unwrap_or(default)
+    }
+
+    /// The configuration, if the file has any.
     pub(crate) fn config(&self) -> anyhow::Result<Option<Config>> {
-        let (config, diagnostics) = document::parse_toml(&self.name, &self.document);
+        let (config, mut diagnostics) = parse_document(&self.name, &self.document);
+        diagnostics.extend(
+            config.iter().flat_map(|config| cluster_file::check_together(&self.members, config)),
+        );
         if let Some(error) = diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
             bail!("{error}");
         }
         Ok(config.filter(|config| *config != Config::default()))
+    }
+
+    pub(crate) fn contents(&self) -> anyhow::Result<Contents> {
+        Ok(Contents { config: self.config()?.map(Arc::new), settings: self.settings })
+    }
+}
+
+pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
+    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    Ok(text::decode(&bytes))
+}
+
+/// Parses the configuration in a file's decoded text.
+pub(crate) fn parse_document(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
+    match document::undecoded(name, toml) {
+        Some(error) => (None, vec![error]),
+        None => document::parse_toml(name, toml),
+    }
+}
+
+fn parse_timing(text: &str) -> anyhow::Result<TimingSetting> {
+    match humantime::parse_duration(text) {
+        Ok(ttl) => Ok(TimingSetting::of(Timing::with_ttl(ttl)?)),
+        Err(_) if text == "auto" => Ok(TimingSetting::Auto),
+        Err(_) => text
+            .parse()
+            .map(TimingSetting::Profile)
+            .map_err(|unknown| anyhow!("{unknown}; \"auto\" or a ttl such as \"750ms\" works too")),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Collects this member's events, adds them to the cluster's event journal, and monitors the
 //! quorum. Reporting an event never delays a lease: the event is either queued or dropped.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{Code, NodeId};
 use leasehold_node_core::events::{
     Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Voters, describe_event,
 };
@@ -74,7 +75,8 @@ impl Reporter {
 impl Recorder {
     /// Commits this member's stop event and other queued events, with a short timeout.
     pub(crate) async fn record_stop(&self) {
-        if self.raft.state().borrow().members.contains_key(&self.raft.node()) {
+        let is_removed = *self.raft.removed().borrow();
+        if !is_removed && self.raft.state().borrow().members.contains_key(&self.raft.node()) {
             self.reporter.report(|node| EventKind::MemberLost { node, stopped: true });
             let _ = tokio::time::timeout(STOP_TIMEOUT, self.record(false)).await;
         }
@@ -116,6 +118,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             watch_leases(raft, open, reporter),
             watch_rollbacks(raft, reporter),
             watch_forks(raft, reporter, &report),
+            watch_address_conflicts(raft, reporter, &report),
             watch_paths(raft, paths, reporter, &report),
             watch_quorum(raft, reporter, &no_quorum),
         );
@@ -165,6 +168,25 @@ async fn watch_forks(raft: &RaftNode, reporter: &Reporter, report: &ReportSender
     }
 }
 
+async fn watch_address_conflicts(raft: &RaftNode, reporter: &Reporter, report: &ReportSender) {
+    let (mut reports, mut known) = (report.subscribe(), BTreeMap::new());
+    while reports.changed().await.is_ok() {
+        let mut conflicts: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (instance, found) in reports.borrow_and_update().conditions.iter() {
+            if found.code == Code::AddressConflict {
+                let instances = conflicts.entry(found.reason.clone()).or_default();
+                instances.extend(instance.map(str::to_owned));
+            }
+        }
+        let before = std::mem::replace(&mut known, conflicts.clone());
+        let is_read = raft.state().borrow().common_format() >= LINEAGE;
+        conflicts.retain(|finding, _| is_read && !before.contains_key(finding));
+        for (finding, instances) in conflicts {
+            reporter.report(|node| EventKind::AddressConflict { instances, node, finding });
+        }
+    }
+}
+
 async fn watch_paths(
     raft: &RaftNode,
     mut paths: watch::Receiver<Vec<PathStatus>>,
@@ -174,6 +196,7 @@ async fn watch_paths(
     let mut watch = PathWatch::default();
     while paths.changed().await.is_ok() {
         let first = paths.borrow_and_update().clone();
+        report.send(Fact::UnreachedVoters(PathStatus::unreached_voters(&first)));
         tokio::time::sleep(PATH_SETTLES).await;
         let second = paths.borrow().clone();
         let is_down = |path: &&PathStatus| {

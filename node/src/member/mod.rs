@@ -13,5 +13,5 @@ pub(crate) mod incarnation;
 pub(crate) mod introduction;
 pub(crate) mod listen;
 pub(crate) mod own_address;
+pub(crate) mod secret;
 pub(crate) mod timing;
-pub(crate) mod witness_secret;

@@ -7,6 +7,7 @@ pub(crate) mod paced;
 pub(crate) mod panics;
 pub(crate) mod paths;
 pub(crate) mod priority;
+pub(crate) mod signals;
 pub(crate) mod sys;
 pub(crate) mod thread;
 pub(crate) mod utc;

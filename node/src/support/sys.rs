@@ -1,11 +1,12 @@
 //! The system calls that no safe crate wraps: tuning glibc's allocator and name lookups, setting a scheduling
-//! policy, and setting a watchdog timeout.
+//! policy, catching a signal, and setting a watchdog timeout.
 #![expect(unsafe_code, reason = "no safe crate makes these calls")]
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use nix::unistd::Pid;
 
 /// Makes glibc unmap large blocks when they are freed. By default, each thread that has handled a
@@ -64,4 +65,13 @@ pub(crate) fn set_watchdog_timeout(device: &File, seconds: u64) -> nix::Result<u
     // SAFETY: the request reads and writes one int, which outlives the call.
     Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), request, &raw mut seconds) })?;
     u64::try_from(seconds).map_err(|_| Errno::EINVAL)
+}
+
+/// Gives `signal` a handler that does nothing.
+pub(crate) fn catch_signal(signal: Signal) -> nix::Result<()> {
+    extern "C" fn do_nothing(_: libc::c_int) {}
+    let handler = SigHandler::Handler(do_nothing);
+    let action = SigAction::new(handler, SaFlags::SA_RESTART, SigSet::empty());
+    // SAFETY: an empty handler is async-signal-safe, and the previous handler is not used.
+    unsafe { sigaction(signal, &action) }.map(drop)
 }

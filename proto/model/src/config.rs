@@ -113,6 +113,9 @@ pub struct Instance {
     /// milliseconds, 0 to 1000000.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub preempt_delay_ms: u32,
+    /// Whether the instance may move between directors of equal priority, to even out their leases.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub rebalance: bool,
     /// The VIPs, in the order of the configuration file. The first is the primary address. May be
     /// empty.
     pub virtual_ipaddress: Vec<Vip>,
@@ -155,12 +158,18 @@ pub struct Instance {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Candidate {
+    /// This director never holds the instance, or any other instance of its sync group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub never_holds: bool,
     /// 1 to 255. Default: the instance's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// This director's name for the instance's interface. Default: the instance's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
+    /// This director's names for the instance's other interfaces, by the name in the instance.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub interface_names: BTreeMap<String, String>,
     /// The source address of adverts. Default: the interface's first address that is not a VIP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub src_ip: Option<IpAddr>,
@@ -284,6 +293,7 @@ impl Instance {
             authentication: None,
             preempt: true,
             preempt_delay_ms: 0,
+            rebalance: true,
             virtual_ipaddress: Vec::new(),
             virtual_ipaddress_excluded: Vec::new(),
             virtual_routes: Vec::new(),
@@ -304,15 +314,17 @@ impl Instance {
     /// The interface of `vip` on the director called `director`.
     #[must_use]
     pub fn interface_of<'a>(&'a self, vip: &'a Vip, director: &str) -> &'a str {
-        let own = self.directors.get(director).and_then(|candidate| candidate.interface.as_deref());
-        match (vip.dev.as_deref(), own) {
-            // `dev` usually just repeats the instance's interface. The director's override of that
-            // interface then applies to the VIP too.
-            (Some(dev), Some(own)) if dev == self.interface => own,
-            (Some(dev), _) => dev,
-            (None, Some(own)) => own,
-            (None, None) => &self.interface,
+        self.interface_name_at(vip.dev.as_deref().unwrap_or(&self.interface), director)
+    }
+
+    /// What `director` calls the interface that the instance's settings call `written`.
+    #[must_use]
+    pub fn interface_name_at<'a>(&'a self, written: &'a str, director: &str) -> &'a str {
+        if written == self.interface {
+            return self.interface_at(director);
         }
+        let own = self.directors.get(director).and_then(|own| own.interface_names.get(written));
+        own.map_or(written, String::as_str)
     }
 
     /// `vip` with its zone, derived from the interface's name on `director`.

@@ -1,5 +1,6 @@
 //! Cluster-wide load balancing settings.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,9 @@ impl Dataplane {
 #[serde(deny_unknown_fields)]
 pub struct SyncDaemon {
     pub interface: String,
+    /// Names that replace `interface`, by director name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub interface_at: BTreeMap<String, String>,
     /// The instance whose holder sends its connections. Default: the holder of any instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
@@ -45,6 +49,15 @@ pub struct SyncDaemon {
     /// Default: 224.0.0.81.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<IpAddr>,
+}
+
+impl SyncDaemon {
+    /// The settings as `director` uses them.
+    #[must_use]
+    pub fn at(&self, director: &str) -> Self {
+        let interface = self.interface_at.get(director).unwrap_or(&self.interface).clone();
+        Self { interface, interface_at: BTreeMap::new(), ..self.clone() }
+    }
 }
 
 /// The IPVS idle timeouts in seconds (`lvs_timeouts`). `None` keeps the kernel's value.

@@ -103,6 +103,14 @@ impl OtherClusters {
     }
 }
 
+/// The result of a tracked script on one director.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScriptResult {
+    pub passes: bool,
+    /// The result has lasted longer than a handover's overlap can.
+    pub is_steady: bool,
+}
+
 /// A member's report. The leader uses it for placement, and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedReport", into = "EncodedReport")]
@@ -138,8 +146,16 @@ pub struct Eligibility {
     pub silent_peers: BTreeSet<NodeId>,
     /// Peers could not connect to this member the last time it was the leader.
     pub avoids_leading: bool,
+    /// Equal on members with the same secret. `None` without a secret, and from older versions.
+    pub secret_fingerprint: Option<u64>,
+    /// The voters from which no IP path brings replies to this member's renewals.
+    pub unreached_voters: BTreeSet<NodeId>,
+    /// The tracked scripts that have a result, by name.
+    pub scripts: BTreeMap<String, ScriptResult>,
     /// The daemon is stopping.
     pub stopping: bool,
+    /// The daemon's version. `None` from older versions.
+    pub version: Option<String>,
 }
 
 impl Eligibility {

@@ -90,6 +90,12 @@ pub struct Alerts {
     pub script_user: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script_group: Option<String>,
+    /// Variables for all scripts: `NAME` for the daemon's value, or `NAME=VALUE`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub script_environment: Vec<String>,
+    /// A notify script is killed after this time. Default: [`Self::NOTIFY_TIMEOUT_MS`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notify_timeout_ms: Option<u32>,
     /// A named pipe that every change is written to, one line each.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify_fifo: Option<String>,
@@ -130,6 +136,21 @@ pub struct Alerts {
     /// URLs that receive every change as a JSON POST.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub webhook: Vec<SecretUrl>,
+}
+
+impl Alerts {
+    pub const NOTIFY_TIMEOUT_MS: u32 = 30_000;
+
+    /// Only the settings that every script depends on: user, group and environment.
+    #[must_use]
+    pub fn of_scripts(&self) -> Self {
+        Self {
+            script_user: self.script_user.clone(),
+            script_group: self.script_group.clone(),
+            script_environment: self.script_environment.clone(),
+            ..Self::default()
+        }
+    }
 }
 
 /// A mail relay.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Code, Condition, Conditions, Connectivity, Down, Eligibility, ForeignRouter, NodeId, Revision,
-    Severity,
+    ScriptResult, Severity,
 };
 
 /// A reason for each instance.
@@ -43,7 +43,15 @@ pub(crate) struct EncodedReport {
     silent_peers: BTreeSet<NodeId>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     avoids_leading: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_fingerprint: Option<u64>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    unreached_voters: BTreeSet<NodeId>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    scripts: BTreeMap<String, ScriptResult>,
     stopping: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
 
     // The fields of earlier releases.
     faults: Reasons,
@@ -73,7 +81,11 @@ impl From<Eligibility> for EncodedReport {
             other_clusters_checked: report.other_clusters_checked,
             silent_peers: report.silent_peers,
             avoids_leading: report.avoids_leading,
+            secret_fingerprint: report.secret_fingerprint,
+            unreached_voters: report.unreached_voters,
+            scripts: report.scripts,
             stopping: report.stopping,
+            version: report.version,
             ..Self::default()
         };
         let mut grouped: BTreeMap<&Condition, Vec<String>> = BTreeMap::new();
@@ -113,7 +125,11 @@ impl From<EncodedReport> for Eligibility {
             ways: encoded.ways,
             silent_peers: encoded.silent_peers,
             avoids_leading: encoded.avoids_leading,
+            secret_fingerprint: encoded.secret_fingerprint,
+            unreached_voters: encoded.unreached_voters,
+            scripts: encoded.scripts,
             stopping: encoded.stopping,
+            version: encoded.version,
         }
     }
 }

@@ -7,6 +7,7 @@
 //! node.pem       this node's certificate
 //! node-key.pem   this node's key, which never leaves this directory
 //! hosts.json     the last addresses of members that are known by name
+//! last-match.json  what the cluster file held when it last matched the cluster
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
@@ -38,6 +39,7 @@ pub(super) const KEY: &str = "node-key.pem";
 const HOSTS: &str = "hosts.json";
 const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
+const LAST_MATCH: &str = "last-match.json";
 const GUARD_LOCK: &str = "guard.lock";
 
 /// The size of `sockaddr_un.sun_path`, without the terminating NUL.
@@ -126,6 +128,17 @@ impl Directory {
         listen_on_socket(&self.path)
     }
 
+    /// The record of what the cluster file held when it last matched the cluster, if it is readable.
+    #[must_use]
+    pub fn read_last_match(dir: &Path) -> Option<String> {
+        files::read(&dir.join(LAST_MATCH)).ok()
+    }
+
+    /// Replaces that record, durably.
+    pub fn save_last_match(dir: &Path, record: &[u8]) -> Result<(), Error> {
+        files::write(dir, LAST_MATCH, record)
+    }
+
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
@@ -145,7 +158,9 @@ impl Directory {
     pub fn wipe(self) -> Result<(), Error> {
         let store = self.store();
         ignore_not_found(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
-        for name in [SOCKET, GUARD_LOCK, HOSTS, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK] {
+        for name in
+            [SOCKET, GUARD_LOCK, LAST_MATCH, HOSTS, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK]
+        {
             let path = self.path.join(name);
             ignore_not_found(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
         }

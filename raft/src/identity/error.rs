@@ -40,10 +40,18 @@ pub enum Error {
     )]
     Exposed { path: PathBuf, mode: u32 },
     #[error(
-        "the secret in {} has fewer than {min} characters; make one with `leasehold secret create`",
-        .path.display()
+        "the secret in {} has fewer than {min} characters; copy it again, or make a new secret \
+         with `leasehold secret rotate {}`", .path.display(), .path.display()
     )]
     ShortSecret { path: PathBuf, min: usize },
+    #[error(
+        "there is no secret in {}; run `leasehold secret create` on one director, copy its file to \
+         the other directors, and give a witness the output of `leasehold secret witness`",
+        .path.display()
+    )]
+    NoSecret { path: PathBuf },
+    #[error("{} is a witness's secret; rotate the secret on a director", .path.display())]
+    WitnessSecret { path: PathBuf },
     #[error("cannot {action} {}: {source}{}", .path.display(), hint(.source))]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error("`{name}` is not a valid {what} name; use {rule}")]

@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::fs;
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -31,6 +32,7 @@ pub enum Purpose {
     Reply = 2,
     Enrolment = 3,
     WitnessKey = 4,
+    Fingerprint = 5,
 }
 
 #[derive(Clone)]
@@ -43,11 +45,23 @@ pub struct SharedSecret {
 impl SharedSecret {
     /// Writes a new secret to `path`. Fails if the file exists.
     pub fn create(path: &Path) -> Result<(), Error> {
-        files::create_secret(path, &format!("{}\n", hex(&rand::random::<[u8; 32]>())))
+        files::create_secret(path, &generate())
+    }
+
+    /// Atomically replaces the directors' secret in `path`, even if it is too short or exposed.
+    pub fn rotate(path: &Path) -> Result<(), Error> {
+        let old = read_text(path)?;
+        if old.trim().starts_with(WITNESS_PREFIX) {
+            return Err(Error::WitnessSecret { path: path.to_owned() });
+        }
+        // A link stays a link.
+        let target = path.canonicalize().map_err(Error::io("read", path))?;
+        let name = target.file_name().unwrap_or_default().to_string_lossy();
+        files::write(target.parent().unwrap_or(&target), &name, generate().as_bytes())
     }
 
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = fs::read_to_string(path).map_err(Error::io("read the secret", path))?;
+        let text = read_text(path)?;
         let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions().mode();
         if mode & 0o007 != 0 {
             return Err(Error::Exposed { path: path.to_owned(), mode: mode & 0o7777 });
@@ -70,6 +84,14 @@ impl SharedSecret {
     #[must_use]
     pub fn reveal_for_witness(&self) -> &str {
         &self.of_witnesses
+    }
+
+    /// Equal for a secret and the witnesses' key that is derived from it. Like a signature, it does
+    /// not reveal the secret. It differs between clusters that share a secret.
+    #[must_use]
+    pub fn fingerprint(&self, cluster: &str) -> u64 {
+        let tag = mac(&self.of_witnesses, Purpose::Fingerprint, cluster.as_bytes()).finalize();
+        tag.into_bytes().iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 
     /// Signs `message` with the key of `role`. `None` if this host lacks that key.
@@ -104,6 +126,17 @@ impl SharedSecret {
     }
 }
 
+fn generate() -> String {
+    format!("{}\n", hex(&rand::random::<[u8; 32]>()))
+}
+
+fn read_text(path: &Path) -> Result<String, Error> {
+    fs::read_to_string(path).map_err(|error| match error.kind() == io::ErrorKind::NotFound {
+        true => Error::NoSecret { path: path.to_owned() },
+        false => Error::io("read the secret", path)(error),
+    })
+}
+
 fn mac(key: &str, purpose: Purpose, payload: &[u8]) -> Hmac<Sha256> {
     let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("HMAC takes any key length");
     mac.chain_update([purpose as u8]).chain_update(payload)
@@ -130,5 +163,14 @@ mod tests {
         assert_eq!(other.open::<u8>(Role::Witness, Purpose::Inquiry, &signed), None);
         assert_eq!(witness.sign(Role::Director, Purpose::Enrolment, &7), None);
         assert!(SharedSecret::parse("too short").is_none());
+    }
+
+    #[test]
+    fn a_fingerprint_depends_on_the_secret_and_the_cluster_but_not_on_the_role() {
+        let [secret, other] = ["a", "b"].map(|text| SharedSecret::parse(&text.repeat(32)).unwrap());
+        let witness = SharedSecret::parse(secret.reveal_for_witness()).unwrap();
+        assert_eq!(secret.fingerprint("shop"), witness.fingerprint("shop"));
+        assert_ne!(secret.fingerprint("shop"), other.fingerprint("shop"));
+        assert_ne!(secret.fingerprint("shop"), secret.fingerprint("mail"));
     }
 }

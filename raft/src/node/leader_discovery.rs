@@ -75,7 +75,7 @@ impl LeaderDiscovery {
 }
 
 /// Queries the peers until Raft stops. Sets `removed` if a peer reports that this node was removed.
-pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Option<()> {
+pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
     let discovery = Arc::clone(&inner.upgrade()?.discovery);
     RaftNode { inner: inner.upgrade()? }.ask_for_applied().await;
     loop {
@@ -97,12 +97,13 @@ pub(super) async fn run(inner: Weak<Inner>, removed: watch::Sender<bool>) -> Opt
         while let Some(answer) = asking.join_next().await {
             match answer {
                 Ok((peer, Some(LeaderReply::Removed))) if node.believes_removal_by(peer) => {
-                    tracing::error!(
-                        "this node was removed from the cluster, and holds no VIP and no vote; \
-                         stop the daemon and wipe its data directory, which contains the \
-                         cluster's keys"
-                    );
-                    removed.send_replace(true);
+                    if !node.inner.removed.send_replace(true) {
+                        tracing::error!(
+                            "this node was removed from the cluster, and holds no VIP and no \
+                             vote; stop the daemon and wipe its data directory, which contains \
+                             the cluster's keys"
+                        );
+                    }
                     return None;
                 }
                 Ok((peer, Some(LeaderReply::Follows { vote, applied, voters }))) => {
@@ -244,7 +245,12 @@ impl RaftNode {
     /// never reused.
     #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
-        self.inner.removed.clone()
+        self.inner.removed.subscribe()
+    }
+
+    /// Records that the leader has removed this node at its own request. The log may never say so.
+    pub fn record_removal(&self) {
+        self.inner.removed.send_replace(true);
     }
 
     /// The members that did not reply to this node's latest leader query.

@@ -13,6 +13,7 @@ impl RaftNode {
     /// Makes `next` the current configuration, if this node leads and the revision of `base` is
     /// still current. Calls must not overlap, and each caller must [confirm](Self::confirm) before
     /// it reads `base`. The change is abandoned if `is_wanted` returns false between entries.
+    /// The command that activates the configuration passes through `wrap`.
     ///
     /// [`Outcome::Stale`] means that the change ended early and had no effect.
     pub async fn propose_config(
@@ -20,15 +21,12 @@ impl RaftNode {
         base: Arc<State>,
         next: Config,
         note: Note,
+        wrap: impl Fn(Command) -> Command,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Proposed, ProposeError> {
-        if next == *base.config {
-            let outcome = Outcome::Applied { revision: base.revision, changed: false };
-            return Ok(Proposed { outcome, index: base.applied });
-        }
         if base.common_format() < CHANGES || is_small(&next) {
             return match self
-                .propose_local(Command::apply_whole(next, Some(base.revision), note))
+                .propose_local(wrap(Command::apply_whole(next, Some(base.revision), note)))
                 .await
             {
                 Err(ProposeError::NotLeader { .. }) => {
@@ -40,11 +38,17 @@ impl RaftNode {
         let limit = self.settings().part_bytes();
         let parts = blocking(move || Ok(base.parts(&next, note, limit))).await;
         let parts = parts.map_err(|error| ProposeError::Rejected(error.to_string()))?;
-        let mut follows = None;
+        let (mut follows, mut unsupported) = (None, None);
         for mut part in parts.into_iter().take_while(|_| is_wanted()) {
             part.follows = follows;
             let is_last = matches!(part.then, NextStep::Commit { .. });
-            match self.propose_local(Command::Revise(part)).await {
+            let command = Command::Revise(part);
+            // Another attempt would fail in the same way.
+            unsupported = self.inner.state.borrow().unsupported_reason(&command);
+            if unsupported.is_some() {
+                break;
+            }
+            match self.propose_local(if is_last { wrap(command) } else { command }).await {
                 Ok(Proposed { outcome: Outcome::Done, index }) => follows = Some(index),
                 // Only the last part can change the current configuration.
                 Err(error) if !is_last || error.is_definite() => break,
@@ -53,7 +57,10 @@ impl RaftNode {
         }
         // If this fails too, the next leader's first entry drops the draft.
         let index = self.propose_local(Command::Discard).await.map_or(0, |done| done.index);
-        Ok(Proposed { outcome: Outcome::Stale, index })
+        match unsupported {
+            Some(why) => Err(ProposeError::Rejected(why)),
+            None => Ok(Proposed { outcome: Outcome::Stale, index }),
+        }
     }
 
     /// Sends `message` to a member without delaying heartbeats. Returns the id that the member

@@ -207,6 +207,11 @@ def as_witness(channel, own, server):
         "read the configuration": (control.Export, control_pb2.ExportRequest()),
         "record an event": proposal({"record": {"news": []}}),
         "call `Apply`": (control.Apply, control_pb2.ApplyRequest()),
+        "call `Apply` as a dry run that tries scripts": (
+            control.Apply,
+            control_pb2.ApplyRequest(toml=DOCUMENT % 50, dry_run=True, preflight=True),
+        ),
+        "call `Preflight`": (control.Preflight, control_pb2.PreflightRequest(changes=b"[]")),
         "call `CreateToken`": (control.CreateToken, control_pb2.CreateTokenRequest()),
         "call `Drain`": (control.Drain, control_pb2.DrainRequest()),
         "remove another member": (control.ChangeMember, removal),

@@ -1,5 +1,8 @@
 //! Hosts that form their cluster from the file in docs/cluster-file.md.
 
+mod renaming;
+mod secrets;
+
 use std::fs;
 use std::io::Write;
 use std::net::IpAddr;

@@ -194,10 +194,12 @@ fn a_script_is_named_as_the_cause_and_a_vip_without_a_holder_comes_first() -> Re
     }
     cluster.apply("toml", &(text + &unservable.replace("eth0", "down0")))?;
     for member in 0..2 {
-        let first = "VI_2: nobody holds it: no director is eligible (ds1: interface down0 is down";
+        let first = "VI_2: nobody holds it: no director is eligible;";
         wait_for_status(&cluster, member, |text| {
             text.starts_with("DOWN: 1 of 2")
                 && text.lines().nth(1).is_some_and(|line| line.contains(first))
+                && text.contains("VI_2 on ds1, ds2")
+                && text.matches("interface down0 is down").count() == 1
         })?;
     }
     Ok(())

@@ -1,14 +1,25 @@
 //! The command line protects and helps the operator: `apply` before an outage, advice without root,
 //! and the completion of names.
 
-use leasehold_lab::cluster::instance;
-use leasehold_lab::{Result, Scratch, find_binary};
-use leasehold_tests::{INSTANCE, serving};
+use leasehold_lab::cluster::{MemberCli, instance};
+use leasehold_lab::{Result, find_binary};
+use leasehold_tests::{Folder, INSTANCE, serving};
+
+/// All that a command prints, and then its exit status. With a `reply`, it runs on a terminal.
+pub(super) fn said(member: &MemberCli, command: &str, reply: Option<&str>) -> Result<String> {
+    let binary = find_binary()?;
+    let mut line =
+        format!("{} --data-dir {} {command}", binary.display(), member.data_dir.display());
+    if let Some(reply) = reply {
+        line = format!("echo {reply} | script -qec '{line}' /dev/null");
+    }
+    member.host.run("sh", &["-c", &format!("{line} 2>&1; echo exit $?")])
+}
 
 #[test]
 fn a_mistyped_interface_is_refused_or_asked_about() -> Result<()> {
     let (cluster, vip) = serving()?;
-    let (good, node) = (instance(INSTANCE, 88, &[vip]), &cluster.nodes()[0]);
+    let good = instance(INSTANCE, 88, &[vip]);
     let mistyped = good.replace("eth0", "eht0");
     let revision = || cluster.status(0).map(|status| status["cluster"]["revision"].clone());
     let before = revision();
@@ -16,19 +27,11 @@ fn a_mistyped_interface_is_refused_or_asked_about() -> Result<()> {
     let why = "VI_1 would go down (no director can hold it: ds1: interface eht0 is down";
     assert!(refused.to_string().contains(why), "{refused}");
 
-    let scratch = Scratch::new()?;
+    let scratch = Folder::readable();
     let file = scratch.join("mistyped.toml");
     std::fs::write(&file, &mistyped).expect("a file");
-    let apply = format!(
-        "{} --data-dir {} apply {}",
-        find_binary()?.display(),
-        node.data_dir.display(),
-        file.display()
-    );
-    let on_terminal = |reply: &str| {
-        let line = format!("echo {reply} | script -qec '{apply}' /dev/null; true");
-        node.host.run("sh", &["-c", &line])
-    };
+    let apply = format!("apply {}", file.display());
+    let on_terminal = |reply| said(&cluster.member_cli(0), &apply, Some(reply));
     let declined = on_terminal("n")?;
     assert!(declined.contains("Apply it anyway?") && revision() == before, "{declined}");
 
@@ -36,6 +39,65 @@ fn a_mistyped_interface_is_refused_or_asked_about() -> Result<()> {
     let accepted = on_terminal("y")?;
     assert!(accepted.contains("anyway?") && accepted.contains("is now active"), "{accepted}");
     Ok(())
+}
+
+#[test]
+fn directors_try_changed_scripts_and_every_change_names_its_vips() -> Result<()> {
+    let (mut cluster, vip) = serving()?;
+    let (folder, cli) = (Folder::readable(), cluster.member_cli(1));
+    let (file, runs) = (folder.join("new.toml"), folder.join("runs"));
+    let check = format!("#!/bin/sh\necho $1 >> {}\ntest $1 = good\n", runs.display());
+    let check = folder.program("check", &check).display().to_string();
+    let count = |word| std::fs::read_to_string(&runs).unwrap_or_default().matches(word).count();
+    let write = |word: &str, more: &str| {
+        let text = instance(INSTANCE, 88, &[vip])
+            + &format!(
+                "director.ds1.priority = 150\ntrack_script = {{ chk = {{}} }}\n{more}\n[script.chk]\n\
+                 script = \"{check} {word}\"\nuser = \"root\"\ninterval_ms = 600000\n"
+            );
+        std::fs::write(&file, text).expect("a file");
+    };
+    let expect = |command: &str, reply, parts: &[&str]| {
+        let output = said(&cli, &command.replace("FILE", &file.display().to_string()), reply)?;
+        assert!(parts.iter().all(|part| output.contains(part)), "{command}: {output}");
+        Result::Ok(())
+    };
+    write("bad", &format!("notify_fault = {{ command = \"{check} notified\", user = \"root\" }}"));
+    expect("apply --dry-run FILE", Some("n"), &["exit 0"])?;
+    assert_eq!(count("bad"), 0);
+    let results = ["ds1: fault: script chk", "ds2: fault: script chk", "ds3: fault", "exit 1"];
+    expect("apply --keep-serving FILE", None, &results)?;
+    assert_eq!((count("bad"), count("notified")), (3, 0));
+    cluster.cli(0, &["pause", "5m"])?;
+    expect("apply --keep-serving FILE", None, &results)?;
+    cluster.cli(0, &["resume"])?;
+
+    // A script may take the VIP down. After that, no attempt at a repair is refused.
+    expect("apply FILE", None, &["down: 192.168.1.100 of VI_1", "exit 0"])?;
+    for word in ["worse", "good"] {
+        write(word, "");
+        expect("apply --keep-serving FILE", None, &["exit 0"])?;
+    }
+    cluster.settled_on(INSTANCE, 0)?;
+    expect("rollback", Some("n"), &["192.168.1.100 of VI_1 would go down", "anyway?", "exit 1"])?;
+
+    cluster.wait_for("a try and a run on each director", |_| (count("good") == 6).then_some(()))?;
+    write(
+        "good",
+        "director.ds2.priority = 200\nvirtual_ipaddress_excluded = [\"192.168.1.101/24\"]",
+    );
+    expect("apply --keep-serving FILE", None, &["moving from ds1 to ds2: 192.168.1.100 of VI_1"])?;
+    assert_eq!(count("good"), 6, "an unchanged script is not tried");
+    cluster.settled_on(INSTANCE, 1)?;
+
+    cluster.stop(2)?;
+    write("good", "director.ds2.priority = 200");
+    let asks = ["192.168.1.101 of VI_1 would be removed", "anyway?", "exit 1"];
+    expect("apply --keep-serving FILE", Some("n"), &asks)?;
+    expect("instance rm VI_1 --allow-empty", Some("n"), &asks)?;
+    let names = ["ds3 did not try the change", "removed: 192.168.1.101 of VI_1", "exit 0"];
+    expect("apply --keep-serving FILE", None, &names)?;
+    expect("instance rm VI_1 --allow-empty", None, &["removed: 192.168.1.100 of VI_1"])
 }
 
 #[test]

@@ -139,6 +139,8 @@ fn collect(key: &str, value: &Value, names: &mut BTreeSet<String>) {
         Value::Table(table) => {
             if key == "track_interface" {
                 names.extend(table.keys().cloned());
+            } else if ["interface_names", "interface_at"].contains(&key) {
+                names.extend(table.values().filter_map(Value::as_str).map(str::to_owned));
             }
             table.iter().for_each(|(key, value)| collect(key, value, names));
         }

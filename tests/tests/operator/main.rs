@@ -1,6 +1,7 @@
 //! What operators use: commands, the API, monitoring, notifications and keepalived.conf.
 
 mod api;
+mod bundle;
 mod conditions;
 mod doctor;
 mod edit;
@@ -10,6 +11,12 @@ mod imported;
 mod keep_serving;
 mod keepalived_conf;
 mod keepalived_verdicts;
+mod maintenance;
+mod manual_links;
 mod notify;
 mod refusals;
+mod reload;
 mod revisions;
+mod slips;
+mod signals;
+mod status;

@@ -396,9 +396,10 @@ fn interfaces(session: &mut Session) -> Result<()> {
     let missing = instance(VIP).replace("eth0", "eth9");
     session.apply("(an interface that is missing)", "q.toml", &missing)?;
     let explained = session.cluster.wait_for("the instance to be given up", |this| {
+        let json = this.cli(0, &["explain", "VI_1", "--json"]).ok()?;
         let text = this.cli(0, &["explain", "VI_1"]).ok()?;
         // The director may report its failure to bind after it has lost the lease.
-        (text.contains("no interface eth9") && !text.contains("holds it")).then_some(text)
+        (json.contains("no interface eth9") && !text.contains("holds it")).then_some(text)
     })?;
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");
     write!(session.transcript, "# what explain says of it\n{}\n\n", why.trim())

@@ -67,11 +67,7 @@ impl Routing {
     /// The routes and rules that `instance` needs on `director`.
     #[must_use]
     pub fn of(instance: &Instance, director: &str) -> Self {
-        let name = |written: &String| -> String {
-            // The instance's interface may have a different name on this director.
-            let own = *written == instance.interface;
-            if own { instance.interface_at(director).to_owned() } else { written.clone() }
-        };
+        let name = |written: &String| instance.interface_name_at(written, director).to_owned();
         let routes = instance.virtual_routes.iter().map(|route| KernelRoute::of(route, &name));
         let rules = instance.virtual_rules.iter().map(|rule| KernelRule::of(rule, &name));
         Self { routes: routes.collect(), rules: rules.collect() }

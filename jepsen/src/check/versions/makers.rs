@@ -38,9 +38,13 @@ impl<'a> Doubtful<'a> {
         match call.f() {
             F::Write(write) => Some(Doubtful { call, value: write.value, after: None }),
             F::Cas(cas) => Some(Doubtful { call, value: cas.value, after: Some(cas.if_revision) }),
-            F::Read(_) | F::Get(_) | F::Command(_) | F::Start(_) | F::Stop(_) | F::Voters(_) => {
-                None
-            }
+            F::Read(_)
+            | F::Get(_)
+            | F::Command(_)
+            | F::Start(_)
+            | F::Stop(_)
+            | F::Voters(_)
+            | F::Provisional(_) => None,
         }
     }
 

@@ -392,3 +392,18 @@ proptest! {
         prop_assert!(order.violations.is_empty(), "{}", crate::history::to_edn(&history));
     }
 }
+
+#[test]
+fn a_reload_of_a_stale_file_must_not_make_a_revision() {
+    // The file had value 10, or was edited to 30, when another change made revision 2.
+    for value in [10, 30] {
+        let mut builder = HistoryBuilder::default();
+        builder.cas_at_once(0, Kind::Info, (0, 10), None);
+        builder.read(1, 1, 10);
+        builder.write(1, 20, 2);
+        builder.cas_at_once(2, Kind::Info, (1, 30), None);
+        assert_eq!(judged(&builder).verdict, Verdict::Valid);
+        builder.read(1, 3, value);
+        violations(&judged(&builder));
+    }
+}

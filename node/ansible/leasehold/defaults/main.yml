@@ -1,6 +1,6 @@
 ---
-# Required: leasehold_package, the path of the .deb on the controller, and leasehold_secret, at least
-# 32 random characters.
+# Required: leasehold_package, the path of the .deb or .rpm on the controller, and leasehold_secret, at
+# least 32 random characters.
 
 # Set these two in the inventory, where other hosts can read them:
 #   leasehold_role     director (the default) or witness
@@ -12,4 +12,11 @@ leasehold_members: "{{ groups['leasehold'] }}"
 leasehold_cluster: default
 # The configuration, as TOML. If it is empty, the role leaves the configuration alone.
 leasehold_config: ""
+# A profile, a ttl such as 750ms, or auto. If it is empty, the role leaves the timing alone.
+leasehold_timing: ""
+# auto, fixed or dynamic. If it is empty, the role leaves the quorum alone.
+leasehold_quorum: ""
+# Whether a restart needs the consent of `leasehold ok-to-stop`. A sole director never gets it, nor does
+# the holder of an instance with follow_role.
+leasehold_require_ok_to_stop: "{{ leasehold_directors | length > 1 }}"
 leasehold_wait_timeout: 2m

@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use leasehold_model::{
-    Check, CheckKind, Family, Fwmark, Global, Instance, Protocol, Route, Scheduler, Service,
-    SmtpHost, Source, TrackScript, Url, VirtualServer, VrrpVersion, Weight,
+    Alerts, Check, CheckKind, Family, Fwmark, Global, Instance, Protocol, Route, Scheduler,
+    Service, SmtpHost, Source, TrackScript, Url, VirtualServer, VrrpVersion, Weight,
 };
 
 use super::checks::{self, Kind};
@@ -113,6 +113,7 @@ pub(crate) fn global(global: &mut Global) {
     global.vrrp_version = global.vrrp_version.filter(|version| *version != VrrpVersion::V2);
     let timeout = &mut global.alerts.smtp_connect_timeout_ms;
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
+    global.alerts.notify_timeout_ms.take_if(|timeout| *timeout == Alerts::NOTIFY_TIMEOUT_MS);
 }
 
 /// Drops default values. Also drops a director's notify settings if they equal the instance's.

@@ -29,7 +29,8 @@ use leasehold_model::Config;
 use crate::diagnostic::{Diagnostic, Place, Places};
 
 pub(crate) use check::{
-    Finding, Syntax, findings, is_within_service_limits, located_nftables_errors, service_matches,
+    Finding, Syntax, findings, is_within_service_limits, located_nftables_errors, rebalanced,
+    service_matches,
 };
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
@@ -38,6 +39,7 @@ pub use check::{
 pub use manual::{SettingRow, manual_tables, setting_rows};
 pub(crate) use read::{Reading, read};
 pub use schema::json_schema;
+pub(crate) use syntax::pasted;
 pub use syntax::undecoded;
 pub use write::to_toml;
 

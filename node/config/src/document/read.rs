@@ -146,6 +146,9 @@ impl At<'_> {
                 return self.reader.report(Severity::Error, &key.span(), &message, "");
             }
             let hint = match spelling::nearest(key.get_ref(), known) {
+                Some("preempt") if key.get_ref().starts_with("no") => {
+                    "to turn preemption off, write preempt = false".to_owned()
+                }
                 Some(near) => format!("did you mean {near}?"),
                 None => format!("valid settings: {}", known.join(", ")),
             };

@@ -85,7 +85,7 @@ fn tokens(text: &str) -> impl Iterator<Item = (TokenKind, usize, &str)> {
 }
 
 /// Finds errors that come from copying text out of a web page or a word processor.
-fn pasted(text: &str) -> impl Iterator<Item = (usize, Diagnostic)> {
+pub(crate) fn pasted(text: &str) -> impl Iterator<Item = (usize, Diagnostic)> {
     tokens(text).filter_map(|(kind, start, word)| {
         if word.starts_with("```") {
             let error = Diagnostic::error(None, "``` is Markdown, not TOML");

@@ -231,7 +231,7 @@ fn unknown_directors_are_warned_of_once_each() {
         check_directors(&config, &known).iter().map(ToString::to_string).collect();
     assert_eq!(
         reported,
-        ["warning: no member is called gone (used in instance web and 1 more)\n  hint: known \
-             members: ds1, ds2"]
+        ["warning: no director is called gone (used in instance web and 1 more)\n  hint: known \
+             directors: ds1, ds2"]
     );
 }

@@ -44,8 +44,8 @@ pub struct Source<'a> {
 /// Builds one cluster configuration from the directors' files.
 ///
 /// If the sources name their nodes, each file gives its director's priority and interface for the
-/// instances that it defines. For any other instance the director is a spare, which holds it only
-/// when no other director can. A single unnamed source gives every director the same priority. A
+/// instances that it defines. The director never holds any other instance. A director without a
+/// file is a spare. A single unnamed source gives every director the same priority. A
 /// virtual server must have the same real servers in every file that defines it.
 ///
 /// Returns no configuration if any diagnostic is an error.

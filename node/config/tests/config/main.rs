@@ -4,6 +4,7 @@ mod bad;
 mod conformance;
 mod corpus;
 mod keywords;
+mod merged;
 mod robust;
 mod roundtrip;
 mod saved;

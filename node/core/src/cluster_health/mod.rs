@@ -1,6 +1,8 @@
 //! The cluster's verdict, and the list of conditions behind it. `status`, `health`, `doctor`, the
 //! page and the metrics all render this one list.
 
+pub(crate) mod scripts;
+mod secrets;
 mod survey;
 
 use std::cmp::Reverse;
@@ -9,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{Code, Condition, Severity};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use survey::survey;
+pub(crate) use survey::{PENDING, survey};
 
 /// The maximum number of conditions in a list, apart from the first of each code.
-const CONDITIONS_MAX: usize = 100;
+pub(crate) const CONDITIONS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -148,7 +150,10 @@ fn earlier(first: Option<u64>, second: Option<u64>) -> Option<u64> {
 /// Splits a text at its first semicolon, unless the text may be a list or quote another program.
 fn split_remedy(code: Code, text: &str) -> (&str, &str) {
     let quotes = code.is_tracking()
-        || matches!(code, Code::InstanceUnserved | Code::RealServerDown | Code::AlertsSilenced);
+        || matches!(
+            code,
+            Code::InstanceUnserved | Code::RealServerDown | Code::AlertsSilenced | Code::Paused
+        );
     text.split_once("; ").filter(|_| !quotes).unwrap_or((text, code.remedy()))
 }
 

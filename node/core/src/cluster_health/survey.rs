@@ -7,7 +7,9 @@ use leasehold_model::{
     Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity,
     VirtualServer,
 };
+use leasehold_raft_core::state::State;
 
+use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
 use crate::placement::{Candidacy, Director, Lag, Slot, member_conditions};
 
@@ -23,11 +25,12 @@ const OF_MEMBER: [Code; 7] = [
 ];
 
 /// Checks that end by themselves, within seconds.
-const PENDING: [Code; 3] = [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked];
+pub(crate) const PENDING: [Code; 3] =
+    [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked];
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
 pub(crate) fn survey<'a>(
-    config: &Config,
+    state: &State,
     directors: &[Director<'a>],
     slots: impl Iterator<Item = (&'a Slot<'a>, &'a [Candidacy])>,
 ) -> LeaderFindings {
@@ -38,10 +41,10 @@ pub(crate) fn survey<'a>(
         let all = directors.iter().zip(candidacies).filter(|(director, _)| {
             director.role == Role::Director && slot.owner.is_none_or(|node| node == director.node)
         });
-        let all: Vec<_> = all.collect();
+        let all: Vec<_> = all.filter(|(_, own)| !own.has(Code::NeverHolds)).collect();
         for (director, candidacy) in &all {
             let names = || slot.members.iter().map(|(name, _)| *name);
-            for condition in of_group(director, candidacy, slot, &all) {
+            for condition in of_group(state, director, candidacy, slot, &all) {
                 found.add(Some(director.name), names(), condition);
             }
         }
@@ -52,14 +55,20 @@ pub(crate) fn survey<'a>(
         }
         holders.extend(slot.members.iter().filter_map(|(name, _)| Some((slot.holder?, *name))));
     }
-    let vips = OnceCell::new();
+    super::secrets::compare(directors, &mut found);
+    let (config, vips) = (&state.config, OnceCell::new());
     for director in directors {
         let holds = |server: &VirtualServer| {
             let instances = vips.get_or_init(|| config.vip_index()).of_server(server);
             let mut names = instances.into_iter().filter_map(|(_, name)| name);
             names.any(|name| holders.contains(&(director.node, name)))
         };
-        let real = director.report.into_iter().flat_map(|own| real_servers(config, own, &holds));
+        let never_served = config.never_served_by(director.name);
+        // With `ha_suspend`, a standby's results are out of date.
+        let counts = |server: &VirtualServer| {
+            (!server.ha_suspend || holds(server)) && !never_served.contains(&server.key())
+        };
+        let real = director.report.into_iter().flat_map(|own| real_servers(config, own, &counts));
         for condition in of_member(director).chain(real) {
             found.add(Some(director.name), [], condition);
         }
@@ -95,13 +104,11 @@ fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
 fn real_servers(
     config: &Config,
     report: &Eligibility,
-    holds: &dyn Fn(&VirtualServer) -> bool,
+    counts: &dyn Fn(&VirtualServer) -> bool,
 ) -> Vec<Condition> {
     let Some(down) = &report.down else { return Vec::new() };
-    // With `ha_suspend`, a standby's results are out of date.
-    let is_checked = |name: &RealName| {
-        config.real_server(name).is_some_and(|(server, _)| !server.ha_suspend || holds(server))
-    };
+    let is_checked =
+        |name: &RealName| config.real_server(name).is_some_and(|(server, _)| counts(server));
     let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
         format!("real server {} of {} is down: {why}", name.address, name.virtual_server())
     });
@@ -112,6 +119,7 @@ fn real_servers(
 /// The director's conditions for one group, each with the severity that it has for the cluster.
 #[expect(clippy::wildcard_enum_match_arm, reason = "most codes keep their severity")]
 fn of_group(
+    state: &State,
     director: &Director<'_>,
     candidacy: &Candidacy,
     slot: &Slot<'_>,
@@ -119,10 +127,16 @@ fn of_group(
 ) -> Vec<Condition> {
     let holds = slot.holder == Some(director.node);
     let own = candidacy.conditions.iter().filter(|condition| !OF_MEMBER.contains(&condition.code));
+    let is_broken = || {
+        let holder = all.iter().find(|(other, _)| slot.holder == Some(other.node));
+        holder.is_some_and(|(holder, _)| lacks_common_result(state, slot, holder, director))
+    };
     let judge = |condition: &Condition| {
         let severity = match condition.code {
             _ if holds && refuses_clients(condition) => Severity::Down,
-            code if PENDING.contains(&code) || follows_a_role(code, slot, all) => Severity::Notice,
+            Code::TrackingFault | Code::ScriptFailed if holds && slot.paused => Severity::Down,
+            code if PENDING.contains(&code) => Severity::Notice,
+            code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
             Code::RoleStandby => Severity::Notice,
             Code::RoleClaimed => {
                 let claims = all
@@ -139,7 +153,15 @@ fn of_group(
         };
         Some(condition.clone().with_severity(severity))
     };
-    own.filter_map(judge).chain(unranked(director, candidacy, slot)).collect()
+    let causes = own.filter(|condition| !candidacy.is_consequence(condition));
+    worst_of_each(causes.filter_map(judge).chain(unranked(director, candidacy, slot)).collect())
+}
+
+/// Of the conditions with the same reason, keeps the worst.
+fn worst_of_each(mut conditions: Vec<Condition>) -> Vec<Condition> {
+    conditions.sort_by(|a, b| a.reason.cmp(&b.reason).then(b.severity.cmp(&a.severity)));
+    conditions.dedup_by(|a, b| a.reason == b.reason);
+    conditions
 }
 
 /// The faults that placement does not count against the director: those that all directors share,
@@ -182,7 +204,7 @@ fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
 }
 
 /// Whether a check passes on the holder and fails on every other director, as a check for a
-/// database's primary does. That is no fault of the cluster.
+/// database's primary does. That is no fault, unless the check has passed on a standby too.
 fn follows_a_role(code: Code, slot: &Slot<'_>, all: &[(&Director<'_>, &Candidacy)]) -> bool {
     let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
         director.report.is_none() || candidacy.has(code) != (slot.holder == Some(director.node))

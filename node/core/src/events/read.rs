@@ -96,6 +96,7 @@ impl Filter {
         let passes = match &mut event.what {
             EventKind::Moved(Move { instances, .. })
             | EventKind::Lapsed { instances, .. }
+            | EventKind::AddressConflict { instances, .. }
             | EventKind::Revised { instances, .. }
             | EventKind::Asked {
                 act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },
@@ -113,6 +114,7 @@ impl Filter {
             | EventKind::MemberBack { .. }
             | EventKind::QuorumLost { .. }
             | EventKind::QuorumBack { .. }
+            | EventKind::PauseExpired
             | EventKind::Asked { .. } => true,
             EventKind::Path { .. }
             | EventKind::Repaired { .. }

@@ -75,7 +75,10 @@ pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
             (Level::Warning, format!("{node} does not reach {voter} over {path}"))
         }
         EventKind::Repaired { node, repair } => (Level::Warning, format!("{node}: {repair}")),
-        EventKind::Fork { node, finding } => (Level::Error, format!("{node}: {finding}")),
+        EventKind::Fork { node, finding } | EventKind::AddressConflict { node, finding, .. } => {
+            (Level::Error, format!("{node}: {finding}"))
+        }
+        EventKind::PauseExpired => (Level::Info, "the pause has expired".to_owned()),
         EventKind::Omitted { node, count } => {
             (Level::Warning, format!("{node}: events came too fast to record; {count} omitted"))
         }
@@ -176,11 +179,17 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         OperatorAction::Silence { until_unix_ms, message } => {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
+        OperatorAction::Confirm { revision } => format!("{author} confirmed revision {revision}"),
         OperatorAction::AutoQuorum => format!("{author} made the quorum automatic"),
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
         OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),
         OperatorAction::Issue { credential } => format!("{author} issued {credential}"),
         OperatorAction::Revoke { credential } => format!("{author} revoked {credential}"),
+        OperatorAction::Pause { duration_ms, message } => {
+            let colon = if message.is_empty() { "" } else { ": " };
+            format!("{author} paused moves for {}{colon}{message}", span(*duration_ms))
+        }
+        OperatorAction::Resume => format!("{author} ended the pause"),
         OperatorAction::EndSilence => format!("{author} turned alerts back on"),
         OperatorAction::Timing { timing, auto: false } => {
             format!("{author} set the timing to {timing}")

@@ -15,6 +15,8 @@ pub(super) enum Subject {
     Retire,
     ShortenTtl,
     RenewWithVoters,
+    PauseCountdown,
+    CommonResults,
 }
 
 /// One change that is to be proposed.

@@ -16,6 +16,7 @@ mod command;
 mod expiry;
 mod in_flight;
 mod overdue;
+mod pause;
 mod placement_input;
 mod progress;
 mod propose;
@@ -62,6 +63,8 @@ pub struct Leader {
     /// After a change to a shorter ttl: the change's log index, and the time by which all holders
     /// had applied the change.
     adopted: Option<(u64, BootNanos)>,
+    /// The log index of the current pause, and its end by this node's clock.
+    pause_end: Option<(u64, BootNanos)>,
     /// The last index of this node's log when it was elected.
     inherited: u64,
     /// When a quorum last confirmed this leadership.
@@ -98,6 +101,7 @@ impl Leader {
             node,
             timing,
             adopted: None,
+            pause_end: None,
             inherited: 0,
             confirmed: None,
             state: Arc::default(),
@@ -128,6 +132,7 @@ impl Leader {
             self.failures.handle_applied(&state, self.state.applied, now);
             self.state = state;
             self.update_timing();
+            self.time_pause(now);
             self.handle_state(now);
         }
     }
@@ -256,6 +261,7 @@ impl Leader {
         self.update_lags(now);
         self.shorten_timing(now);
         self.switch_to_voters();
+        self.count_pause_down(now);
         if self.schedule.is_due(now) && self.state.applied < self.inherited {
             // Skip this round. Applying the next entry schedules placement again.
             self.schedule.handle_started(None, now);

@@ -68,6 +68,7 @@ impl<'a> PlacementInput<'a> {
                 owner: self.state.shares.get(unit.name).and_then(|shares| {
                     shares.iter().find(|(_, share)| **share == group).map(|(node, _)| *node)
                 }),
+                paused: self.state.is_paused(&unit.members),
                 members: unit.members,
                 revision: self.state.revision,
                 holder: lease.holder,

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{BootNanos, Code, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::{Cause, Command, Retiring, State};
+use leasehold_raft_core::state::{Cause, Command, LINEAGE, Retiring, State};
 
 use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
+use crate::cluster_health::scripts::new_common_results;
 use crate::member::yields;
 use crate::placement::{self, Decision, Director, Slot};
 
@@ -68,7 +69,12 @@ impl Leader {
             .filter_map(|decision| change(state, decision))
             .chain(ended)
             .collect();
+        let results = new_common_results(state, &directors, &slots);
         self.propose(&changes, None);
+        if !results.is_empty() && state.common_format() >= LINEAGE {
+            let command = Command::CommonResults { revision: state.revision, results };
+            self.propose_once(Subject::CommonResults, command);
+        }
         wake
     }
 

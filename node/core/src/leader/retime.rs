@@ -51,7 +51,7 @@ impl Leader {
         self.adopted.map(|(_, since)| since)
     }
 
-    fn propose_once(&mut self, subject: Subject, command: Command) {
+    pub(super) fn propose_once(&mut self, subject: Subject, command: Command) {
         if !self.in_flight.is_pending(subject) {
             self.propose(&[Change { subject, command }], None);
         }

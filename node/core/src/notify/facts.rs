@@ -74,7 +74,9 @@ impl Facts {
         report: &Eligibility,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
-        let units = config.units().into_iter().map(|unit| UnitFacts {
+        let is_concerned =
+            |unit: &Unit<'_>| !unit.excludes(director) || held(unit.members[0].0).is_some();
+        let units = config.units().into_iter().filter(is_concerned).map(|unit| UnitFacts {
             held: unit.members.first().and_then(|(name, _)| held(name)),
             group: unit.sync_group.map(|group| MemberFacts {
                 name: unit.name.to_owned(),
@@ -118,6 +120,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 over: true,
                 handover: None,
                 pin: None,
+                paused: false,
                 cause: Cause::Created,
                 changed_ago: Duration::ZERO,
                 foreign: None,
@@ -139,5 +142,12 @@ fn is_fault(code: Code, instance: &Instance) -> bool {
     if code == Code::TrackingPending {
         return !instance.follow_role;
     }
-    !matches!(code, Code::Stopping | Code::Yielding | Code::ScriptCannotStart | Code::RoleStandby)
+    !matches!(
+        code,
+        Code::Stopping
+            | Code::Yielding
+            | Code::ScriptCannotStart
+            | Code::RoleStandby
+            | Code::NeverHolds
+    )
 }

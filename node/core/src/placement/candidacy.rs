@@ -8,6 +8,7 @@ use leasehold_model::{
 };
 
 use super::{Director, Slot};
+use crate::tracking::{LINK, is_service_check};
 
 /// The reason of [`Code::MemberUnreachable`].
 const UNHEARD: &str = "the leader has not heard from it for a whole ttl";
@@ -97,9 +98,28 @@ impl Candidacy {
         self.conditions.iter().any(|condition| condition.code == code)
     }
 
+    /// Whether a tracked link that has a weight is down.
+    pub(super) fn has_lost_link(&self) -> bool {
+        self.conditions
+            .iter()
+            .any(|found| found.code == Code::TrackingWarning && found.subject == LINK)
+    }
+
     /// The conditions that make the director ineligible.
     pub fn bars(&self) -> impl Iterator<Item = &Condition> {
         self.conditions.iter().filter(|condition| condition.severity >= Severity::Ineligible)
+    }
+
+    /// Whether `condition` only follows from an interface that is down. Views leave it out.
+    #[must_use]
+    pub fn is_consequence(&self, Condition { code, reason, .. }: &Condition) -> bool {
+        let mut causes = self.conditions.iter().filter(|cause| cause.code == Code::InterfaceDown);
+        causes.any(|cause| {
+            let names_it = reason.split([' ', ',', ';', ':']).any(|word| word == cause.subject);
+            *code == Code::BindUntested
+                || (names_it && matches!(code, Code::BindFailed | Code::ClientNetwork))
+                || reason.strip_prefix("tracked ") == Some(&cause.reason)
+        })
     }
 
     /// The first of the worst conditions that only lower the director's rank.
@@ -128,6 +148,7 @@ pub fn describe_bar(Condition { code, reason, .. }: &Condition) -> String {
         Code::Yielding => "it yields to routers outside the cluster: ",
         Code::BindFailed | Code::OtherCluster => "it can't serve the instance: ",
         Code::ClientNetwork => "clients do not reach it: ",
+        Code::NeverHolds => "",
         Code::RoleStandby => "it does not have the role: ",
         code if Code::TRACKING_FAULTS.contains(code) => "fault: ",
         _ => "",
@@ -150,6 +171,10 @@ pub(crate) fn member_conditions(director: &Director<'_>) -> impl Iterator<Item =
 #[must_use]
 pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
     let mut conditions: Vec<_> = member_conditions(director).collect();
+    if slot.excludes(director.name) {
+        conditions.push(Condition::new(Code::NeverHolds, crate::tracking::NEVER_HOLDS));
+        return Candidacy { conditions, configured: 0, delta: 0, effective: 0, foreign: None };
+    }
     let is_holder = slot.holder == Some(director.node);
     let mut foreign = None;
     // A witness looks at no interface and runs no check.
@@ -183,6 +208,11 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
             let (address, priority) = report.foreigners.get(*name)?.master?;
             Some(format!("{address} advertises priority {priority}"))
         });
+    }
+    if slot.paused && is_holder && !slot.over {
+        for condition in conditions.iter_mut().filter(|found| is_service_check(found)) {
+            condition.severity = condition.severity.min(Severity::Warning);
+        }
     }
     let (effective, configured, delta) = priority(director, slot);
     if let Some((priority, address)) = slot.foreign

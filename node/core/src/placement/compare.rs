@@ -92,13 +92,18 @@ impl<'a> Comparison<'a> {
         all
     }
 
+    /// The members that the configuration does not exclude from `slot`.
+    fn rivals(&self, slot: &Slot<'_>) -> impl Iterator<Item = &'a Director<'a>> {
+        self.directors.iter().filter(|director| !slot.excludes(director.name))
+    }
+
     /// Lowers a reported condition to a warning, unless another director is known to be free of it.
     fn excuse(&self, director: &Director<'_>, slot: &Slot<'_>, condition: &mut Condition) {
         if !matches!(condition.code, Code::ScriptCannotStart | Code::TooFewRealServers) {
             return;
         }
         let names = || slot.members.iter().map(|(name, _)| Some(*name));
-        let reports = self.directors.iter().filter_map(|other| other.report);
+        let reports = self.rivals(slot).filter_map(|other| other.report);
         let mut free = reports.filter(|report| {
             names().all(|name| report.conditions.find_same(name, condition).is_none())
         });
@@ -129,7 +134,7 @@ impl<'a> Comparison<'a> {
     fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
         let members = &slot.members;
         let own = |director: &Director<'_>| {
-            let ways = ways(director)?;
+            let ways = ways(director).filter(|_| !slot.excludes(director.name))?;
             // A director that is still checking ranks lower, except for groups that it holds.
             if ways.looking && slot.holder != Some(director.node) {
                 let why = "it has not checked its routes and links yet";
@@ -142,7 +147,7 @@ impl<'a> Comparison<'a> {
                     &lack.why,
                 )
             };
-            let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack));
+            let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
             Some(lacks.map(judge).max().flatten())
         };
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
@@ -161,11 +166,11 @@ impl<'a> Comparison<'a> {
     /// Whether every director has this fault. A common fault is ignored, so that it can't hide a
     /// fault of a single director. A director that has not checked the same revision yet counts as
     /// having the fault.
-    fn all_have(&self, lack: &ConnectivityFault) -> bool {
+    fn all_have(&self, lack: &ConnectivityFault, slot: &Slot<'_>) -> bool {
         let is_alike = |other: &ConnectivityFault| {
             other.is_same_problem(lack) && other.cut_off >= lack.cut_off
         };
-        self.directors.iter().filter_map(ways).all(|report| {
+        self.rivals(slot).filter_map(ways).all(|report| {
             report.looking || report.revision < lack.since || report.lacks.iter().any(is_alike)
         })
     }

@@ -367,7 +367,10 @@ impl Round<'_> {
             return None;
         }
         let delay = preempt_delay(slot);
-        let higher = |candidacy: &Candidacy| candidacy.fitness() > own.fitness();
+        let may_preempt =
+            |rival: &Candidacy| !slot.paused || (own.has_lost_link() && !rival.has_lost_link());
+        let higher =
+            |candidacy: &Candidacy| may_preempt(candidacy) && candidacy.fitness() > own.fitness();
         let due = |node| self.due(slot, node, delay);
         let to = self.board.best(index, |node, rival| higher(rival) && due(node) <= self.now);
         if to.is_none() {
@@ -388,6 +391,8 @@ impl Round<'_> {
             let Some(holder) = slot.holder.filter(|_| !slot.over) else { continue };
             if slot.owner.is_some()
                 || !slot.preempt()
+                || slot.members.iter().any(|(_, instance)| !instance.rebalance)
+                || slot.paused
                 || pinned
                 || !self.board.eligible(index, holder)
             {

@@ -236,7 +236,12 @@ impl Teller<'_> {
                 return vec![format!("the lease expires unless {name} renews it, {then}")];
             }
         }
-        let mut next = self.challenge(own.map(Candidacy::fitness), holder);
+        let mut next = match self.slot.paused {
+            true => vec![format!(
+                "until the pause ends, it stays with {name} despite priorities and checks"
+            )],
+            false => self.challenge(own.map(Candidacy::fitness), holder),
+        };
         next.push(match other {
             Some(_) if Director::is_needed_for_quorum(self.board.directors, holder) => {
                 format!("if {name} fails, nobody takes over: the quorum needs {name}")

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Code, Config, Eligibility, GroupId, NodeId, Role, Severity};
+use leasehold_model::{Code, Eligibility, GroupId, NodeId, Role, Severity};
+use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
 use super::decide::Board;
@@ -12,6 +13,10 @@ use crate::cluster_health::{self, LeaderFindings};
 
 /// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;
+
+/// Begins [`Successor::Nobody`] if another director is eligible, and only the holder's vote would be
+/// missing. `ok-to-stop` reads this text, also from other versions.
+pub(crate) const QUORUM_NEEDS: &str = "the quorum needs";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailoverPreview {
@@ -30,6 +35,18 @@ pub struct FailoverPreview {
     /// A group, or a single vote, is moving or about to move. False from an older leader.
     #[serde(default)]
     pub moving: bool,
+    /// The directors that lack the first result of a tracked item. Empty from an older leader.
+    #[serde(default)]
+    pub checking: BTreeSet<NodeId>,
+    /// The names of the voters that each member does not reach. Empty from an older leader.
+    #[serde(default)]
+    pub unreached_voters: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The version of each member that reports it, by name.
+    #[serde(default)]
+    pub versions: BTreeMap<String, String>,
+    /// What tracking adds to the priorities, by director and instance.
+    #[serde(default)]
+    pub priority_deltas: BTreeMap<String, BTreeMap<String, i16>>,
 }
 
 /// What would happen to a group if its holder failed.
@@ -45,7 +62,7 @@ pub enum Successor {
 impl FailoverPreview {
     #[must_use]
     pub fn of(
-        config: &Config,
+        state: &State,
         directors: &[Director<'_>],
         slots: &[Slot<'_>],
         leader: NodeId,
@@ -58,7 +75,7 @@ impl FailoverPreview {
             let prospect = match board.best(index, |node, _| is_other(node)) {
                 Some(next) => match slot.holder {
                     Some(holder) if Director::is_needed_for_quorum(directors, holder) => {
-                        Successor::Nobody(format!("the quorum needs {}", name(holder)))
+                        Successor::Nobody(format!("{QUORUM_NEEDS} {}", name(holder)))
                     }
                     Some(_) | None => Successor::Next(name(next)),
                 },
@@ -80,7 +97,7 @@ impl FailoverPreview {
             prospects.entry(prospect).or_default().push(slot.group);
         }
         let candidacies = (0..slots.len()).map(|index| board.candidacies(index));
-        let findings = cluster_health::survey(config, directors, slots.iter().zip(candidacies));
+        let findings = cluster_health::survey(state, directors, slots.iter().zip(candidacies));
         let troubles = |director: &Director<'_>| {
             let own = findings.conditions.iter().filter(|condition| {
                 condition.severity > Severity::Notice && condition.members.contains(director.name)
@@ -100,6 +117,10 @@ impl FailoverPreview {
             troubles,
             warnings,
             findings: Some(findings),
+            versions: by_member(directors, |report| report.version.clone()),
+            priority_deltas: by_member(directors, |report| Some(report.priority_delta.clone())),
+            checking: checking(state, directors),
+            unreached_voters: unreached_voters(directors),
             moving: board.has_pending_move(),
         }
     }
@@ -110,6 +131,29 @@ impl FailoverPreview {
         all.flat_map(|(prospect, groups)| groups.iter().map(move |group| (*group, prospect)))
             .collect()
     }
+}
+
+fn by_member<T>(
+    members: &[Director<'_>],
+    read: impl Fn(&Eligibility) -> Option<T>,
+) -> BTreeMap<String, T> {
+    let entry = |member: &Director<'_>| Some((member.name.to_owned(), read(member.report?)?));
+    members.iter().filter_map(entry).collect()
+}
+
+fn checking(state: &State, directors: &[Director<'_>]) -> BTreeSet<NodeId> {
+    let if_checking = |director: &Director<'_>| {
+        (director.report?.tracked? < state.revision).then_some(director.node)
+    };
+    directors.iter().filter_map(if_checking).collect()
+}
+
+fn unreached_voters(members: &[Director<'_>]) -> BTreeMap<NodeId, BTreeSet<String>> {
+    let of = |member: &Director<'_>| {
+        let voters = member.report?.unreached_voters.iter();
+        Some((member.node, voters.map(|voter| Director::name_of(members, *voter)).collect()))
+    };
+    members.iter().filter_map(of).collect()
 }
 
 /// One line per instance whose VIP another cluster serves. Only the first few are listed.

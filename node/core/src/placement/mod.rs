@@ -42,6 +42,7 @@ pub use candidacy::{
 pub use compare::{Comparison, complaints, networks};
 pub use decide::{Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
+pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
 pub use pin::{Pin, PinOutcome};
 
@@ -108,6 +109,8 @@ pub struct Slot<'a> {
     pub handover: Option<NodeId>,
     /// The director that an operator moved the group to.
     pub pin: Option<NodeId>,
+    /// Priorities and the checks of services do not move the group.
+    pub paused: bool,
     /// Why the lease last changed holder.
     pub cause: Cause,
     /// How long ago the lease last changed holder.
@@ -136,6 +139,12 @@ impl Slot<'_> {
     /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
         self.members.iter().all(|(_, instance)| instance.preempt && !instance.follow_role)
+    }
+
+    /// Whether `director` never holds the group.
+    #[must_use]
+    pub fn excludes(&self, director: &str) -> bool {
+        self.members.iter().any(|(_, instance)| instance.excludes(director))
     }
 
     /// Whether the director's connectivity fault is on a network of this group's VIPs.

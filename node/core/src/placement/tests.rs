@@ -2,6 +2,7 @@
 
 mod conditions;
 mod connectivity;
+mod maintenance;
 mod one_answerer;
 mod settle;
 mod wait;

@@ -44,6 +44,7 @@ impl Wait {
     ) -> bool {
         let is_concerned = |director: &&Director<'_>| match self.rival {
             Some(rival) => director.node == rival || slot.holder == Some(director.node),
+            None if slot.excludes(director.name) => false,
             None => !director.drained && director.lag.condition().is_none(),
         };
         let mut reports = directors.iter().filter(is_concerned).filter_map(|found| found.report);

@@ -20,19 +20,20 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
         }
     };
     for unit in config.units() {
-        for (name, instance) in unit.members {
+        let directors = || directors.iter().filter(|(director, _)| !unit.excludes(director));
+        for &(name, instance) in &unit.members {
             let of_group = unit.sync_group.iter().flat_map(|group| &group.tracking.interfaces);
             let tracked = instance.tracking.interfaces.iter().chain(of_group);
             let tracked: Vec<_> =
                 tracked.filter(|(interface, _)| **interface != instance.interface).collect();
-            let each = directors.iter().map(|(director, up)| {
+            let each = directors().map(|(director, up)| {
                 needed(instance, director, &tracked).find(|interface| !up.contains(*interface))
             });
             if let Some(interface) = each.reduce(Option::and).flatten() {
                 let effect = format!("no running director could hold {name}");
                 fatal.entry(interface.to_owned()).or_insert(effect);
             }
-            for (director, _) in directors {
+            for (director, _) in directors() {
                 let of_instance = instance.directors.get(*director).map(|own| &own.tracking);
                 let of_group = unit
                     .sync_group
@@ -52,30 +53,38 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
             let vips = instance.vips().map(|vip| (vip.dev.as_ref(), "address"));
             let routes = instance.virtual_routes.iter().map(|route| (route.dev.as_ref(), "route"));
             for (interface, what) in tracked.chain(vips).chain(routes) {
-                interface
-                    .into_iter()
-                    .for_each(|interface| named(interface, &format!("{name}'s {what}")));
+                let Some(written) = interface else { continue };
+                for (director, _) in directors() {
+                    named(
+                        instance.interface_name_at(written, director),
+                        &format!("{name}'s {what}"),
+                    );
+                }
             }
         }
     }
     if let Some(sync) = &config.global.lvs_sync_daemon {
-        named(&sync.interface, "lvs_sync_daemon");
+        for (director, _) in directors {
+            named(&sync.at(director).interface, "lvs_sync_daemon");
+        }
     }
     let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
     for interface in reals.flat_map(|real| &real.checks).flat_map(|check| &check.source.bind_if) {
         named(interface, "a check's bind_if");
     }
     // The directors create the macvlan interfaces themselves.
-    for instance in config.instances.values() {
-        if let Some(vmac) = &instance.use_vmac {
-            others.remove(&vmac.name.clone().unwrap_or_else(|| instance.default_vmac_name()));
-        }
+    for name in config.instances.values().filter_map(vmac_name) {
+        others.remove(&name);
     }
     others.extend(fatal);
     let warning = |(interface, effect)| {
         format!("warning: {effect}: the interface {interface} is down or missing; check its name")
     };
     others.into_iter().map(warning).collect()
+}
+
+fn vmac_name(instance: &Instance) -> Option<String> {
+    Some(instance.use_vmac.as_ref()?.name.clone().unwrap_or_else(|| instance.default_vmac_name()))
 }
 
 /// The interfaces without which `director` can't hold the instance.
@@ -86,5 +95,7 @@ fn needed<'a>(
 ) -> impl Iterator<Item = &'a str> {
     let vital =
         tracked.iter().filter(|(_, entry)| entry.weight.unwrap_or(0) == 0 && !entry.reverse);
-    interfaces(instance, director).into_iter().chain(vital.map(|(name, _)| name.as_str()))
+    interfaces(instance, director)
+        .into_iter()
+        .chain(vital.map(|(name, _)| instance.interface_name_at(name, director)))
 }

@@ -1,25 +1,32 @@
 //! The dry run of `apply`: which settings would change, and which instances would move.
 //!
 //! [`changes`] compares the two configurations in their TOML form, so that no setting can be
-//! overlooked. [`moves()`] runs [`placement`](crate::placement) on the new configuration, assuming
-//! that the directors' links and scripts stay as they are.
+//! overlooked. A [`Transition`] runs [`placement`](crate::placement) on the new configuration, with
+//! the reports that the directors are predicted to send. A preflight adds their [`Findings`].
 
 mod compare;
 mod interfaces;
 mod moves;
+mod network;
+mod preflight;
 mod summary;
 mod text;
+mod transition;
 
+#[cfg(test)]
+mod preflight_tests;
 #[cfg(test)]
 mod tests;
 
-use leasehold_model::Config;
 use serde::{Deserialize, Serialize};
 
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
-pub use moves::{ClusterView, moves};
+pub use moves::ClusterView;
+pub use network::HostNetwork;
+pub use preflight::{AllFindings, Findings, Judgement};
 pub use summary::summary;
+pub use transition::{Transition, changes_tracking, may_have_effects};
 
 /// The result of a dry run. [`std::fmt::Display`] formats it for the terminal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,11 +87,4 @@ pub struct Move {
 pub enum Subject {
     Instance,
     Vip,
-}
-
-/// Predicts the effect of replacing the configuration `before` with `after`.
-#[must_use]
-pub fn plan(before: &Config, after: &Config, cluster: &ClusterView<'_>) -> Plan {
-    let (moves, more_moves) = moves(before, after, cluster);
-    Plan { changes: changes(before, after), moves, more_moves }
 }

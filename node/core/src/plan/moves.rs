@@ -1,14 +1,12 @@
-//! Predicts which director would hold each instance after a configuration change, assuming that the
-//! directors' links and scripts stay as they are.
+//! Predicts which director would hold each instance after a configuration change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{BootNanos, Cause, Code, Config, GroupId, NodeId};
+use leasehold_model::{BootNanos, Cause, Code, Config, Eligibility, GroupId, NodeId, Role};
 
 use super::{Move, Subject};
 use crate::placement::{Comparison, Decision, Director, Placer, Slot, describe_bar};
-use crate::tracking::predict_report;
 
 /// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
 /// one instance per round and can reach this limit.
@@ -21,11 +19,50 @@ const SHARED_HOLDERS: &str = "the sharing directors";
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterView<'a> {
     pub directors: &'a [Director<'a>],
-    /// The leases as they would be right after the change.
+    /// The leases before placement has run.
     pub slots: &'a [Slot<'a>],
     pub leader: NodeId,
     /// The holder of each instance before the change.
     pub held: &'a BTreeMap<String, NodeId>,
+}
+
+impl ClusterView<'_> {
+    /// Calls `read` with this view, in which `predict` has replaced each report.
+    pub(super) fn with_reports<T>(
+        &self,
+        predict: impl Fn(&Director<'_>, &Eligibility) -> Eligibility,
+        read: impl FnOnce(&ClusterView<'_>) -> T,
+    ) -> T {
+        let report = |director: &Director<'_>| Some(predict(director, director.report?));
+        let reports: Vec<_> = self.directors.iter().map(report).collect();
+        let directors: Vec<_> = std::iter::zip(self.directors, &reports)
+            .map(|(director, report)| Director { report: report.as_ref(), ..*director })
+            .collect();
+        read(&ClusterView { directors: &directors, ..*self })
+    }
+}
+
+/// For each instance: its holders, or why it has none.
+pub(super) type Holders = BTreeMap<String, Result<BTreeSet<NodeId>, String>>;
+
+/// The holders once placement has settled.
+pub(super) fn holders(cluster: &ClusterView<'_>) -> Holders {
+    let (settled, _) = settle(cluster);
+    let mut directors = cluster.directors.to_vec();
+    directors.retain(|member| member.role == Role::Director);
+    let mut all = Holders::new();
+    for slots in
+        cluster.slots.chunk_by(|share, next| share.owner.is_some() && share.name == next.name)
+    {
+        let nodes: BTreeSet<_> =
+            slots.iter().filter_map(|slot| settled.get(&slot.group)?.holder).collect();
+        let holders = match nodes.is_empty() {
+            true => Err(why(&directors, &slots[0], None, &SettledLease::default())),
+            false => Ok(nodes),
+        };
+        all.extend(slots[0].members.iter().map(|(name, _)| ((*name).to_owned(), holders.clone())));
+    }
+    all
 }
 
 /// The state of a lease group once placement has settled.
@@ -39,16 +76,11 @@ struct SettledLease {
 /// Lists the instances that would change holder, sorted by name. Then lists the VIPs that would
 /// move to another instance and thereby change director. The flag is true if the list is
 /// incomplete, because placement did not settle within the round limit.
-#[must_use]
-pub fn moves(before: &Config, after: &Config, cluster: &ClusterView<'_>) -> (Vec<Move>, bool) {
-    let report = |director: &Director<'_>| {
-        Some(predict_report(before, after, director.name, director.report?))
-    };
-    let reports: Vec<_> = cluster.directors.iter().map(report).collect();
-    let directors: Vec<_> = std::iter::zip(cluster.directors, &reports)
-        .map(|(director, report)| Director { report: report.as_ref(), ..*director })
-        .collect();
-    let cluster = &ClusterView { directors: &directors, ..*cluster };
+pub(super) fn predicted_moves(
+    before: &Config,
+    after: &Config,
+    cluster: &ClusterView<'_>,
+) -> (Vec<Move>, bool) {
     let (settled, more) = settle(cluster);
     let homes: BTreeMap<&str, (&Slot<'_>, SettledLease)> = cluster
         .slots

@@ -11,12 +11,12 @@ use leasehold_node_config::document;
 use super::*;
 use crate::placement::{Director, Lag, Slot};
 
-fn read(text: &str) -> Config {
+pub(super) fn read(text: &str) -> Config {
     let (config, diagnostics) = document::parse_toml("a.toml", text);
     config.unwrap_or_else(|| panic!("{diagnostics:?}"))
 }
 
-const WEB: &str = "
+pub(super) const WEB: &str = "
 [instance.web]
 virtual_router_id = 51
 interface = \"eth0\"
@@ -99,14 +99,44 @@ fn another_order_of_addresses_is_a_change() {
     assert!(text(WEB, &after).contains(swapped), "{}", text(WEB, &after));
 }
 
+pub(super) fn slots<'a>(
+    config: &'a Config,
+    held: &BTreeMap<String, NodeId>,
+    groups: &[(&str, u32)],
+) -> Vec<Slot<'a>> {
+    config
+        .units()
+        .iter()
+        .map(|unit| {
+            let group = groups.iter().find(|(name, _)| *name == unit.name).unwrap().1;
+            let holder = unit.members.iter().find_map(|(name, _)| held.get(*name)).copied();
+            Slot {
+                group: GroupId(group),
+                name: unit.name,
+                members: unit.members.clone(),
+                revision: Revision(1),
+                owner: None,
+                holder,
+                over: holder.is_none(),
+                handover: None,
+                pin: None,
+                paused: false,
+                cause: Cause::Created,
+                changed_ago: Duration::ZERO,
+                foreign: None,
+            }
+        })
+        .collect()
+}
+
 /// Two directors; a test may drain the second or give it a higher priority.
-struct Site {
-    up: Eligibility,
-    drained: bool,
+pub(super) struct Site {
+    pub(super) up: Eligibility,
+    pub(super) drained: bool,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let interfaces_up = ["eth0".to_owned()].into();
         // No director has checked a revision that is only planned.
         let tracked = Some(Revision(0));
@@ -116,7 +146,7 @@ impl Site {
         }
     }
 
-    fn directors(&self) -> Vec<Director<'_>> {
+    pub(super) fn directors(&self) -> Vec<Director<'_>> {
         let director = |node, name, drained| Director {
             node: NodeId(node),
             name,
@@ -151,32 +181,12 @@ impl Site {
     ) -> Plan {
         let held: BTreeMap<String, NodeId> =
             held.iter().map(|(name, node)| ((*name).to_owned(), NodeId(*node))).collect();
-        let units = after.units();
-        let slots: Vec<Slot<'_>> = units
-            .iter()
-            .map(|unit| {
-                let group = groups.iter().find(|(name, _)| *name == unit.name).unwrap().1;
-                let holder = unit.members.iter().find_map(|(name, _)| held.get(*name)).copied();
-                Slot {
-                    group: GroupId(group),
-                    name: unit.name,
-                    members: unit.members.clone(),
-                    revision: Revision(1),
-                    owner: None,
-                    holder,
-                    over: holder.is_none(),
-                    handover: None,
-                    pin: None,
-                    cause: Cause::Created,
-                    changed_ago: Duration::ZERO,
-                    foreign: None,
-                }
-            })
-            .collect();
+        let slots = slots(after, &held, groups);
         let directors = self.directors();
         let cluster =
             ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
-        plan(before, after, &cluster)
+        Transition { before, after, cluster_before: cluster, cluster_after: cluster }
+            .plan(&AllFindings::new())
     }
 }
 

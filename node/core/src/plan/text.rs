@@ -25,6 +25,12 @@ impl fmt::Display for Plan {
     }
 }
 
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        part(f, self)
+    }
+}
+
 impl fmt::Display for Move {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nobody = |name: &Option<String>| name.clone().unwrap_or_else(|| "nobody".to_owned());

@@ -4,6 +4,7 @@
 //! all of them and the TLS connection. Spare paths carry one renewal a second, so that a dead spare
 //! is known before it is needed.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -38,6 +39,14 @@ pub struct PathStatus {
 }
 
 impl PathStatus {
+    /// The voters to which no IP path is up. A link carries renewals, but not the log.
+    #[must_use]
+    pub fn unreached_voters(all: &[Self]) -> BTreeSet<NodeId> {
+        let over_ip = || all.iter().filter(|status| !matches!(status.path, Path::Link { .. }));
+        let is_reached = |voter| over_ip().any(|status| status.voter == voter && status.is_up);
+        over_ip().map(|status| status.voter).filter(|voter| !is_reached(*voter)).collect()
+    }
+
     /// Whether this path is down while another path of `all` reaches the same voter.
     #[must_use]
     pub fn is_degraded(&self, all: &[Self]) -> bool {

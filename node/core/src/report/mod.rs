@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    BootNanos, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, OtherClusters,
-    Revision, Since,
+    BootNanos, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, NodeId,
+    OtherClusters, Revision, ScriptResult, Since,
 };
 
 use crate::timers::LATE_REPORT_INTERVAL;
@@ -42,6 +42,8 @@ pub enum Fact {
     HasIpvs(bool),
     /// The instances whose retried `notify_master` has not succeeded yet, each with its last failure.
     Hooks(BTreeMap<String, String>),
+    /// The held instances whose script for the takeover was killed, and is not retried.
+    KilledScripts(Reasons),
     Tracking {
         verdicts: BTreeMap<String, Verdict>,
         revision: Revision,
@@ -50,6 +52,7 @@ pub enum Fact {
         /// The latest revision for whose checks the leader waits, as it does with a new group.
         awaited: Revision,
     },
+    Scripts(BTreeMap<String, ScriptResult>),
     Binding {
         failures: Reasons,
         untested: BTreeSet<String>,
@@ -77,10 +80,16 @@ pub enum Fact {
     AddressLost(Option<String>),
     /// The cluster file is invalid, or the cluster falls short of it.
     ClusterFile(Option<String>),
-    /// This witness has the directors' secret.
-    WitnessSecret(Option<String>),
+    /// The cluster file is not what runs.
+    FileNotApplied(Option<Condition>),
+    /// The secret of the cluster file.
+    Secret {
+        fingerprint: Option<u64>,
+        fault: Option<Condition>,
+    },
     /// One line for each path that is down while another path reaches the same voter.
     PathsDown(Vec<String>),
+    UnreachedVoters(BTreeSet<NodeId>),
     Fork(Option<Condition>),
     Stopping,
 }
@@ -139,9 +148,8 @@ impl ReportWriter {
                 advance(&mut report.services_checked, checked, self.awaited)
                     .max(self.replace(&[Code::BalancingFailed, Code::BalancingLate], all))
             }
-            Fact::Hooks(failures) => {
-                self.replace(&[Code::HookFailed], of_instances(Code::HookFailed, &failures))
-            }
+            Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
+            Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::ServicesLate(instances) => self.handle_late(instances, now),
             Fact::RealServers { down, too_few } => {
                 let all = too_few.iter().map(|(name, found)| (Some(name.as_str()), found.clone()));
@@ -155,13 +163,19 @@ impl ReportWriter {
                     .max(self.replace(&[Code::OtherCluster], all))
             }
             Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
-            Fact::AddressConflicts(reasons) => self
-                .replace(&[Code::AddressConflict], of_instances(Code::AddressConflict, &reasons)),
+            Fact::AddressConflicts(reasons) => self.replace_each(Code::AddressConflict, &reasons),
             Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
+            Fact::FileNotApplied(found) => {
+                self.replace(&[Code::FileNotApplied], found.map(|found| (None, found)))
+            }
             Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
-            Fact::WitnessSecret(why) => self.replace_of_member(Code::WitnessSecret, why),
+            Fact::Secret { fingerprint, fault } => {
+                let codes = [Code::WitnessSecret, Code::SecretsDiffer];
+                set(&mut report.secret_fingerprint, fingerprint)
+                    .max(self.replace(&codes, fault.map(|fault| (None, fault))))
+            }
             Fact::PathsDown(lines) => {
                 let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
                 self.replace(&[Code::PathDown], lines.iter().map(condition))
@@ -169,6 +183,8 @@ impl ReportWriter {
             Fact::Fork(fork) => {
                 self.replace(&[Code::Fork, Code::ForkLost], fork.map(|fork| (None, fork)))
             }
+            Fact::Scripts(results) => set(&mut report.scripts, results),
+            Fact::UnreachedVoters(voters) => set(&mut report.unreached_voters, voters),
             Fact::Stopping => set(&mut report.stopping, true),
         }
     }
@@ -197,6 +213,10 @@ impl ReportWriter {
         let late =
             Condition::new(Code::BalancingLate, "its virtual servers are not in the kernel yet");
         self.replace(&[], instances.iter().map(|name| (Some(name.as_str()), late.clone())))
+    }
+
+    fn replace_each(&mut self, code: Code, reasons: &Reasons) -> Update {
+        self.replace(&[code], of_instances(code, reasons))
     }
 
     fn replace_of_member(&mut self, code: Code, why: Option<String>) -> Update {

@@ -24,7 +24,7 @@ pub struct Machine<'a> {
 pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, String> {
     let mut refused: BTreeMap<String, bool> = BTreeMap::new();
     let mut found = BTreeMap::new();
-    for (name, instance) in &config.instances {
+    for (name, instance) in config.instances_at(machine.name) {
         let macvlan = Macvlan::of(instance, machine.name);
         let taken =
             macvlan.as_ref().filter(|macvlan| machine.interfaces.contains(macvlan.name.as_str()));

@@ -4,17 +4,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use leasehold_dataplane::Sources;
 use leasehold_model::Revision;
+use leasehold_node_core::tracking::Facts;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
-    ApplyRequest, ApplyResponse, ChangeMemberRequest, CreateTokenRequest, CreateTokenResponse,
-    Done, DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
-    ExportResponse, HistoryRequest, HistoryResponse, KernelTableRequest, KernelTableResponse,
-    ListCredentialsRequest, ListCredentialsResponse, MoveRequest, OutlookRequest, OutlookResponse,
-    OverrideRealServerRequest, RegisterCertificateRequest, RevokeCertificateRequest,
-    RevokeTokenRequest, RollbackRequest, SetQuorumRequest, SetTimingRequest, SilenceRequest,
-    StatusRequest, StatusResponse, SurveyRequest, SurveyResponse, WatchRequest,
+    ApplyRequest, ApplyResponse, ChangeMemberRequest, CompareClusterFileRequest,
+    CompareClusterFileResponse, ConfirmRequest, CreateTokenRequest, CreateTokenResponse, Done,
+    DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
+    ExportResponse, HistoryRequest, HistoryResponse, HostReportRequest, HostReportResponse,
+    KernelTableRequest, KernelTableResponse, ListCredentialsRequest, ListCredentialsResponse,
+    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, PauseRequest,
+    PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
+    RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SetQuorumRequest,
+    SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
+    WatchRequest,
 };
 use leasehold_raft::identity::{Caller, Identity};
 use leasehold_raft::lease::Profile;
@@ -25,6 +30,7 @@ use tokio::sync::RwLock;
 use tonic::{Request, Response, Status};
 
 use super::config::apply::retry;
+use super::config::file::LocalFile;
 use super::config::watch;
 use super::errors::check_proposal;
 use super::forwarding::peers::Peers;
@@ -43,8 +49,13 @@ pub(crate) struct ControlService {
     /// The profiles that this node can't run with, and why.
     pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watchers,
+    /// This host's cluster file, which need not exist.
+    pub(crate) file: Option<Arc<LocalFile>>,
     /// The lock that each configuration change takes; see `config/commit.rs`.
     pub(crate) writers: Arc<RwLock<()>>,
+    /// For a preflight: the results of the running checks, and the source addresses for new checks.
+    pub(crate) tracked: tokio::sync::watch::Receiver<Facts>,
+    pub(crate) sources: Sources,
 }
 
 #[tonic::async_trait]
@@ -61,6 +72,13 @@ impl Control for ControlService {
         _: Request<KernelTableRequest>,
     ) -> Result<Response<KernelTableResponse>, Status> {
         self.read_kernel_table().await
+    }
+
+    async fn host_report(
+        &self,
+        _: Request<HostReportRequest>,
+    ) -> Result<Response<HostReportResponse>, Status> {
+        self.read_host_report().await
     }
 
     async fn explain(
@@ -105,13 +123,50 @@ impl Control for ControlService {
         request: Request<ApplyRequest>,
     ) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        self.apply_config(ApplyRequest { author, ..request.into_inner() }).await
+        if request.get_ref().keep_serving {
+            self.allow_preflight(&request)?;
+        }
+        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
+        let change =
+            self.parse_change(ApplyRequest { author, preflight, ..request.into_inner() }).await?;
+        self.apply_change(&change).await.map(Response::new)
+    }
+
+    async fn reload(
+        &self,
+        request: Request<ReloadRequest>,
+    ) -> Result<Response<ApplyResponse>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        if self.view.is_director {
+            self.allow_preflight(&request)?;
+        }
+        self.reload_file(&author, request.get_ref().dry_run).await.map(Response::new)
+    }
+
+    async fn compare_cluster_file(
+        &self,
+        request: Request<CompareClusterFileRequest>,
+    ) -> Result<Response<CompareClusterFileResponse>, Status> {
+        Ok(Response::new(self.compare_file(Revision(request.get_ref().after_revision)).await))
+    }
+
+    async fn confirm(&self, request: Request<ConfirmRequest>) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.confirm_change(request.into_inner(), &author).await
     }
 
     async fn edit(&self, request: Request<EditRequest>) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        let request = EditRequest { author, ..request.into_inner() };
+        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
+        let request = EditRequest { author, preflight, ..request.into_inner() };
         retry(|| self.try_edit(&request)).await
+    }
+
+    async fn preflight(
+        &self,
+        request: Request<PreflightRequest>,
+    ) -> Result<Response<PreflightResponse>, Status> {
+        self.serve_preflight(request).await
     }
 
     async fn history(
@@ -126,7 +181,8 @@ impl Control for ControlService {
         request: Request<RollbackRequest>,
     ) -> Result<Response<ApplyResponse>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        let request = RollbackRequest { author, ..request.into_inner() };
+        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
+        let request = RollbackRequest { author, preflight, ..request.into_inner() };
         retry(|| self.try_rollback(request.clone())).await
     }
 
@@ -155,6 +211,11 @@ impl Control for ControlService {
     ) -> Result<Response<Done>, Status> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         self.set_override(OverrideRealServerRequest { author, ..request.into_inner() }).await
+    }
+
+    async fn pause(&self, request: Request<PauseRequest>) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.set_pause(request.into_inner(), &author).await
     }
 
     async fn silence(&self, request: Request<SilenceRequest>) -> Result<Response<Done>, Status> {

@@ -18,4 +18,5 @@ mod wait;
 // The command line shares limits, checks and the editing code with the daemon.
 pub(crate) use config::checks::backends;
 pub(crate) use config::edit;
+pub(crate) use config::plan::refusal;
 pub(crate) use transport::serve;

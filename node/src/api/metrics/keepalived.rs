@@ -75,7 +75,7 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, state: &State, vrrp
             reasons.iter().filter_map(|why| router.adverts?.dropped.get(why)).sum()
         });
     }
-    let scripts = sources.scripts.borrow().clone();
+    let scripts = sources.tracked.borrow().script_results();
     out.gauges(
         "keepalived_script_status",
         "Whether the tracked script succeeds.",

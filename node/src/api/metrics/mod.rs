@@ -13,11 +13,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_dataplane::fence::Gate;
 use leasehold_node_core::placement::FailoverPreview;
+use leasehold_node_core::tracking::Facts;
 use tokio::sync::watch;
 
 use crate::api::grpc::status::view::View;
 use crate::director::notify::{Sink, Tallies};
-use crate::director::tracking::ScriptResults;
 use exposition::Exposition;
 
 pub(crate) const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
@@ -30,7 +30,7 @@ pub(crate) struct Sources {
     /// Where the fence is pinned, if this node has one.
     pub(crate) pin_dir: Option<PathBuf>,
     pub(crate) tallies: watch::Receiver<Tallies>,
-    pub(crate) scripts: watch::Receiver<ScriptResults>,
+    pub(crate) tracked: watch::Receiver<Facts>,
     /// Whether to add metrics with the names of keepalived-exporter.
     pub(crate) keepalived_names: bool,
 }
@@ -67,6 +67,8 @@ impl Sources {
             "Whether the disk is too full for a configuration change.",
             is_full,
         );
+        let is_paused = view.raft.state().borrow().pause.is_some();
+        out.gauge("leasehold_paused", "Whether `leasehold pause` is in effect.", is_paused);
         let ends = identity.expiry();
         out.gauges(
             "leasehold_certificate_expiry_timestamp_seconds",

@@ -13,8 +13,8 @@ use crate::cli::edit_args::{
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
     /// The configuration file: FILE.toml, FILE.conf in keepalived's format, or - for TOML on
-    /// standard input.
-    pub(crate) file: PathBuf,
+    /// standard input. The default is this host's cluster file.
+    pub(crate) file: Option<PathBuf>,
     /// Show what would happen, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -24,6 +24,9 @@ pub(crate) struct Apply {
     /// Refuse the file if a served VIP would have no holder. On a terminal, the default is to ask.
     #[arg(long)]
     pub(crate) keep_serving: bool,
+    /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration)]
+    pub(crate) confirm_within: Option<std::time::Duration>,
     /// Apply only if the current revision is N.
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
@@ -37,6 +40,12 @@ pub(crate) struct Apply {
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
+    /// Print a whole cluster file, with the members, the timing and the quorum. Use this for backups.
+    #[arg(long, conflicts_with = "keepalived")]
+    pub(crate) cluster: bool,
+    /// Write what runs into this host's cluster file. The earlier file is kept beside it.
+    #[arg(long, conflicts_with_all = ["cluster", "keepalived", "revision"])]
+    pub(crate) to_cluster_file: bool,
     /// Read this node's copy, which may be out of date. Works without a quorum.
     #[arg(long)]
     pub(crate) local: bool,

@@ -126,8 +126,8 @@ pub(crate) enum Member {
 pub(crate) enum ClientRole {
     /// status, explain, events, history, ipvs and the lists of members and real servers.
     View,
-    /// Also move, unpin, drain, undrain, silence, timing --measure, and rs drain, disable, enable
-    /// and weight.
+    /// Also move, unpin, drain, undrain, pause, resume, silence, timing --measure, and rs drain,
+    /// disable, enable and weight.
     Operate,
     /// All commands.
     Administer,
@@ -144,6 +144,33 @@ pub(crate) struct Silence {
     /// End the silence now.
     #[arg(long, conflicts_with_all = ["duration", "message"])]
     end: bool,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Pause {
+    /// How long to pause, such as 90s or 10m; at most 7d.
+    #[arg(value_parser = seconds)]
+    pub(crate) duration: u64,
+    /// The reason for the pause, shown by `status` and `events`.
+    #[arg(short, long, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OkToStop {
+    /// The member. The default is this host.
+    pub(crate) node: Option<String>,
+    /// Wait until the stop is safe.
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// With --wait: fail after this long.
+    #[arg(long, default_value = "60s", value_name = "DURATION", requires = "wait")]
+    #[arg(value_parser = super::duration)]
+    pub(crate) timeout: std::time::Duration,
     #[command(flatten)]
     pub(crate) output: Output,
 }

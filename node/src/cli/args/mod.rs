@@ -85,8 +85,9 @@ pub(super) enum Command {
     },
     /// Check a configuration or cluster file, without a daemon.
     Check {
-        /// FILE.toml, FILE.conf in keepalived's format, or - for TOML on standard input.
-        file: PathBuf,
+        /// FILE.toml, FILE.conf in keepalived's format, or - for TOML on standard input. The default is
+        /// this host's cluster file.
+        file: Option<PathBuf>,
         #[command(flatten)]
         output: Output,
     },
@@ -124,14 +125,35 @@ pub(super) enum Command {
         command: Ca,
     },
     /// Replace the cluster's configuration with a .toml or keepalived .conf file.
+    ///
+    /// A cluster file also sets the timing and the quorum. What it leaves out stays as it is, and no
+    /// member is removed.
     Apply(Apply),
+    /// Apply this host's edited cluster file, after the directors have tried it.
+    ///
+    /// The file is refused if a VIP that it lists would go down, or if the cluster was changed in another
+    /// way since the file last matched it. `systemctl reload` and SIGHUP do the same.
+    Reload {
+        /// Try the file and show what would happen, but change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Keep a change that was applied with --confirm-within.
+    Confirm {
+        /// Fail unless this revision is active.
+        revision: Option<u64>,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Merge each node's keepalived.conf into one configuration, and print it.
     Import(Import),
     /// Print the configuration as TOML, or as one director's keepalived.conf.
     Export(Export),
     /// List the configuration's revisions, with author, time and message.
     History(History),
-    /// Show the differences between two revisions of the configuration.
+    /// Compare the cluster file with what runs, or two revisions with each other.
     Diff(Diff),
     /// Restore an earlier configuration, as a new revision.
     Rollback(Rollback),
@@ -177,18 +199,30 @@ pub(super) enum Command {
     },
     /// Move all instances off a director, and keep them off.
     Drain {
-        /// The director.
-        node: String,
+        /// The director. The default is this host.
+        node: Option<String>,
         #[command(flatten)]
         output: Output,
     },
     /// Let a drained director hold instances again.
     Undrain {
-        /// The director.
-        node: String,
+        /// The director. The default is this host.
+        node: Option<String>,
         #[command(flatten)]
         output: Output,
     },
+    /// Check that the quorum and every VIP survive the stop of a member.
+    ///
+    /// Exits with 0 if they do, and with 1 and the reason if they do not or that is unknown. The
+    /// answer is for a clean stop or reboot of one member, now.
+    OkToStop(OkToStop),
+    /// Keep the VIPs in place for a time, so that a service can be restarted.
+    ///
+    /// Priorities and the checks of services then move nothing. A holder's death, a lost interface,
+    /// `follow_role`, `move`, `drain` and a stop still move a VIP.
+    Pause(Pause),
+    /// End a pause now.
+    Resume(Output),
     /// Mute mail and alerts during maintenance.
     ///
     /// Events are still recorded, and scripts still run.
@@ -225,6 +259,15 @@ pub(super) enum Command {
     },
     /// Check the kernel, clock, disk, sysctls, peers and network for problems.
     Doctor(Doctor),
+    /// Print what a bug report needs, from all members and without secrets.
+    ///
+    /// The output is JSON: status, events, logs, configurations and facts about each machine. The
+    /// command needs no quorum and no local daemon, and names what it could not get.
+    Bundle {
+        /// This host's cluster file, if it is not at the default path.
+        #[arg(long, value_name = "FILE")]
+        cluster_file: Option<PathBuf>,
+    },
     /// Ask BIRD or FRR whether the BFD session to a neighbour is up.
     ///
     /// Exits with 1 if the session is not up. Use it as root, in a tracked script or a misc check.

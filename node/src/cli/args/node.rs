@@ -57,6 +57,17 @@ pub(crate) enum Secret {
         #[command(flatten)]
         output: super::Output,
     },
+    /// Replace the secret in a director's file. Then copy the file to the other directors.
+    ///
+    /// Directors need no restart, and no VIP moves. Once every director has the new secret, the old
+    /// secret admits nobody. `leasehold status` names the members whose secrets differ.
+    Rotate {
+        /// The secret's file.
+        #[arg(default_value = SECRET_FILE)]
+        file: PathBuf,
+        #[command(flatten)]
+        output: super::Output,
+    },
     /// Print the secret for a witness, with which no director can join.
     Witness {
         /// The directors' secret.

@@ -4,6 +4,7 @@
 mod cluster;
 pub(super) mod command;
 mod disk;
+mod empty_host;
 mod forwarding;
 mod identity;
 mod machine;
@@ -18,11 +19,12 @@ use std::time::SystemTime;
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
 use leasehold_node_core::timing_measurement::TimingMeasurement;
-use leasehold_raft::identity::{Identity, Settings};
+use leasehold_raft::identity::{Error, Identity, Settings};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::sheet::{Sheet, Tone};
+use super::units;
 use crate::support::paths::pin_dir;
 
 /// The severity of a finding.
@@ -94,7 +96,13 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     let node = match Identity::read(data_dir) {
         Ok(node) => node,
         Err(error) => {
-            found.push(Finding::warning("node", error.to_string()));
+            let is_empty = matches!(error, Error::NoNode { .. });
+            match units::cluster_file(data_dir).filter(|path| is_empty && path.exists()) {
+                Some(path) => found.extend(empty_host::examine(&path)),
+                None => found.push(Finding::warning("node", error.to_string())),
+            }
+            // A daemon that waits for its cluster replies with the reason.
+            found.extend(report.err().map(|why| Finding::warning("daemon", why)));
             return found;
         }
     };
@@ -143,7 +151,7 @@ fn describe(settings: &Settings) -> String {
 
 /// The interfaces that this node binds VIPs to.
 fn interfaces(settings: &Settings, config: &Config) -> BTreeSet<String> {
-    let vips = config.instances.values().flat_map(|instance| {
+    let vips = config.instances_at(&settings.name).flat_map(|(_, instance)| {
         let vips = instance.vips();
         vips.map(|vip| instance.interface_of(vip, &settings.name).to_owned())
     });

@@ -73,7 +73,7 @@ pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Value) -
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();
     let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
-    for (name, instance) in &config.instances {
+    for (name, instance) in config.instances_at(&settings.name) {
         let holder = instances.iter().find(|entry| entry["name"] == **name);
         let ours = holder.is_some_and(|entry| entry["holder"] == settings.name);
         for vip in instance.vips() {

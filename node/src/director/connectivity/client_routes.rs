@@ -25,8 +25,9 @@ pub(super) struct Need {
 
 pub(super) fn needs(config: &Config, director: &str) -> Needs {
     let mut needs = Needs::new();
-    let all =
-        config.instances.values().flat_map(|instance| placement::networks(instance, director));
+    let all = config
+        .instances_at(director)
+        .flat_map(|(_, instance)| placement::networks(instance, director));
     for (interface, network, vip) in all {
         let need = needs.entry((interface.to_owned(), network)).or_default();
         need.vips.insert(vip.address);

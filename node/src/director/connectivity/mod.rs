@@ -9,6 +9,7 @@
 
 mod client_routes;
 mod other_clusters;
+pub(crate) mod preflight;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};

@@ -62,7 +62,6 @@ pub(crate) fn heartbeat_interval(timing: &Timing) -> Duration {
 pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     // Signals from the terminal or the service manager are meant for the daemon, not its guard.
     nix::unistd::setsid().context("guard: setsid")?;
-    ignore_termination()?;
     let _lock = lock::take(&settings.data_dir)?;
     let _in_use = settings.pin_dir.as_deref().and_then(presence::mark_in_use);
     // Read everything that the cleanup needs up front: a failure of the disk or of the BPF pins may
@@ -262,14 +261,4 @@ async fn unbind(gate: Option<&mut Gate>, cleanup: &Cleanup) -> anyhow::Result<()
 /// Clients can't reach the virtual servers by now anyway.
 fn clear(services: &Path) -> anyhow::Result<()> {
     leasehold_dataplane::clear(services).context("guard: removing virtual servers")
-}
-
-fn ignore_termination() -> anyhow::Result<()> {
-    use nix::sys::signal::{SigSet, Signal};
-    // Block the signals instead of ignoring them: setting a handler would need unsafe code.
-    let mut set = SigSet::empty();
-    set.add(Signal::SIGTERM);
-    set.add(Signal::SIGINT);
-    set.add(Signal::SIGHUP);
-    set.thread_block().context("guard: blocking signals")
 }

@@ -65,7 +65,8 @@ pub(crate) fn spawn(node: NodeId, settings: &Settings) -> anyhow::Result<(GuardP
     command.args(crate::support::priority::is_real_time().then_some("--real-time"));
     command.envs(crate::support::log::environment());
     command.stdin(Stdio::from(read)).stdout(Stdio::null());
-    let child = command.spawn().context("starting the guard")?;
+    let child = crate::support::signals::with_requests_blocked(|| command.spawn());
+    let child = child.context("starting the guard")?;
     let sent = SentState { hung_after: settings.hung_after, ..SentState::default() };
     let last_beat = BootNanos::default();
     Ok((GuardPipe { node, pipe: write, sent, last_beat, pending: Vec::new() }, child))

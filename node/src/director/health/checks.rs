@@ -170,7 +170,7 @@ fn inherited(
     Finding::of(said.iter().map(|(_, said)| *said)).verdict
 }
 
-fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
+pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
     let mut wanted = BTreeMap::new();
     // The previous real server's checks, by index.
     let mut previous: BTreeMap<usize, Arc<CheckSettings>> = BTreeMap::new();
@@ -180,15 +180,9 @@ fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
             for (index, check) in real.checks.iter().enumerate() {
                 let (mut alerts, mut file) = (None, None);
                 match &check.kind {
-                    // Copy only the user and group: a change of other alert settings must not
-                    // restart the check.
+                    // A change of other alert settings must not restart the check.
                     CheckKind::Misc(_) => {
-                        let Alerts { script_user, script_group, .. } = config.global.alerts.clone();
-                        alerts = Some(Box::new(Alerts {
-                            script_user,
-                            script_group,
-                            ..Alerts::default()
-                        }));
+                        alerts = Some(Box::new(config.global.alerts.of_scripts()))
                     }
                     CheckKind::File(file_check) => {
                         file = config.files.get(&file_check.track_file).cloned().map(Box::new)

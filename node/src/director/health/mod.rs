@@ -8,6 +8,7 @@ mod checks;
 mod file;
 mod method;
 mod misc;
+pub(crate) mod preflight;
 mod scheduler;
 pub(crate) mod summary;
 #[cfg(test)]

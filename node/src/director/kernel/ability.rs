@@ -178,8 +178,9 @@ impl KernelThread {
     /// them.
     pub(super) async fn run_bind_probes(&mut self) -> anyhow::Result<()> {
         let (config, now) = (self.desired.borrow().state.config.clone(), boot_now());
+        let never_held = config.never_held_by(&self.name);
         let can_try = |name: &String| {
-            let instance = config.instances.get(name);
+            let instance = config.instances.get(name).filter(|_| !never_held.contains(&**name));
             instance.is_some_and(|instance| {
                 interfaces(instance, &self.name)
                     .iter()

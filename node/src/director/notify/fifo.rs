@@ -87,9 +87,8 @@ pub(super) struct Settings {
     kind: PipeKind,
     path: String,
     script: Option<Script>,
-    /// The default user and group of scripts.
-    user: Option<String>,
-    group: Option<String>,
+    /// See [`Alerts::of_scripts`].
+    defaults: Box<Alerts>,
 }
 
 impl Settings {
@@ -112,8 +111,7 @@ impl Settings {
             kind: which,
             path: path.clone()?,
             script: script.clone(),
-            user: alerts.script_user.clone(),
-            group: alerts.script_group.clone(),
+            defaults: Box::new(alerts.of_scripts()),
         })
     }
 
@@ -122,19 +120,14 @@ impl Settings {
     }
 
     /// Whether the open pipe can be kept under the new settings, without sending all states again.
-    /// True if there is no reader script, and only the scripts' user or group differs.
+    /// True if there is no reader script, and only the scripts' defaults differ.
     pub(super) fn can_keep_pipe_for(&self, new: &Self) -> bool {
-        let owned = Self { user: new.user.clone(), group: new.group.clone(), ..self.clone() };
+        let owned = Self { defaults: new.defaults.clone(), ..self.clone() };
         owned == *new && self.script.is_none()
     }
 
     fn reader(&self) -> Option<Job> {
-        let alerts = Alerts {
-            script_user: self.user.clone(),
-            script_group: self.group.clone(),
-            ..Alerts::default()
-        };
-        match Job::new(self.script.as_ref()?, &alerts, Vec::new(), FOR_EVER) {
+        match Job::new(self.script.as_ref()?, &self.defaults, Vec::new(), FOR_EVER) {
             Ok(mut job) => {
                 job.is_patient = true;
                 job.argv.push(self.path.clone());
@@ -199,7 +192,7 @@ pub(super) enum ToPipe {
     Notification(Arc<Notification>),
     /// The configuration changed. Carries the configured instances, groups and servers.
     Keys(Arc<Keys>),
-    /// Only the scripts' user or group changed. Sent only to a pipe without a reader script.
+    /// Only the scripts' defaults changed. Sent only to a pipe without a reader script.
     Settings(Settings),
     /// The pipe is being replaced: its reader is killed and its backlog discarded.
     Shutdown,
@@ -355,7 +348,8 @@ impl Fifo {
     /// Opens the pipe on a background thread, since the file system may hang.
     fn open(&mut self) {
         let path = self.settings.path.clone();
-        let owner = RunAs { user: self.settings.user.clone(), group: self.settings.group.clone() };
+        let Alerts { script_user, script_group, .. } = &*self.settings.defaults;
+        let owner = RunAs { user: script_user.clone(), group: script_group.clone() };
         self.opening.spawn_blocking(move || open(Path::new(&path), &owner));
     }
 

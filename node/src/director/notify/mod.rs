@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, Eligibility, Epoch, GroupId};
+use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
 use leasehold_node_core::report::Fact;
@@ -112,6 +112,8 @@ struct NotifyThread {
     /// The epochs of the leases that are open or still have addresses bound. Notifications about a
     /// lost lease are sent only after the lease is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
+    /// The virtual servers of the instances that this director never holds.
+    never_served: BTreeSet<ServerKey>,
     /// The health thread has sent its last event.
     health_ended: bool,
     sinks: Sinks,
@@ -124,6 +126,7 @@ impl NotifyThread {
             notifier: Notifier::default(),
             config: Arc::default(),
             epochs: BTreeMap::new(),
+            never_served: BTreeSet::new(),
             health_ended: false,
             sinks: Sinks::new(),
         }
@@ -132,10 +135,13 @@ impl NotifyThread {
     async fn watch(&mut self) {
         self.update().await;
         let mut heard = true;
-        let mut reported = BTreeMap::new();
+        let (mut reported, mut killed) = (BTreeMap::new(), BTreeMap::new());
         while !self.is_over() {
             if std::mem::replace(&mut reported, self.sinks.failed_hooks()) != reported {
                 self.inputs.report.send(Fact::Hooks(reported.clone()));
+            }
+            if std::mem::replace(&mut killed, self.sinks.killed_scripts(&self.config)) != killed {
+                self.inputs.report.send(Fact::KilledScripts(killed.clone()));
             }
             let silent_for = self.update_silence();
             tokio::select! {
@@ -229,6 +235,7 @@ impl NotifyThread {
         let report = self.inputs.eligibility.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.config, state.config.clone());
         if !Arc::ptr_eq(&before, &self.config) {
+            self.never_served = self.config.never_served_by(&self.inputs.name);
             self.sinks.reconcile(&self.config, &before).await;
         }
         self.update_silence();
@@ -269,6 +276,10 @@ impl NotifyThread {
         // recipients of the notification.
         if self.inputs.state.is_outdated() {
             self.update().await;
+        }
+        // An epoch means that the event is from the time when this director served the server.
+        if change.epoch == Epoch(0) && self.never_served.contains(&change.event.server) {
+            return;
         }
         change.report(&self.inputs.reporter);
         let cluster = self.inputs.state.borrow().cluster.clone();

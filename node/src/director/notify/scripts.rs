@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::checker::Subject;
 use leasehold_model::Alerts;
+use leasehold_node_core::notify::State;
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -38,11 +39,19 @@ pub(super) struct Planned {
     job: Job,
     /// Set if the script is [retried](Retries).
     takeover: Option<u64>,
+    /// Set if the script runs for a change to MASTER: the [`Mastership::number`].
+    mastership: Option<u64>,
+}
+
+/// The time for which an instance or group is MASTER.
+struct Mastership {
+    /// Tells this time's scripts from earlier scripts that are still running.
+    number: u64,
+    /// Describes the script that ran out of time.
+    killed: Option<String>,
 }
 
 pub(super) struct Scripts {
-    /// The time limit, after which a script is killed and the next script starts.
-    timeout: Duration,
     /// The minimum time between two starts, so that a burst of scripts can't starve the CPUs.
     start_interval: Duration,
     /// Limits concurrent starts. A hung start delays only scripts that share this semaphore.
@@ -59,13 +68,13 @@ pub(super) struct Scripts {
     running: JoinSet<(Planned, Ended)>,
     running_keys: BTreeMap<Id, Key>,
     dropped: u64,
+    masters: BTreeMap<Key, Mastership>,
     pub(super) retries: Retries<Planned>,
 }
 
 impl Scripts {
-    pub(super) fn new(within: Duration, apart: Duration, starting: &'static Semaphore) -> Self {
+    pub(super) fn new(apart: Duration, starting: &'static Semaphore) -> Self {
         Self {
-            timeout: within,
             start_interval: apart,
             starting,
             start_at: Instant::now(),
@@ -76,6 +85,7 @@ impl Scripts {
             running: JoinSet::new(),
             running_keys: BTreeMap::new(),
             dropped: 0,
+            masters: BTreeMap::new(),
             retries: Retries::new(),
         }
     }
@@ -84,16 +94,24 @@ impl Scripts {
     pub(super) fn handle_notification(&mut self, notification: &Notification, alerts: &Alerts) {
         if notification.kind != NotificationKind::Transient {
             self.retries.cancel(&notification.key);
+            self.masters.remove(&notification.key);
         }
+        let mastership = (notification.state == State::Master.keyword()).then_some(self.number);
+        if let Some(number) = mastership.filter(|_| !notification.scripts.is_empty()) {
+            self.masters.insert(notification.key.clone(), Mastership { number, killed: None });
+        }
+        let timeout_ms = alerts.notify_timeout_ms.unwrap_or(Alerts::NOTIFY_TIMEOUT_MS);
+        let timeout = Duration::from_millis(timeout_ms.into());
         for Call { setting, script, arguments, is_retried } in &notification.scripts {
-            match Job::new(script, alerts, notification.env.clone(), self.timeout) {
+            match Job::new(script, alerts, notification.env.clone(), timeout) {
                 Ok(mut job) => {
                     job.is_patient = true;
                     job.argv.extend(arguments.iter().cloned());
                     let takeover = is_retried.then(|| self.retries.begin(&notification.key));
+                    let line = notification.line.clone();
                     self.plan(
                         &notification.key,
-                        Planned { setting, line: notification.line.clone(), job, takeover },
+                        Planned { setting, line, job, takeover, mastership },
                     );
                 }
                 Err(error) => {
@@ -213,10 +231,21 @@ impl Scripts {
                 let failure =
                     (ended != Ended::Exited(0)).then(|| format!("{} {ended}", planned.setting));
                 self.retries.handle_end(&key, takeover, planned, failure, Instant::now());
+            } else if ended == Ended::TimedOut
+                && let Some(master) = self.masters.get_mut(&key)
+                && planned.mastership == Some(master.number)
+            {
+                let (setting, limit) = (planned.setting, planned.job.timeout.as_secs_f64());
+                master.killed.get_or_insert(format!("{setting} was killed after {limit} s"));
             }
         }
         self.advance(key);
         self.start();
+    }
+
+    /// The instances and groups that are MASTER, but whose script for that state was killed.
+    pub(super) fn killed(&self) -> impl Iterator<Item = (&Key, &String)> {
+        self.masters.iter().filter_map(|(key, master)| Some((key, master.killed.as_ref()?)))
     }
 
     /// Lets the next script of `key` start, if there is any.
@@ -249,7 +278,10 @@ fn report(planned: &Planned, ended: &Ended) {
         Ended::Exited(0) => tracing::debug!("{setting} for {line} succeeded"),
         Ended::TimedOut => {
             let limit = job.timeout;
-            tracing::warn!("{setting} for {line} was killed: it took longer than {limit:?}");
+            tracing::warn!(
+                "{setting} for {line} was killed: it took longer than {limit:?} \
+                 (notify_timeout_ms)"
+            );
         }
         Ended::Exited(_) | Ended::Signalled(_) => tracing::warn!("{setting} for {line} {ended}"),
         Ended::NotStarted(_) | Ended::Unusable(_) => {

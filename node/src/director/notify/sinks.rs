@@ -18,9 +18,6 @@ use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
 use super::webhook;
 
-/// A script is killed after this time, so that the next script in its queue can start.
-const SCRIPT_WITHIN: Duration = Duration::from_secs(30);
-
 /// The minimum time between two starts of real-server or quorum scripts. Thousands of real servers
 /// may change state at once.
 const LVS_START_INTERVAL: Duration = Duration::from_millis(5);
@@ -93,6 +90,19 @@ impl Sinks {
 
     pub(super) fn failed_hooks(&self) -> BTreeMap<String, String> {
         self.vrrp.scripts.retries.failures()
+    }
+
+    /// See [`Scripts::killed`]. A sync group's script counts for its first instance.
+    pub(super) fn killed_scripts(&self, config: &Config) -> BTreeMap<String, String> {
+        let named = self.vrrp.scripts.killed().filter_map(|(key, why)| {
+            let instance = match key {
+                Key::Instance(name) => name,
+                Key::Group(name) => config.sync_groups.get(name)?.members.first()?,
+                Key::Server(..) => return None,
+            };
+            Some((instance.clone(), why.clone()))
+        });
+        named.collect()
     }
 
     pub(super) async fn notify(&mut self, notification: Notification, global: &Global) {
@@ -185,7 +195,7 @@ impl CategorySinks {
         let mails = Queue::new("mail", QUEUE_CAPACITY);
         tasks.spawn(mail::run(mails.clone()));
         Self {
-            scripts: Scripts::new(SCRIPT_WITHIN, scripts_apart, starting),
+            scripts: Scripts::new(scripts_apart, starting),
             mails,
             mailed: Mailed::default(),
             held: None,

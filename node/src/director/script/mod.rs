@@ -150,7 +150,8 @@ impl From<StartError> for Ended {
 }
 
 impl Job {
-    /// Builds the job for a configured script. `alerts` supplies the default user and group.
+    /// Builds the job for a configured script. `alerts` supplies the default user and group, and
+    /// further variables.
     pub(crate) fn new(
         script: &Script,
         alerts: &Alerts,
@@ -164,8 +165,18 @@ impl Job {
             let group = script.group.as_ref().or(alerts.script_group.as_ref());
             RunAs { user: alerts.script_user.clone(), group: group.cloned() }
         };
+        let configured = alerts.script_environment.iter().filter_map(|entry| variable(entry));
+        let env = configured.chain(env).collect();
         Ok(Self { argv: words, run_as, env, timeout, is_patient: false })
     }
+}
+
+/// The name and value for an entry of `script_environment`. `None` if the daemon lacks the variable.
+fn variable(entry: &str) -> Option<(String, String)> {
+    Some(match entry.split_once('=') {
+        Some((name, value)) => (name.to_owned(), value.to_owned()),
+        None => (entry.to_owned(), std::env::var(entry).ok()?),
+    })
 }
 
 /// A run that timed out but could not be ended: either its start hangs on a file server, or its

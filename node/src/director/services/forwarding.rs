@@ -75,9 +75,9 @@ pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault
     let homes = config.vip_index();
     let names: BTreeSet<&str> =
         nat().flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
-    let instances = names.into_iter().filter_map(|name| config.instances.get(name));
+    let instances = config.instances_at(director).filter(|(name, _)| names.contains(name.as_str()));
     let places: BTreeSet<_> = instances
-        .flat_map(|instance| networks(instance, director))
+        .flat_map(|(_, instance)| networks(instance, director))
         .map(|(interface, network, _)| (interface, network))
         .collect();
     let lacks = places.into_iter().filter_map(|(interface, network)| {

@@ -7,6 +7,7 @@
 pub(crate) mod forwarding;
 mod packet_rules;
 mod periodic;
+pub(crate) mod preflight;
 mod service_probe;
 mod virtual_servers;
 

@@ -159,8 +159,10 @@ impl VirtualServers {
         let config = &desired.state.config;
         let open = desired.open.keys().copied().collect();
         // Sync only while this node is a member: otherwise it has no services (see `served_here`).
-        let is_member = desired.state.members.contains_key(&self.node);
-        let sync = service::sync(config, &desired.state.groups, &open).filter(|_| is_member);
+        let sync = desired.state.members.get(&self.node).and_then(|member| {
+            let sync = service::sync(config, &desired.state.groups, &open)?;
+            Some(service::Sync { daemon: sync.daemon.at(&member.name), ..sync })
+        });
         let services = DesiredServices {
             table: &self.table,
             owned: self.journal.keys(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::health::{CheckError, HttpError, HttpFault, Prober};
-use leasehold_model::{Config, SecretUrl, TrackEndpoint, Tracking};
+use leasehold_model::{Config, TrackEndpoint, Tracking};
 use leasehold_node_core::tracking::{ItemState, Streak};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -73,25 +73,14 @@ impl Endpoints {
             let results = same.map(|same| same.results.clone()).unwrap_or_default();
             self.tasks += 1;
             let (task, interval) = (self.tasks, Duration::from_millis(settings.interval_ms.into()));
-            let probes = repeat(
-                name.clone(),
-                task,
-                self.prober(settings, url),
-                url.reveal().starts_with("http"),
-                interval,
-                sender.clone(),
-            );
+            let probe = Probe::new(settings, director, &self.sources);
+            let probes = repeat(name.clone(), task, probe, interval, sender.clone());
             let _alive = Alive(tokio::spawn(probes).abort_handle());
             self.running.insert(
                 name.clone(),
                 Running { settings: settings.clone(), task, results, _alive },
             );
         }
-    }
-
-    fn prober(&self, settings: &TrackEndpoint, url: &SecretUrl) -> Option<Prober> {
-        let (address, check) = settings.check(url).ok()?;
-        Some(Prober::new(&check, address, None).ok()?.with_sources(&self.sources))
     }
 
     /// Returns whether the endpoint's state changed.
@@ -116,8 +105,7 @@ impl Endpoints {
             None => tracing::info!(endpoint = %name, "the endpoint is up"),
             Some(why) => tracing::warn!(endpoint = %name, "the endpoint failed: {why}"),
         }
-        results.state =
-            failure.map_or(ItemState::Healthy, |why| ItemState::Failed(format!("failed: {why}")));
+        results.state = state_after(failure);
         true
     }
 
@@ -134,12 +122,42 @@ impl Endpoints {
     }
 }
 
-/// A local error counts as a failure too: the director can't show that its service works.
+pub(super) fn state_after(failure: Option<String>) -> ItemState {
+    failure.map_or(ItemState::Healthy, |why| ItemState::Failed(format!("failed: {why}")))
+}
+
+/// How one director probes an endpoint.
+pub(super) struct Probe {
+    /// `None` if the URL is invalid.
+    prober: Option<Prober>,
+    is_http: bool,
+}
+
+impl Probe {
+    pub(super) fn new(settings: &TrackEndpoint, director: &str, sources: &Sources) -> Self {
+        let url = settings.url_of(director);
+        let prober = settings.check(url).ok().and_then(|(address, check)| {
+            Some(Prober::new(&check, address, None).ok()?.with_sources(sources))
+        });
+        Self { prober, is_http: url.reveal().starts_with("http") }
+    }
+
+    /// Returns the failure, and whether the endpoint is silent. A local error counts as a failure
+    /// too: the director can't show that its service works.
+    pub(super) async fn run(&self) -> (Option<String>, bool) {
+        let Some(prober) = &self.prober else {
+            return (Some("its URL is invalid".to_owned()), true);
+        };
+        let Err(error) = prober.probe().await else { return (None, false) };
+        let is_silent = if self.is_http { !has_response(&error) } else { !error.is_verdict() };
+        (Some(error.to_string()), is_silent)
+    }
+}
+
 async fn repeat(
     name: String,
     task: u64,
-    prober: Option<Prober>,
-    is_http: bool,
+    probe: Probe,
     interval: Duration,
     sender: mpsc::Sender<Observed>,
 ) -> Option<()> {
@@ -147,16 +165,7 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         start.tick().await;
-        let (failure, is_silent) = match &prober {
-            Some(prober) => match prober.probe().await {
-                Ok(()) => (None, false),
-                Err(error) => (
-                    Some(error.to_string()),
-                    if is_http { !has_response(&error) } else { !error.is_verdict() },
-                ),
-            },
-            None => (Some("its URL is invalid".to_owned()), true),
-        };
+        let (failure, is_silent) = probe.run().await;
         sender
             .send(Observed::Endpoint(Report { name: name.clone(), task, failure, is_silent }))
             .await

@@ -168,7 +168,7 @@ fn initialise((name, file): (&String, &TrackFile)) {
 }
 
 /// A file that can't be read, or has no usable number, keeps its last number.
-fn read_all(files: &BTreeMap<String, TrackFile>, last: &Readings) -> Readings {
+pub(super) fn read_all(files: &BTreeMap<String, TrackFile>, last: &Readings) -> Readings {
     let reading = |(name, file): (&String, &TrackFile)| {
         let last = last.get(name).cloned().unwrap_or_default();
         let now = read(Path::new(&file.file));

@@ -7,6 +7,7 @@
 mod endpoints;
 mod events;
 mod files;
+pub(crate) mod preflight;
 mod processes;
 mod scripts;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
+use leasehold_node_core::plan::changes_tracking;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
     Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
@@ -52,9 +54,6 @@ enum Observed {
 /// The number in each tracked file, by name. Files that were not read yet are missing.
 pub(crate) type Numbers = Arc<BTreeMap<String, i64>>;
 
-/// Whether each tracked script succeeds. Scripts without a result are missing.
-pub(crate) type ScriptResults = BTreeMap<String, bool>;
-
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
     pub(crate) name: String,
@@ -65,13 +64,13 @@ pub(crate) struct Inputs {
     pub(crate) orders: mpsc::Sender<Order>,
     /// Publishes the tracked files' numbers to the health thread, for `FILE_CHECK`.
     pub(crate) numbers: watch::Sender<Numbers>,
-    /// Publishes the scripts' results, for metrics.
-    pub(crate) scripts: watch::Sender<ScriptResults>,
+    /// Publishes all results, for metrics and preflights.
+    pub(crate) tracked: watch::Sender<Facts>,
 }
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { node, name, sources, mut state, report, orders, numbers, scripts } = inputs;
+    let Inputs { node, name, sources, mut state, report, orders, numbers, tracked } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = report.subscribe();
@@ -89,14 +88,14 @@ pub(crate) async fn run(inputs: Inputs) {
             tracker.facts.interfaces_up.clone_from(&now.interfaces_up);
         }
         if !std::mem::take(&mut verdicts_are_current) {
+            tracked.send_replace(tracker.facts.clone());
             tracker.report(&report);
             tracker.publish_numbers(&numbers);
-            scripts.send_replace(tracker.script_results());
         }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
             // Clone the state: Raft can't publish a new state while the current state is borrowed.
             let state = state.borrow().clone();
-            tracker.give_up(&state.held_by(node), &mut given_up, &orders);
+            tracker.give_up(&tracker.releasable(&state, node), &mut given_up, &orders);
         }
         let due = tracker.poll_timeout();
         let pause = due.map_or(Duration::MAX, |due| due.since(boot_now()));
@@ -124,8 +123,8 @@ struct Tracker {
     config: Arc<Config>,
     revision: Revision,
     groups: Vec<(String, GroupId)>,
-    /// The latest revision that changed the groups, or added the first virtual servers. The leader
-    /// waits for this director's results for it.
+    /// The latest revision that changed the groups or the tracking, or added the first virtual
+    /// servers. The leader waits for this director's results for it.
     awaited: Revision,
     tracked: Tracking,
     scripts: Scripts,
@@ -179,6 +178,7 @@ impl Tracker {
         let before = std::mem::replace(&mut self.config, config.clone());
         let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
         if self.groups != groups
+            || changes_tracking(&before, config)
             || before.virtual_servers.is_empty() != config.virtual_servers.is_empty()
         {
             self.awaited = state.revision;
@@ -257,7 +257,7 @@ impl Tracker {
                 self.facts.silent_endpoints = self.endpoints.silent();
             }
             Observed::Script(report) => {
-                self.scripts.handle_report(report, &self.config);
+                self.scripts.handle_report(report, &self.config, now);
                 self.facts.scripts = self.scripts.conditions();
             }
             Observed::Files { task, readings } => {
@@ -323,6 +323,18 @@ impl Tracker {
             all.map(|(name, (_, quorum))| (name.clone(), condition(name, quorum))).collect();
     }
 
+    /// The instances that `node` holds, without those that a pause keeps here despite their checks.
+    fn releasable<'a>(&self, state: &'a State, node: NodeId) -> Vec<HeldInstance<'a>> {
+        let paused = state.units().filter(|(unit, ..)| state.is_paused(&unit.members));
+        let paused: BTreeSet<GroupId> = paused.map(|(_, group, _)| group).collect();
+        let mut held = state.held_by(node);
+        held.retain(|lease| {
+            !paused.contains(&lease.group)
+                || self.verdicts.get(lease.name).is_some_and(Verdict::overrides_pause)
+        });
+        held
+    }
+
     /// Immediately surrenders each instance that has a fault, even if no other director can take
     /// it. Call this after `report`, or the leader would grant the lease straight back.
     fn give_up(
@@ -359,12 +371,6 @@ impl Tracker {
         });
     }
 
-    fn script_results(&self) -> ScriptResults {
-        let known =
-            self.facts.scripts.iter().filter(|(_, condition)| **condition != ItemState::Unknown);
-        known.map(|(name, condition)| (name.clone(), *condition == ItemState::Healthy)).collect()
-    }
-
     /// Evaluates each instance, and reports the verdicts.
     fn report(&mut self, report: &ReportSender) {
         let verdicts = evaluate(&self.config, &self.name, &self.facts, &self.verdicts);
@@ -382,6 +388,7 @@ impl Tracker {
         self.verdicts.clone_from(&verdicts);
         let is_complete = self.facts.are_complete(&self.tracked) && !self.scripts.is_any_rising();
         let (revision, awaited) = (self.revision, self.awaited);
+        report.send(Fact::Scripts(self.scripts.results()));
         report.send(Fact::Tracking { verdicts, revision, is_complete, awaited });
     }
 }

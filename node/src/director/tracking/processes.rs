@@ -67,7 +67,7 @@ pub(super) async fn watch(task: u64, names: Names, sender: mpsc::Sender<Observed
 }
 
 /// The count for each tracked name, and the pids that matched.
-fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
+pub(super) fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<u32>) {
     let mut counts: Counts = names.keys().map(|name| (name.clone(), 0)).collect();
     let mut pids = BTreeSet::new();
     let full = names.values().any(ProcessName::is_full);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Config, TrackScript, Tracking};
-use leasehold_node_core::tracking::{ItemState, Streak};
+use leasehold_model::{BootNanos, Config, ScriptResult, TrackScript, Tracking};
+use leasehold_node_core::tracking::{ItemState, Steadiness, Streak};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
@@ -28,6 +28,7 @@ struct Running {
     job: Result<Job, WordsError>,
     interval: Duration,
     streak: Streak,
+    steadiness: Steadiness,
     /// The script counts as failed only because of `init_fail`: no run has failed, but fewer than
     /// `rise` runs have succeeded.
     is_rising: bool,
@@ -79,6 +80,7 @@ impl Scripts {
             let same = known.filter(|known| argv(&known.job) == argv(&job));
             let unusable = same.and_then(|same| same.unusable.clone());
             let is_rising = same.map_or(script.init_fail, |same| same.is_rising);
+            let steadiness = same.map(|same| same.steadiness).unwrap_or_default();
             let (streak, why) = match same {
                 Some(same) => (same.streak, same.why.clone()),
                 None if script.init_fail => {
@@ -90,13 +92,22 @@ impl Scripts {
             let again = repeat(name.clone(), self.tasks, job.clone(), interval, sender.clone());
             let alive = Alive(tokio::spawn(again).abort_handle());
             let task = self.tasks;
-            let running =
-                Running { task, job, interval, streak, is_rising, why, unusable, _alive: alive };
+            let running = Running {
+                task,
+                job,
+                interval,
+                streak,
+                steadiness,
+                is_rising,
+                why,
+                unusable,
+                _alive: alive,
+            };
             self.running.insert(name.clone(), running);
         }
     }
 
-    pub(super) fn handle_report(&mut self, report: Report, config: &Config) {
+    pub(super) fn handle_report(&mut self, report: Report, config: &Config, now: BootNanos) {
         let Report { name, task, ended, details } = report;
         let (Some(running), Some(script)) =
             (self.running.get_mut(&name), config.scripts.get(&name))
@@ -117,6 +128,8 @@ impl Scripts {
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
+        let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms));
+        running.steadiness.handle_run(good, running.interval + timeout, now);
         if running.streak.handle_result(good, script.rise, script.fall) {
             if good {
                 tracing::info!(script = %name, "the script succeeded");
@@ -133,6 +146,14 @@ impl Scripts {
         self.running.values().any(|running| running.is_rising && running.unusable.is_none())
     }
 
+    pub(super) fn results(&self) -> BTreeMap<String, ScriptResult> {
+        let result = |(name, running): (&String, &Running)| {
+            let passes = running.streak.is_healthy().filter(|_| running.unusable.is_none())?;
+            Some((name.clone(), running.steadiness.result(passes)))
+        };
+        self.running.iter().filter_map(result).collect()
+    }
+
     pub(super) fn conditions(&self) -> BTreeMap<String, ItemState> {
         let condition = |running: &Running| match (&running.unusable, running.streak.is_healthy()) {
             (Some(why), _) => ItemState::Unusable(why.clone()),
@@ -144,7 +165,11 @@ impl Scripts {
     }
 }
 
-fn job(script: &TrackScript, config: &Config, director: &str) -> Result<Job, WordsError> {
+pub(super) fn job(
+    script: &TrackScript,
+    config: &Config,
+    director: &str,
+) -> Result<Job, WordsError> {
     let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms).max(INTERVAL_MIN_MS));
     Job::new(&script.at(director), &config.global.alerts, Vec::new(), timeout)
 }
@@ -156,6 +181,13 @@ fn argv(job: &Result<Job, WordsError>) -> Option<&[String]> {
 /// Limits concurrent starts of tracked scripts. Notify scripts have their own semaphores, so a hung
 /// start of a tracked script does not delay notify scripts.
 static STARTING: Semaphore = Semaphore::const_new(64);
+
+pub(super) async fn run_once(job: &Result<Job, WordsError>) -> RunResult {
+    match job {
+        Ok(job) => run_check(job.clone(), &STARTING).await,
+        Err(error) => Ended::NotStarted(error.to_string()).into(),
+    }
+}
 
 async fn repeat(
     name: String,
@@ -169,10 +201,7 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         start.tick().await;
-        let RunResult { ended, details, leftover: left } = match &job {
-            Ok(job) => run_check(job.clone(), &STARTING).await,
-            Err(error) => Ended::NotStarted(error.to_string()).into(),
-        };
+        let RunResult { ended, details, leftover: left } = run_once(&job).await;
         let report =
             |ended, details| Observed::Script(Report { name: name.clone(), task, ended, details });
         if sender.send(report(ended, details)).await.is_err() {

@@ -45,7 +45,7 @@ impl World {
             report: report.clone(),
             orders: order,
             numbers: number,
-            scripts: watch::Sender::default(),
+            tracked: watch::Sender::default(),
         }));
         let mut config = Config::default();
         config.instances.insert("VI_1".to_owned(), Instance::new(51, "eth0"));

@@ -237,7 +237,10 @@ impl VrrpThread {
         let mut before: BTreeMap<_, _> =
             before.map(|instance| (instance.name.clone(), instance)).collect();
         let mut all = Vec::new();
-        for (name, group, instance, _) in state.instances() {
+        let own: BTreeMap<_, _> =
+            config.instances_at(&self.inputs.name).map(|(name, own)| (&**name, own)).collect();
+        for (name, group, ..) in state.instances() {
+            let Some(instance) = own.get(name) else { continue };
             let delta = followed.priority_delta.get(name).copied().unwrap_or(0);
             let known = before.get(name).map(|known| &known.adverts);
             let up = &followed.interfaces_up;
@@ -258,7 +261,7 @@ impl VrrpThread {
         self.routers.handle_standings(|_| LeaseState::Nobody, now);
         self.carry_out();
         let heard = self.foreigners.len();
-        self.foreigners.retain(|name, _| config.instances.contains_key(name));
+        self.foreigners.retain(|name, _| own.contains_key(&**name));
         self.is_unreported |= self.foreigners.len() != heard;
         self.routers = Routers::new(all);
         self.listen();

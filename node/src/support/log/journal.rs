@@ -8,11 +8,13 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::sync::OnceLock;
 
+use leasehold_raft::clock::unix_ms;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 use super::queue::{Queue, Sink};
+use crate::support::utc::utc;
 
 const SOCKET: &str = "/run/systemd/journal/socket";
 
@@ -45,9 +47,27 @@ impl Sink for Journal {
         self.0.send_to(entry, SOCKET).map(drop)
     }
 
+    fn to_text(&self, entry: &[u8]) -> String {
+        let message = String::from_utf8_lossy(message_of(entry).unwrap_or_default());
+        format!("{} {message}", utc(unix_ms()))
+    }
+
     fn report_loss(&mut self, count: u64) -> io::Result<()> {
         let message = format!("the journal was too slow; log entries dropped: {count}");
         self.send(&Entry { message, ..Entry::default() }.finish(Level::WARN, module_path!()))
+    }
+}
+
+/// Finds the message among the fields that [`Entry::put`] wrote.
+fn message_of(mut fields: &[u8]) -> Option<&[u8]> {
+    loop {
+        let (name, rest) = fields.split_at(fields.iter().position(|byte| *byte == b'\n')? + 1);
+        let (length, rest) = rest.split_first_chunk()?;
+        let (value, rest) = rest.split_at_checked(u64::from_le_bytes(*length).try_into().ok()?)?;
+        if name == b"MESSAGE\n" {
+            return Some(value);
+        }
+        fields = rest.get(1..)?;
     }
 }
 
@@ -110,5 +130,17 @@ impl Visit for Entry {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.record_str(field, &format!("{value:?}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_is_found_behind_other_fields() {
+        let mut entry = Entry { message: "two\nlines".to_owned(), ..Entry::default() };
+        entry.put("ERROR", "MESSAGE\nno");
+        assert_eq!(message_of(&entry.finish(Level::INFO, "a")), Some(&b"two\nlines"[..]));
     }
 }

@@ -2,6 +2,7 @@
 
 mod journal;
 mod queue;
+mod recent;
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
@@ -14,15 +15,19 @@ use tracing_subscriber::{EnvFilter, fmt};
 
 pub(crate) use journal::name_node;
 pub(crate) use queue::flush;
+pub(crate) use recent::recent_lines;
 
 use journal::{Entries, Journal};
+
+/// The target of lines that an operator asked for. They are logged whatever the level.
+pub(crate) const REQUESTED: &str = "leasehold::requested";
 
 static FILTER: OnceLock<String> = OnceLock::new();
 
 /// Starts logging. `level` overrides `RUST_LOG`.
 pub(crate) fn start(level: Option<Level>) -> io::Result<()> {
     let directives = directives(level, std::env::var(EnvFilter::DEFAULT_ENV).ok());
-    let filter = EnvFilter::new(FILTER.get_or_init(|| directives));
+    let filter = EnvFilter::new(format!("{},{REQUESTED}=info", FILTER.get_or_init(|| directives)));
     let subscriber = tracing_subscriber::registry().with(filter);
     if let Some(journal) = Journal::connect() {
         subscriber.with(Entries(queue::start(journal)?)).init();

@@ -30,6 +30,9 @@ enum Message {
 pub(super) trait Sink {
     fn send(&mut self, line: &[u8]) -> io::Result<()>;
 
+    /// The line as plain text, with its time.
+    fn to_text(&self, line: &[u8]) -> String;
+
     /// Logs how many lines were dropped.
     fn report_loss(&mut self, count: u64) -> io::Result<()>;
 }
@@ -37,6 +40,14 @@ pub(super) trait Sink {
 impl<W: Write> Sink for W {
     fn send(&mut self, line: &[u8]) -> io::Result<()> {
         self.write_all(line)
+    }
+
+    fn to_text(&self, line: &[u8]) -> String {
+        let line = String::from_utf8_lossy(line);
+        // On a terminal, the line has colours.
+        let mut parts = line.trim_end().split('\x1b');
+        let first = parts.next();
+        first.into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect()
     }
 
     fn report_loss(&mut self, count: u64) -> io::Result<()> {
@@ -69,6 +80,7 @@ fn write(received: &Receiver<Message>, to: &mut impl Sink, lost: &AtomicU64) {
     for message in received {
         match message {
             Message::Line(line) => {
+                super::recent::keep(to.to_text(&line));
                 lost.fetch_add(u64::from(to.send(&line).is_err()), Ordering::Relaxed);
             }
             Message::Flush(answer) => {

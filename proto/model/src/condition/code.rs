@@ -65,17 +65,26 @@ codes! {
         "ask again in a moment, or finish the upgrade";
     AlertsSilenced, "alerts_silenced", Notice,
         "to end the silence, run `leasehold silence --end`";
+    Paused, "paused", Notice,
+        "to end the pause, run `leasehold resume`";
     NeedsWitness, "needs_witness", Notice,
         "add a witness to the cluster file, or with `leasehold token create --role witness`";
     DynamicQuorum, "dynamic_quorum", Notice,
         "to let any majority serve, run `leasehold quorum auto` or `leasehold quorum fixed`";
     ClusterFile, "cluster_file", Warning,
         "start Leasehold on every listed host, or correct the file";
+    FileNotApplied, "file_not_applied", Warning,
+        "compare with `leasehold diff` on that member, and run `leasehold reload` there";
+    UnconfirmedChange, "unconfirmed_change", Notice,
+        "to keep the change, run `leasehold confirm`";
     Witness, "witness", Ineligible,
         "nothing to do";
     WitnessSecret, "witness_secret", Warning,
         "replace the witness's secret with the output of `leasehold secret witness` on a \
          director, and restart the witness";
+    SecretsDiffer, "secrets_differ", Warning,
+        "copy the newest secret to every director, give each witness the output of `leasehold \
+         secret witness`, and restart that witness";
     MemberUnreachable, "member_unreachable", Ineligible,
         "start its daemon, and check that its firewall admits TCP and UDP on that port";
     Drained, "drained", Ineligible,
@@ -94,7 +103,8 @@ codes! {
     FenceDisplaced, "fence_displaced", Impaired,
         "make the other BPF program attach last";
     InterfaceDown, "interface_down", Ineligible,
-        "bring the interface up, or correct its name in the configuration";
+        "bring the interface up, correct its name, or set `director.NAME.interface` if it has \
+         another name on this director";
     SharedOnLink, "shared_on_link", Ineligible,
         "put a shared VIP on lo or a dummy interface";
     TrackingFault, "tracking_fault", Ineligible,
@@ -103,6 +113,8 @@ codes! {
         "repair the service that the script checks, unless only one director is meant to pass";
     RoleStandby, "role_standby", Ineligible,
         "nothing to do, if another director has the role";
+    NeverHolds, "never_holds", Ineligible,
+        "nothing to do, unless that director should hold the instance";
     RoleClaimed, "role_claimed", Notice,
         "demote all but one of these servers";
     TrackingPending, "tracking_pending", Ineligible,
@@ -131,6 +143,8 @@ codes! {
         "check the director's addresses, routes and firewall, and the VIP's address";
     HookFailed, "hook_failed", Warning,
         "remove the cause, which the director's log shows, or move the instance";
+    NotifyKilled, "notify_killed", Warning,
+        "raise `notify_timeout_ms` or repair the script, and then move the instance";
     AddressConflict, "address_conflict", Warning,
         "remove the address from that machine";
     ForeignMaster, "foreign_master", Warning,
@@ -142,9 +156,14 @@ codes! {
 }
 
 impl Code {
-    /// The codes of a tracked item that makes a director ineligible. An instance has at most one.
-    pub const TRACKING_FAULTS: [Self; 4] =
-        [Self::TrackingFault, Self::ScriptFailed, Self::RoleStandby, Self::TrackingPending];
+    /// The codes by which tracking makes a director ineligible. An instance has at most one.
+    pub const TRACKING_FAULTS: [Self; 5] = [
+        Self::TrackingFault,
+        Self::ScriptFailed,
+        Self::RoleStandby,
+        Self::TrackingPending,
+        Self::NeverHolds,
+    ];
 
     /// Whether the condition is about a tracked item.
     #[must_use]

@@ -26,7 +26,7 @@ impl State {
         outcome
     }
 
-    fn change(&mut self, index: u64, at: u64, command: &Command) -> Outcome {
+    pub(super) fn change(&mut self, index: u64, at: u64, command: &Command) -> Outcome {
         match command {
             Command::Found { cluster, name, address } => self.found(cluster, name, address),
             Command::Apply { config, if_revision, note } => self
@@ -34,6 +34,12 @@ impl State {
                 .unwrap_or_else(|| self.apply_config(index, at, config, note.as_ref(), None)),
             Command::Revise(part) => self.apply_part(index, at, part),
             Command::Discard => set(&mut self.draft, None),
+            Command::Transaction(commands) => self.transact(index, at, commands),
+            Command::Unconfirmed { change, within_ms } => {
+                self.apply_unconfirmed(index, at, change, *within_ms)
+            }
+            Command::Confirm { revision } => self.confirm(*revision),
+            Command::Revert { revision, note } => self.revert(index, at, *revision, note),
             Command::Grant { group, holder, replaces, cause } => {
                 self.grant(index, at, *group, *holder, *replaces, *cause)
             }
@@ -47,10 +53,7 @@ impl State {
                 Outcome::Each(changes.iter().map(|change| self.change(index, at, change)).collect())
             }
             Command::Pin { group, node } => self.pin(*group, *node),
-            Command::Unpin { group } => {
-                self.pins.remove(group);
-                Outcome::Done
-            }
+            Command::Unpin { group } => self.unpin(*group),
             Command::Retired { items } => self.retired(items),
             Command::Started { node, incarnation, format } => {
                 self.started(index, at, *node, *incarnation, *format)
@@ -88,8 +91,24 @@ impl State {
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),
             Command::Shortened { index } => self.shorten(*index),
             Command::RenewWithVoters => self.renew_with_voters(index),
+            Command::Pause(change) => self.change_pause(at, change),
+            Command::CommonResults { revision, results } => self.add_results(*revision, results),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
+    }
+
+    fn transact(&mut self, index: u64, at: u64, commands: &[Command]) -> Outcome {
+        let (mut next, mut outcome) = (self.clone(), Outcome::Done);
+        for command in commands {
+            let before = next.event_context(command);
+            outcome = next.change(index, at, command);
+            if !matches!(outcome, Outcome::Done | Outcome::Applied { .. }) {
+                return outcome;
+            }
+            next.record_events(at, before, true);
+        }
+        *self = next;
+        outcome
     }
 
     fn add_to_journal(&mut self, records: &[JournalRecord]) -> Outcome {
@@ -126,11 +145,15 @@ impl State {
         note: Option<&Note>,
         unshared_bytes: Option<u64>,
     ) -> Outcome {
+        if let Some(why) = self.refusal_while_unconfirmed() {
+            return Outcome::Refused(why);
+        }
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
         self.reconcile_groups(index, at, config);
         self.forget_overrides_of_removed(config);
+        self.forget_results_of_changed(config);
         self.draft = None;
         self.revise(index, at, config, note, unshared_bytes);
         Outcome::Applied { revision: self.revision, changed: true }
@@ -312,6 +335,11 @@ impl State {
                 Outcome::Done
             }
         }
+    }
+
+    fn unpin(&mut self, group: GroupId) -> Outcome {
+        self.pins.remove(&group);
+        Outcome::Done
     }
 
     fn retired(&mut self, items: &[Retiring]) -> Outcome {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
 use super::{
-    Cause, CredentialChange, JournalRecord, Note, Origin, Part, Retiring, Silence, TimingSource,
-    Winner,
+    Cause, CommonResults, CredentialChange, JournalRecord, Note, Origin, Part, PauseChange,
+    Retiring, Silence, TimingSource, Winner,
 };
 use crate::lease::Timing;
 
@@ -44,6 +44,23 @@ pub enum Command {
     Revise(Part),
     /// Drop the parts of a revision that will not be completed. Since format 3.
     Discard,
+    /// Apply all of these commands or none, such as a timing and a configuration. The outcome is
+    /// that of the last. Since format 9.
+    Transaction(Vec<Command>),
+    /// An `Apply` or a last `Revise`, to be reverted unless it is confirmed in time. Since format 9.
+    Unconfirmed {
+        change: Box<Command>,
+        within_ms: u64,
+    },
+    /// Keep this unconfirmed revision. Since format 9.
+    Confirm {
+        revision: Revision,
+    },
+    /// Restore what this unconfirmed revision replaced. Since format 9.
+    Revert {
+        revision: Revision,
+        note: Note,
+    },
     /// Grant the group to `holder`, and revoke the current lease if there is one. Has no effect
     /// unless `replaces` is still the group's epoch.
     Grant {
@@ -195,6 +212,13 @@ pub enum Command {
     CaughtUp {
         node: NodeId,
         key: Option<String>,
+    },
+    /// Since format 9.
+    Pause(PauseChange),
+    /// Under `revision`, a holder and a standby had these results together. Since format 9.
+    CommonResults {
+        revision: Revision,
+        results: CommonResults,
     },
     /// Stop serving in favour of another history, or serve again if `None`.
     /// Since format 9.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Change, CheckKind, Config, Instance, RealServer, ServiceMatch, SyncGroup, Vip, VirtualServer,
+    Change, CheckKind, Config, Global, Instance, RealServer, ServiceMatch, SyncGroup, Vip,
+    VirtualServer,
 };
 
 use super::format::{CHANGES, FIRST, SHARED};
@@ -12,8 +13,19 @@ use super::format::{CHANGES, FIRST, SHARED};
 /// `retry_notify_master`, `auth_hmac`, `source_nat` and port sets.
 const ENDPOINTS: u8 = 8;
 
+/// The first format with `never_holds`, `interface_names`, `interface_at`, `rebalance`,
+/// `notify_timeout_ms`, `script_environment`, and any printable name for an instance or sync group.
+const NEVER_HOLDS: u8 = 9;
+
 pub(super) fn format_of_change(change: &Change) -> u8 {
     match change {
+        Change::Global(global) if global_needs_format_9(global) => NEVER_HOLDS,
+        Change::Instance(_, Some(instance)) if instance_needs_format_9(instance) => NEVER_HOLDS,
+        Change::Instance(name, Some(_)) | Change::SyncGroup(name, Some(_))
+            if name_needs_format_9(name) =>
+        {
+            NEVER_HOLDS
+        }
         Change::Endpoint(..) => ENDPOINTS,
         Change::Instance(_, Some(instance)) if instance_needs_format_8(instance) => ENDPOINTS,
         Change::SyncGroup(_, Some(group)) if group_needs_format_8(group) => ENDPOINTS,
@@ -33,6 +45,29 @@ pub(super) fn format_of_change(change: &Change) -> u8 {
         | Change::RemoveServer(_)
         | Change::RealServers { .. } => CHANGES,
     }
+}
+
+pub(super) fn needs_format_9(config: &Config) -> bool {
+    let mut names = config.instances.keys().chain(config.sync_groups.keys());
+    global_needs_format_9(&config.global)
+        || config.instances.values().any(instance_needs_format_9)
+        || names.any(|name| name_needs_format_9(name))
+}
+
+fn global_needs_format_9(global: &Global) -> bool {
+    global.alerts.notify_timeout_ms.is_some()
+        || !global.alerts.script_environment.is_empty()
+        || global.lvs_sync_daemon.as_ref().is_some_and(|daemon| !daemon.interface_at.is_empty())
+}
+
+fn instance_needs_format_9(instance: &Instance) -> bool {
+    !instance.rebalance
+        || instance.directors.values().any(|own| own.never_holds || !own.interface_names.is_empty())
+}
+
+/// Earlier versions refuse every edit of a configuration with such a name.
+fn name_needs_format_9(name: &str) -> bool {
+    name.len() > 64 || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:".contains(c))
 }
 
 pub(super) fn need_format_8(documents: &[&Config]) -> bool {
@@ -78,6 +113,9 @@ fn real_server_needs_format_8(real: &RealServer) -> bool {
 
 /// The earliest format that supports every setting in `config`.
 pub(super) fn format_of(config: &Config) -> u8 {
+    if needs_format_9(config) {
+        return NEVER_HOLDS;
+    }
     if need_format_8(&[config]) {
         return ENDPOINTS;
     }

@@ -75,6 +75,14 @@ pub enum EventKind {
         node: String,
         finding: String,
     },
+    /// A machine outside the cluster answers for a VIP that `node` holds. Since format 9.
+    AddressConflict {
+        instances: Vec<String>,
+        node: String,
+        finding: String,
+    },
+    /// A pause has ended by itself. Since format 9.
+    PauseExpired,
     /// `count` events were not recorded, because they came too fast. They were real server changes
     /// or repairs.
     Omitted {
@@ -169,6 +177,13 @@ pub enum OperatorAction {
         message: String,
     },
     EndSilence,
+    /// Since format 9.
+    Pause {
+        duration_ms: u64,
+        message: String,
+    },
+    /// Since format 9.
+    Resume,
     /// `timing` is the profile's name and its ttl.
     Timing {
         timing: String,
@@ -179,6 +194,10 @@ pub enum OperatorAction {
     },
     /// Since format 9.
     AutoQuorum,
+    /// Since format 9.
+    Confirm {
+        revision: Revision,
+    },
     /// `credential` describes a join token or a client certificate.
     Issue {
         credential: String,
@@ -235,6 +254,7 @@ impl EventKind {
         match self {
             Self::Moved(Move { instances, .. })
             | Self::Lapsed { instances, .. }
+            | Self::AddressConflict { instances, .. }
             | Self::Revised { instances, .. }
             | Self::Asked {
                 act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },
@@ -249,6 +269,7 @@ impl EventKind {
             | Self::Path { .. }
             | Self::Repaired { .. }
             | Self::Fork { .. }
+            | Self::PauseExpired
             | Self::Omitted { .. }
             | Self::Asked { .. } => &[],
         }
@@ -264,6 +285,7 @@ impl EventKind {
                 | Self::VirtualServer { .. }
                 | Self::Path { .. }
                 | Self::Repaired { .. }
+                | Self::AddressConflict { .. }
                 | Self::Omitted { .. }
                 | Self::Asked { act: OperatorAction::RealServer { .. }, .. }
         )

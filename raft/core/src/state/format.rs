@@ -4,7 +4,9 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
-use super::config_format::{format_of, format_of_change, has_shared, need_format_8};
+use super::config_format::{
+    format_of, format_of_change, has_shared, need_format_8, needs_format_9,
+};
 use super::{Command, Member, State};
 use crate::lease::Timing;
 
@@ -23,9 +25,13 @@ use crate::lease::Timing;
 /// 7. [`Command::DynamicQuorum`] and [`Command::Stopping`];
 /// 8. [`Command::Credentials`], [`Command::Enrol`], [`Command::OwnRealServers`], signed entries for
 ///    witnesses, and the settings in `config_format.rs`;
-/// 9. [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
-///    predecessor, and events about forks.
+/// 9. [`Command::Pause`], [`Command::CommonResults`],
+///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
+///    predecessor, transactions, unconfirmed changes, and events about forks.
 pub const FORMAT: u8 = 9;
+
+/// The first format with transactions and unconfirmed changes.
+const SAFE_CHANGES: u8 = 9;
 
 /// The first format with a [`Lineage`](super::Lineage).
 pub const LINEAGE: u8 = 9;
@@ -69,8 +75,15 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Transaction(_)
+            | Self::Unconfirmed { .. }
+            | Self::Confirm { .. }
+            | Self::Revert { .. } => SAFE_CHANGES,
+            Self::Asked { command, .. } if let Self::Confirm { .. } = &**command => SAFE_CHANGES,
             Self::AutoQuorum | Self::CaughtUp { .. } | Self::Yield { .. } => LINEAGE,
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
+            Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
+            Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,
@@ -147,14 +160,24 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.unconfirmed.is_some() {
+            return SAFE_CHANGES;
+        }
         let knows_forks =
             self.lineage.is_some() || self.predecessor.is_some() || self.yielded_to.is_some();
-        if knows_forks || self.auto_quorum {
+        if knows_forks
+            || self.pause.is_some()
+            || !self.common_results.is_empty()
+            || self.auto_quorum
+        {
             return LINEAGE;
         }
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let documents: Vec<_> =
             self.history.documents().chain(draft).chain([&*self.config]).collect();
+        if documents.iter().copied().any(needs_format_9) {
+            return LINEAGE;
+        }
         if self.clients.is_some() || !self.own_real_servers.is_empty() || need_format_8(&documents)
         {
             return CREDENTIALS;

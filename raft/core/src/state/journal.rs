@@ -102,7 +102,10 @@ impl Journal {
         let is_known = match &event.what {
             EventKind::MemberLost { node, .. } if self.absent.contains_key(node) => true,
             EventKind::MemberBack { node } if !self.absent.contains_key(node) => true,
-            EventKind::Moved(_) | EventKind::Asked { .. } | EventKind::Revised { .. } => true,
+            EventKind::Moved(_)
+            | EventKind::PauseExpired
+            | EventKind::Asked { .. }
+            | EventKind::Revised { .. } => true,
             EventKind::MemberLost { .. }
             | EventKind::MemberBack { .. }
             | EventKind::Lapsed { .. }
@@ -113,12 +116,13 @@ impl Journal {
             | EventKind::Path { .. }
             | EventKind::Repaired { .. }
             | EventKind::Fork { .. }
+            | EventKind::AddressConflict { .. }
             | EventKind::Omitted { .. } => self.events().any(|known| **known == *event),
         };
         !is_known
     }
 
-    fn push(&mut self, event: Event) {
+    pub(super) fn push(&mut self, event: Event) {
         if let EventKind::MemberLost { node, stopped } = &event.what {
             let absence = Absence { since_unix_ms: event.at_unix_ms, stopped: *stopped };
             self.absent.insert(node.clone(), absence);
@@ -238,12 +242,14 @@ impl State {
         }
     }
 
+    fn instance_names(&self, group: GroupId) -> Option<Vec<String>> {
+        let of_group = self.groups.iter().filter(|(_, id)| **id == group);
+        let names: Vec<String> = of_group.map(|(name, _)| name.clone()).collect();
+        (!names.is_empty()).then_some(names)
+    }
+
     fn operator_action(&self, command: &Command) -> Option<OperatorAction> {
-        let instances = |group: &GroupId| {
-            let of_group = self.groups.iter().filter(|(_, id)| *id == group);
-            let names: Vec<String> = of_group.map(|(name, _)| name.clone()).collect();
-            (!names.is_empty()).then_some(names)
-        };
+        let instances = |group: &GroupId| self.instance_names(*group);
         let name = |node: &NodeId| self.name_of(*node);
         Some(match command {
             Command::Pin { group, node } => {
@@ -264,6 +270,7 @@ impl State {
                 return None;
             }
             Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
+            Command::Confirm { revision } => OperatorAction::Confirm { revision: *revision },
             Command::AutoQuorum => OperatorAction::AutoQuorum,
             Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
@@ -275,6 +282,7 @@ impl State {
             Command::Silence(Some(Silence { until_unix_ms, message, .. })) => {
                 OperatorAction::Silence { until_unix_ms: *until_unix_ms, message: message.clone() }
             }
+            Command::Pause(change) => self.pause_action(change)?,
             Command::Silence(None) => OperatorAction::EndSilence,
             Command::Retime { to, choice, .. } => OperatorAction::Timing {
                 timing: to.to_string(),
@@ -284,6 +292,9 @@ impl State {
             | Command::Apply { .. }
             | Command::Revise(_)
             | Command::Discard
+            | Command::Transaction(_)
+            | Command::Unconfirmed { .. }
+            | Command::Revert { .. }
             | Command::Grant { .. }
             | Command::Release { .. }
             | Command::Leases { .. }
@@ -294,6 +305,7 @@ impl State {
             | Command::Address { .. }
             | Command::Asked { .. }
             | Command::Shortened { .. }
+            | Command::CommonResults { .. }
             | Command::RenewWithVoters
             | Command::SpareAddresses { .. }
             | Command::OwnRealServers { .. }

@@ -6,6 +6,7 @@
 mod address;
 mod apply;
 mod command;
+mod common_results;
 mod config_format;
 mod credentials;
 mod draft;
@@ -18,12 +19,14 @@ mod lineage;
 mod members;
 mod own_real_servers;
 mod packed;
+mod pause;
 mod predecessor;
 mod quorum;
 mod recover;
 mod revocations;
 mod shares;
 mod timing;
+mod unconfirmed;
 mod view;
 mod witness;
 
@@ -38,6 +41,7 @@ use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs}
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
+pub use common_results::CommonResults;
 pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
@@ -49,12 +53,14 @@ pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Tot
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, Winner};
+pub use pause::{Pause, PauseChange};
 pub use predecessor::{Predecessor, Succession};
 pub use quorum::FAULT_TOLERANT;
 pub use recover::RECOVERY_GAP;
 pub use revocations::Revocations;
 pub use shares::Shares;
 pub use timing::{TimingChange, TimingSource};
+pub use unconfirmed::Unconfirmed;
 pub use view::{HeldInstance, RetiringVips};
 pub use witness::WITNESS_REFUSAL;
 
@@ -77,6 +83,9 @@ pub struct State {
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draft: Option<Draft>,
+    /// Set while the current revision waits for an operator's confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<Unconfirmed>,
     /// The group of each unshared instance in `config`. The instances of a sync group have the same
     /// group.
     pub groups: Arc<BTreeMap<String, GroupId>>,
@@ -108,6 +117,10 @@ pub struct State {
     /// The latest alert silence, which may have expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub common_results: CommonResults,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,

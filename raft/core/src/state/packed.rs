@@ -36,9 +36,11 @@ impl State {
         Some(self)
     }
 
-    /// The past documents from the newest to the oldest, and then the draft.
+    /// The past documents from the newest to the oldest, the draft, and what an unconfirmed revision
+    /// replaced.
     fn documents_mut(&mut self) -> impl Iterator<Item = &mut Arc<Config>> {
         let draft = self.draft.iter_mut().map(|draft| &mut draft.config);
-        Arc::make_mut(&mut self.history).documents_mut().rev().chain(draft)
+        let replaced = self.unconfirmed.iter_mut().map(|unconfirmed| &mut unconfirmed.config);
+        Arc::make_mut(&mut self.history).documents_mut().rev().chain(draft).chain(replaced)
     }
 }

@@ -58,6 +58,9 @@ impl State {
         self.spare_addresses.clear();
         self.own_real_servers.clear();
         self.draft = None;
+        // The lost members may have stored a confirmation.
+        self.unconfirmed = None;
+        self.pause = None;
         self.pins.clear();
         self.tokens.clear();
         self.clients = self.clients.map(|_| Arc::default());
@@ -74,6 +77,7 @@ impl State {
         let origin = newer.current_revision().origin;
         let at = origin.map_or(0, |origin| origin.at_unix_ms);
         self.applied = newer.revision.0.max(self.applied + 1);
+        self.unconfirmed = None;
         self.apply_config(self.applied, at, &newer.config, origin.map(|origin| &origin.note), None);
         if let Some((own, newer)) = self.lineage.as_mut().zip(newer.lineage.as_ref()) {
             Arc::make_mut(own).revisions = newer.revisions;

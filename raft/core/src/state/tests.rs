@@ -21,6 +21,7 @@ mod recover;
 mod revocations;
 mod shares;
 mod timing;
+mod unconfirmed;
 mod zones;
 
 const A: NodeId = NodeId(1);

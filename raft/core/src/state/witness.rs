@@ -2,7 +2,7 @@
 
 use leasehold_model::{NodeId, Role};
 
-use super::{Command, State};
+use super::{Command, PauseChange, State};
 
 /// The reason given for anything that a witness may not do.
 pub const WITNESS_REFUSAL: &str = "a witness may not change the cluster; run this on a director";
@@ -15,7 +15,9 @@ impl Command {
         match self {
             Self::Leases { changes } => changes.iter().any(Self::needs_director),
             Self::CaughtUp { key, .. } => key.is_some(),
+            Self::Pause(change) => !matches!(change, PauseChange::Countdown { .. }),
             Self::Grant { .. }
+            | Self::CommonResults { .. }
             | Self::Release { .. }
             | Self::Handover { .. }
             | Self::Retired { .. }
@@ -30,6 +32,10 @@ impl Command {
             | Self::Apply { .. }
             | Self::Revise(_)
             | Self::Discard
+            | Self::Transaction(_)
+            | Self::Unconfirmed { .. }
+            | Self::Confirm { .. }
+            | Self::Revert { .. }
             | Self::Pin { .. }
             | Self::Unpin { .. }
             | Self::Drain { .. }

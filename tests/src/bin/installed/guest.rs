@@ -119,6 +119,30 @@ impl Guest {
         Ok(())
     }
 
+    /// Repeats a command until its output contains `expected`, and prints the lines that do.
+    pub(crate) fn wait_for(&mut self, command: &str, expected: &str) -> Result<()> {
+        let poll = format!("{command} | grep -F '{expected}' && exit");
+        self.show(&format!("for _ in $(seq 60); do {poll}; sleep 1; done; {command}; false"))
+            .map(drop)
+    }
+
+    /// Appends to a file. `text` must have no single quote, backslash or percent sign.
+    pub(crate) fn append(&mut self, path: &str, text: &str) -> Result<()> {
+        self.show(&format!("printf '{}' >> {path}", text.replace('\n', "\\n"))).map(drop)
+    }
+
+    /// The process ids of a unit's daemon and guard.
+    pub(crate) fn processes(&mut self, unit: &str) -> Result<String> {
+        let daemon = format!("$(systemctl show -p MainPID --value {unit})");
+        self.run(&format!("daemon={daemon}; echo $daemon; pgrep -P $daemon -f guard"))
+    }
+
+    /// Sends the signals that keepalived survives to all processes of a unit.
+    pub(crate) fn send_harmless_signals(&mut self, unit: &str) -> Result<()> {
+        self.show(&format!("for name in USR1 USR2 HUP; do systemctl kill -s $name {unit}; done"))
+            .map(drop)
+    }
+
     /// Sends a shell line to the guest without waiting for it to finish.
     pub(crate) fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.shell.get_mut(), "{line}")?)

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
 mod guest;
+mod reload;
 mod site;
 mod witness;
 

@@ -1,5 +1,5 @@
 //! The packaged witness, alone on a machine where no director has ever run. Two native directors
-//! need its vote for a failover.
+//! need its vote for a failover. Afterwards, the machine serves for the test of reloads.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use leasehold_lab::{Host, Lan, Mac, PinDir, Process, Program, Returns, Scratch};
 use leasehold_tests::{INSTANCE, emulator, examples, settings};
 
 use crate::guest::{ADDRESS, Guest};
+use crate::reload;
 use crate::site::{LONG, TTL, VIP, unpack};
 
 const UNIT: &str = "leasehold-witness@shop";
@@ -67,11 +68,19 @@ pub(crate) fn run(packages: &Path) -> Result<()> {
     let start = |nth| Director::start(nth, &binary, &folder, &lan);
     let directors = [start(1)?, start(2)?];
     let outcome = set_up(&mut guest)
+        .and_then(|()| rotate_secret(&mut guest, &client, &binary, &secret))
+        .and_then(|()| reload_nothing(&mut guest))
         .and_then(|()| fail_over(&client, &directors))
         .and_then(|()| inspect(&mut guest));
     if outcome.is_err() {
         directors.iter().for_each(|director| println!("{}", director.daemon.output().join("\n")));
         guest.show(&format!("journalctl --no-pager -n 60 -u {UNIT}"))?;
+    }
+    outcome?;
+    drop(directors);
+    let outcome = reload::run(&mut guest, &client);
+    if outcome.is_err() {
+        guest.show("journalctl --no-pager -n 60 -u leasehold")?;
     }
     outcome
 }
@@ -93,6 +102,32 @@ fn set_up(guest: &mut Guest) -> Result<()> {
     let (_, commands) = commands.split_once("# on the witness\n").context("witness.md")?;
     commands.lines().try_for_each(|line| guest.show(line).map(drop))?;
     guest.show(&format!("{CLI} wait --timeout {}s", LONG.as_secs())).map(drop)
+}
+
+/// Both directors read the file `secret`. The witness reads its secret only when the unit starts.
+fn rotate_secret(guest: &mut Guest, client: &Host, binary: &str, secret: &str) -> Result<()> {
+    client.run(binary, &["secret", "rotate", secret])?;
+    guest.wait_for(&format!("{CLI} status"), "the secret differs from that of ds1, ds2")?;
+    // A restart by hand resets this count.
+    guest.expect(&format!("systemctl show -p NRestarts {UNIT}"), "NRestarts=0")?;
+    let derived = client.run(binary, &["secret", "witness", secret])?;
+    guest.run(&format!("echo '{}' > /etc/leasehold/shop/secret", derived.trim()))?;
+    guest.show(&format!("systemctl restart {UNIT}; {CLI} wait --timeout {}s", LONG.as_secs()))?;
+    let is_cleared = format!("{CLI} status > status && ! grep -q 'secret differs' status");
+    guest.wait_for(&format!("({is_cleared} && echo cleared)"), "cleared")
+}
+
+/// A witness's reload succeeds and applies nothing, and signals do not end it.
+fn reload_nothing(guest: &mut Guest) -> Result<()> {
+    let history = format!("{CLI} history");
+    let before = (guest.processes(UNIT)?, guest.run(&history)?);
+    guest.append("/etc/leasehold/shop/cluster.toml", "director.ds2.priority = 200\n")?;
+    guest.show(&format!("systemctl reload {UNIT}"))?;
+    guest.send_harmless_signals(UNIT)?;
+    guest.show(&format!("{CLI} wait --timeout {}s", LONG.as_secs()))?;
+    let after = (guest.processes(UNIT)?, guest.run(&history)?);
+    ensure!(before == after, "the processes and revisions were {before:?}, and are {after:?}");
+    Ok(())
 }
 
 /// The holder loses its power, so it can hand over neither its lease nor its vote.

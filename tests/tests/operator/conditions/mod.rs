@@ -182,6 +182,8 @@ fn a_foreign_machine_answers_for_a_vip_and_then_stops() -> Result<()> {
     site.cluster.lan.attach(&stranger, "eth0", 77)?;
     stranger.ip("addr add 192.168.1.101/24 dev eth0")?;
     assert_shown(&site.cluster, "degraded", "address_conflict")?;
+    let events = ["events", "--instance", NatSite::INSTANCE];
+    site.cluster.eventually_prints(1, &events, "ds1: VIP 192.168.1.101 on eth0 is also in use")?;
     stranger.ip("addr del 192.168.1.101/24 dev eth0")?;
     views::wait_for(&site.cluster, "ok", "")
 }

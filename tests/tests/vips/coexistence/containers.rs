@@ -201,6 +201,9 @@ fn the_first_process_reaps_orphans_passes_signals_on_and_waits_for_the_guard() -
                 .is_err_and(|error| error.to_string().contains("can't stop a container"))
         );
         let first = children(container.pid())[0];
+        container.signal_some(&[first], Signal::SIGHUP);
+        container.signal_some(&[first], if is_killed { Signal::SIGUSR1 } else { Signal::SIGUSR2 });
+        container.wait_for_line("state: member ds1", SOON)?;
         let orphan = cluster.wait_for("an orphan", |_| children(first).get(1).copied())?;
         cluster.wait_for("the orphan to be reaped", |_| {
             (!children(first).contains(&orphan)).then_some(())

@@ -9,6 +9,7 @@ fn wanted(instance: Option<&str>, held: &[u32]) -> Sync {
     let mut config = config(Vec::new());
     assert_eq!(sync(&config, &groups(), &open(held)), None);
     config.global.lvs_sync_daemon = Some(SyncDaemon {
+        interface_at: [].into(),
         interface: "eth1".to_owned(),
         instance: instance.map(str::to_owned),
         id: 5,

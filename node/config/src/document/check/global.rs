@@ -62,15 +62,19 @@ impl Check {
     }
 
     fn sync_daemon(&mut self, config: &Config, daemon: &SyncDaemon) {
-        self.at("interface", |check| {
-            check.interface_name(&daemon.interface);
-            if daemon.interface == "lo" {
+        let usable = |check: &mut Self, interface: &str| {
+            check.interface_name(interface);
+            if interface == "lo" {
                 check.error(
                     "sync messages on lo can't reach the other directors",
                     "use an interface that connects the directors",
                 );
             }
-        });
+        };
+        self.at("interface", |check| usable(check, &daemon.interface));
+        for (director, interface) in &daemon.interface_at {
+            self.at_path(&["interface_at", director], |check| usable(check, interface));
+        }
         if let Some(name) = &daemon.instance
             && !config.instances.contains_key(name)
         {

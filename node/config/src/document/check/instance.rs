@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Config, Instance, Vip, VirtualServer, Zoned};
+use leasehold_model::{Candidate, Config, Instance, Vip, VirtualServer, Zoned};
 
 use super::service::unusable;
 use super::{Check, MAX_INTERFACE_NAME, Syntax};
@@ -13,7 +13,7 @@ pub(super) const MAX_VIPS_PER_INSTANCE: usize = 255;
 
 const LOOPBACK: &str = "lo";
 const MAX_GATEWAYS: usize = 8;
-const MAX_INSTANCE_NAME: usize = 64;
+const MAX_INSTANCE_NAME: usize = 128;
 const MAX_PREEMPT_DELAY_MS: u32 = 1_000_000;
 
 impl Check {
@@ -38,20 +38,9 @@ impl Check {
             });
         }
         for (director, own) in &instance.directors {
-            self.at("director", |check| {
-                check.at(director, |check| {
-                    check.director_name(director);
-                    if own.priority == Some(0) {
-                        check.at("priority", |check| {
-                            check.error("priority 0 is out of range", "expected 1 to 255");
-                        });
-                    }
-                    if let Some(interface) = &own.interface {
-                        check.at("interface", |check| check.interface_name(interface));
-                    }
-                    check.tracking(config, &own.tracking);
-                    check.notify(config, &own.notify);
-                });
+            self.at_path(&["director", director], |check| {
+                check.director_name(director);
+                check.candidate(config, instance, own);
             });
         }
         self.preemption(instance);
@@ -78,12 +67,37 @@ impl Check {
         }
     }
 
+    fn candidate(&mut self, config: &Config, instance: &Instance, own: &Candidate) {
+        if own.priority == Some(0) {
+            self.at("priority", |check| {
+                check.error("priority 0 is out of range", "expected 1 to 255");
+            });
+        }
+        if let Some(interface) = &own.interface {
+            self.at("interface", |check| check.interface_name(interface));
+        }
+        for (written, name) in &own.interface_names {
+            self.at_path(&["interface_names", written], |check| {
+                check.interface_name(name);
+                if *written == instance.interface {
+                    let hint = format!("write interface = {name:?} for this director");
+                    check.error(format!("{written} is the instance's own interface"), &hint);
+                } else if !uses_interface(instance, written) {
+                    let hint = "write the instance's name first, and then this director's";
+                    check.warn(format!("the instance does not use an interface {written}"), hint);
+                }
+            });
+        }
+        self.tracking(config, &own.tracking);
+        self.notify(config, &own.notify);
+    }
+
+    /// A line in a notify FIFO has the name in double quotes.
     pub(super) fn name(&mut self, name: &str, noun: &str) {
-        let plain = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
-        if name.is_empty() || name.len() > MAX_INSTANCE_NAME || !name.chars().all(plain) {
+        if name.trim().is_empty() || name.len() > MAX_INSTANCE_NAME || name.contains('"') {
             self.error(
                 format!("{name:?} is not a valid {noun} name"),
-                "use 1 to 64 characters from a-z, A-Z, 0-9 and _ - . :",
+                &format!("use 1 to {MAX_INSTANCE_NAME} bytes, without double quotes"),
             );
         }
     }
@@ -332,6 +346,14 @@ impl Check {
 /// directors.
 fn directors(instance: &Instance) -> impl Iterator<Item = &str> {
     instance.directors.keys().map(String::as_str).chain([""])
+}
+
+fn uses_interface(instance: &Instance, name: &str) -> bool {
+    let of_routes = instance.virtual_routes.iter().map(|route| &route.dev);
+    let of_rules = instance.virtual_rules.iter().flat_map(|rule| [&rule.iif, &rule.oif]);
+    let mut all = instance.vips().map(|vip| &vip.dev).chain(of_routes).chain(of_rules).flatten();
+    all.any(|dev| dev == name)
+        || instance.all_tracking().any(|tracking| tracking.interfaces.contains_key(name))
 }
 
 /// Whether holding the instance has no effect: no address, route, script or virtual server.

@@ -32,6 +32,7 @@ pub use backend::check_backend;
 pub(crate) use backend::located_nftables_errors;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
 pub(crate) use service::{is_within_service_limits, service_matches};
+pub(crate) use weights::rebalanced;
 
 /// Each lease takes one slot in the fence's map and one entry in every renewal.
 pub const MAX_INSTANCES: usize = 4096;
@@ -110,6 +111,8 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
         instance.directors.keys().map(move |director| (director, format!("instance {name}")))
     });
     let in_global = config.global.router_id.keys().map(|name| (name, "router_id".to_owned()));
+    let in_sync = config.global.lvs_sync_daemon.iter().flat_map(|sync| sync.interface_at.keys());
+    let in_global = in_global.chain(in_sync.map(|name| (name, "lvs_sync_daemon".to_owned())));
     let in_scripts = config.scripts.iter().flat_map(|(name, script)| {
         script.script_at.keys().map(move |director| (director, format!("script {name}")))
     });
@@ -132,8 +135,8 @@ pub fn check_directors(config: &Config, known: &BTreeSet<String>) -> Vec<Diagnos
             [only] => only.clone(),
             many => format!("{} and {} more", many[0], many.len() - 1),
         };
-        Diagnostic::warning(None, format!("no member is called {director} (used in {by})"))
-            .hint(format!("known members: {}", listed(known)))
+        Diagnostic::warning(None, format!("no director is called {director} (used in {by})"))
+            .hint(format!("known directors: {}", listed(known)))
     };
     unknown.into_iter().map(warn).collect()
 }

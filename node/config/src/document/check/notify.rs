@@ -1,5 +1,7 @@
 //! Validates notify scripts, FIFOs, mail and webhooks.
 
+use std::collections::BTreeSet;
+
 use leasehold_model::{Alerts, Config, Notify, Script, SecretUrl};
 
 use super::Check;
@@ -46,12 +48,36 @@ impl Check {
             self.at_path(&["webhook", url.reveal()], |check| check.webhook(url));
         }
         self.fifos(alerts);
+        self.environment(&alerts.script_environment);
+        if let Some(timeout) = alerts.notify_timeout_ms {
+            self.limit("notify_timeout_ms", timeout, &(1..=3_600_000));
+        }
         for (name, user) in
             [("script_user", &alerts.script_user), ("script_group", &alerts.script_group)]
         {
             if let Some(user) = user {
                 self.at(name, |check| check.user(name, user));
             }
+        }
+    }
+
+    fn environment(&mut self, entries: &[String]) {
+        let mut seen = BTreeSet::new();
+        for entry in entries {
+            let name = entry.split('=').next().unwrap_or_default();
+            let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            self.at_path(&["script_environment", entry], |check| {
+                if !is_valid {
+                    let hint = "write NAME or NAME=VALUE, with letters, digits and _ in the name";
+                    check.error(format!("{name:?} is not a valid name of a variable"), hint);
+                } else if name.starts_with("LEASEHOLD_") {
+                    let hint = "choose a name that does not begin with LEASEHOLD_";
+                    check.error(format!("the variable {name} is reserved"), hint);
+                } else if !seen.insert(name) {
+                    check.error(format!("the variable {name} is given twice"), "remove one entry");
+                }
+            });
         }
     }
 

@@ -116,8 +116,8 @@ impl Check {
                 self.at_path(&[name, "virtual_routes", &index.to_string()], |check| {
                     if first == name {
                         check.error(
-                            "this route is given twice",
-                            "remove one, or give it a different metric",
+                            "an earlier route has the same destination, table and metric",
+                            "remove one of them, or give the preferred route a lower metric",
                         );
                     } else {
                         let message = format!("{first} has a route to the same destination");

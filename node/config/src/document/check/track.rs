@@ -48,6 +48,7 @@ impl Check {
                         });
                     }
                 });
+                check.partly_held(config, name, &group.members);
                 check.tracking(config, &group.tracking);
                 check.notify(config, &group.notify);
                 for (director, own) in &group.directors {
@@ -58,6 +59,25 @@ impl Check {
                     });
                 }
             });
+        }
+    }
+
+    /// Warns if `never_holds` on one member of a sync group keeps a director from another member.
+    fn partly_held(&mut self, config: &Config, group: &str, members: &[String]) {
+        let members = || members.iter().filter_map(|name| config.instances.get_key_value(name));
+        let excluded = members().flat_map(|(name, instance)| {
+            let directors = instance.directors.iter().filter(|(_, own)| own.never_holds);
+            directors.map(move |(director, _)| (director, name))
+        });
+        for (director, name) in excluded.collect::<BTreeMap<_, _>>() {
+            if let Some((other, _)) = members().find(|(_, other)| !other.excludes(director)) {
+                self.warn(
+                    format!(
+                        "{director} never holds {other}, because that moves together with {name}"
+                    ),
+                    &format!("to let {director} hold {other}, take {name} out of {group}"),
+                );
+            }
         }
     }
 

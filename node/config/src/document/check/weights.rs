@@ -1,4 +1,4 @@
-//! Finds tracking that can't do what it is meant for.
+//! Finds tracking that can't do what it is meant for, and priorities that can be equal.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -16,11 +16,7 @@ const USE_A_FAULT: &str = "remove the weight, so that a failure moves the instan
 impl Check {
     pub(super) fn weights(&mut self, config: &Config) {
         for unit in config.units() {
-            let of_members =
-                unit.members.iter().flat_map(|(_, instance)| instance.directors.keys());
-            let named =
-                of_members.chain(unit.sync_group.iter().flat_map(|group| group.directors.keys()));
-            let directors: BTreeSet<&str> = named.map(String::as_str).chain([OTHERS]).collect();
+            let directors = directors(&unit);
             let section = if unit.sync_group.is_some() { "sync_group" } else { "instance" };
             self.at_path(&[section, unit.name], |check| {
                 check.idle_weights(config, &unit, &directors)
@@ -78,6 +74,57 @@ impl Check {
             self.warn(format!("{what}: {why}"), &format!("use a larger weight, or {USE_A_FAULT}"));
         }
     }
+}
+
+/// The directors that may hold the unit.
+fn directors<'a>(unit: &Unit<'a>) -> BTreeSet<&'a str> {
+    let of_members = unit.members.iter().flat_map(|(_, instance)| instance.directors.keys());
+    let of_group = unit.sync_group.into_iter().flat_map(|group| group.directors.keys());
+    let named = of_members.chain(of_group).map(String::as_str);
+    named.filter(|director| !unit.excludes(director)).chain([OTHERS]).collect()
+}
+
+/// The instances that may move between directors of equal priority. Spares do not count.
+pub(crate) fn rebalanced(config: &Config) -> BTreeSet<String> {
+    let mut units = config.units();
+    units.retain(|unit| !unit.members[0].1.shared);
+    let may_move = |unit: &&Unit<'_>| {
+        let allows = |(_, own): &(_, &Instance)| own.preempt && own.rebalance && !own.follow_role;
+        // There may be several unnamed directors.
+        let directors = directors(unit).into_iter().chain([OTHERS]);
+        let mut all = directors.flat_map(|director| possible_priorities(config, unit, director));
+        let mut seen = BTreeSet::new();
+        units.len() > 1 && unit.members.iter().all(allows) && all.any(|each| !seen.insert(each))
+    };
+    let members = units.iter().filter(may_move).flat_map(|unit| &unit.members);
+    members.map(|(name, _)| (*name).to_owned()).collect()
+}
+
+/// Includes every priority that `director` can have for the unit, apart from a spare's.
+fn possible_priorities(config: &Config, unit: &Unit<'_>, director: &str) -> BTreeSet<i32> {
+    /// More weights than these count as giving any sum.
+    const MAX_COMBINED: usize = 8;
+    let mut all = BTreeSet::new();
+    for (_, instance) in &unit.members {
+        let mut changes = weights(config, unit, instance, director, &Tracked::ALL);
+        changes.retain(|(weight, _)| *weight != 0);
+        let files = weights(config, unit, instance, director, &[Tracked::File]);
+        let is_any = changes.len() > MAX_COMBINED || files.iter().any(|(weight, _)| *weight != 0);
+        match instance.priority_of(director) {
+            0 => {}
+            OWNER => all.extend([i32::from(OWNER)]),
+            _ if is_any => all.extend(1..=254),
+            base => {
+                let sums =
+                    changes.into_iter().fold(vec![i32::from(base)], |sums, (weight, reverse)| {
+                        let change = if reverse { -i32::from(weight) } else { weight.into() };
+                        sums.into_iter().flat_map(|sum| [sum, sum + change]).collect()
+                    });
+                all.extend(sums.into_iter().map(|sum| sum.clamp(1, 254)));
+            }
+        }
+    }
+    all
 }
 
 /// Bounds the priority that `director` can have for the unit. `None` if priorities do not decide, or

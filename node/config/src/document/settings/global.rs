@@ -64,6 +64,8 @@ fn sync_daemon() -> Codec<SyncDaemon> {
     settings! { SyncDaemon { interface: "unread".to_owned(), ..SyncDaemon::default() };
         /// The interface that carries the sync messages.
         interface: text().required(),
+        /// Other names of that interface, by director.
+        interface_at: named(text()),
         /// The instance whose holder sends the sync messages.
         instance: text().or("any"),
         /// The sync ID. A director ignores messages with a different ID, unless its own ID is 0.

@@ -38,6 +38,9 @@ pub(super) fn instance() -> Settings<Instance> {
         preempt: boolean().alias("nopreempt"),
         /// How long a director must have been eligible before it preempts.
         preempt_delay_ms: number(0..=1_000_000).alias("preempt_delay"),
+        /// Whether the instance may leave a healthy holder for a director of equal priority that
+        /// holds at least two leases fewer. Needs `preempt`.
+        rebalance: boolean(),
         /// The VIPs, such as `"10.0.0.1/24"` or `"10.0.0.1/24 dev eth1"`; `[]` for none. An address
         /// may occur only once in the document, but an address in `fe80::/64` may occur once per
         /// link.
@@ -89,10 +92,16 @@ pub(super) fn sync_group() -> Settings<SyncGroup> {
 
 fn director() -> Codec<Candidate> {
     settings! { Candidate::default();
+        /// This director never holds the instance or its sync group, and needs neither their
+        /// interfaces nor their scripts.
+        never_holds: boolean(),
         /// This director's priority.
         priority: number(1..=255).or("the instance's"),
         /// This director's name for the instance's interface.
         interface: text().or("the instance's"),
+        /// This director's names for other interfaces of the instance, such as `{ eth2 = "ens5" }`.
+        /// They apply to VIPs, routes, rules and `track_interface`.
+        interface_names: named(text()),
         /// The source address of this director's adverts.
         src_ip: ip().or("the interface's first address that is not a VIP"),
         tracking: tracking(),

@@ -34,6 +34,12 @@ pub(super) fn alerts() -> Settings<Alerts> {
         script_user: text().or("`keepalived_script`, or else nobody").alias("script_user"),
         /// The default group of scripts. It applies only to scripts without their own `user`.
         script_group: text().or("the user's"),
+        /// Variables for all scripts, which do not inherit the daemon's environment. `"NAME"` passes
+        /// the daemon's value on, and `"NAME=VALUE"` sets a value.
+        script_environment: set(text()),
+        /// The time after which a notify or quorum script is killed. Later scripts of the same
+        /// instance, group or server wait meanwhile.
+        notify_timeout_ms: number(1..=3_600_000).or("30000"),
         /// The path of a FIFO that every state change is written to.
         notify_fifo: text().optional().alias("notify_fifo"),
         /// A program that is started with the path of `notify_fifo` as its last argument.

@@ -173,6 +173,7 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
     let numbers = (any::<u8>(), of(1..=65507u16), of(1..=u16::MAX), of(1..=u8::MAX));
     let daemon = (any::<String>(), of(".{0,5}"), numbers, of(any::<IpAddr>())).prop_map(
         |(interface, instance, numbers, group)| SyncDaemon {
+            interface_at: [].into(),
             interface,
             instance,
             id: numbers.0,

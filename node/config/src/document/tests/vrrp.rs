@@ -102,6 +102,11 @@ pub(super) fn any_candidate() -> impl Strategy<Value = Candidate> {
     let interface = of("[a-z]{1,5}[0-9]");
     (of(1..=255u8), interface, of(any::<IpAddr>()), any_notify()).prop_map(
         |(priority, interface, src_ip, notify)| Candidate {
+            never_holds: priority.is_none() && src_ip.is_some(),
+            interface_names: interface
+                .iter()
+                .map(|own| (format!("{own}.7"), own.clone()))
+                .collect(),
             priority,
             interface,
             src_ip,
@@ -174,6 +179,7 @@ pub(super) fn any_rest() -> impl Strategy<Value = Instance> {
             use_vmac: sending.2,
             tracking: tracking.0,
             dont_track_primary: tracking.1,
+            rebalance: tracking.2.is_empty(),
             track_gateway: tracking.2.into_iter().collect(),
             notify,
             ..Instance::new(1, "eth0")
@@ -272,6 +278,8 @@ fn any_alerts() -> impl Strategy<Value = Alerts> {
         |(first, mail, pipes, (smtp_alert, smtp_alert_checker, no_email_faults), webhook)| Alerts {
             script_user: first.0,
             script_group: first.1,
+            script_environment: first.4.iter().cloned().collect(),
+            notify_timeout_ms: mail.1,
             notify_fifo: first.2,
             notify_fifo_script: first.3,
             vrrp_notify_fifo: pipes.0,

@@ -266,7 +266,7 @@ const SYNC_GROUP: &[Row] = &[
     (
         "notify_master notify_backup notify_fault notify_stop notify notify_priority_changes",
         Supported,
-        "applies once to the whole group; if the files differ, the first file is used",
+        "applies once to the whole group; each director keeps its own",
     ),
     ("smtp_alert", Supported, "the default comes from global_defs"),
     ("global_tracking", NotApplicable, "keepalived ignores it too"),

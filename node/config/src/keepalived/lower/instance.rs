@@ -89,6 +89,7 @@ impl Lower<'_> {
             router.interface = router.addresses.first().and_then(dev);
         }
         vip::drop_repeated(self, &mut router);
+        self.rank_routes(&mut router);
         self.required(&router);
         self.version(&mut router, file);
         self.complete(&mut router, file);

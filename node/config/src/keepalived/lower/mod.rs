@@ -13,6 +13,7 @@ mod instance;
 mod notify;
 mod real_server;
 mod reverse;
+mod routes;
 mod script;
 mod server_draft;
 mod server_group;
@@ -59,6 +60,9 @@ pub(super) struct NodeFile {
     pub(super) priority_changes: Option<bool>,
     /// The first script that names no user.
     pub(super) script_without_user: Option<Pos>,
+    pub(super) first_script: Option<Pos>,
+    /// The first script that `notify_timeout_ms` applies to.
+    pub(super) first_notify_script: Option<Pos>,
     /// Whether `enable_script_security` is set. keepalived then never falls back to root.
     pub(super) script_security: bool,
     smtp_alerts: SmtpAlerts,
@@ -120,6 +124,8 @@ pub(super) fn lower(
         unreversed: BTreeSet::new(),
         scripts_below: BTreeSet::new(),
         without_user: None,
+        first_script: None,
+        first_notify_script: None,
     };
     let mut file = NodeFile {
         at: statements.first().map(|first| first.keyword.at).unwrap_or_default(),
@@ -145,6 +151,7 @@ pub(super) fn lower(
     lower.servers(statements, &mut file);
     reverse::move_to_trackers(&lower.unreversed, &mut file);
     file.script_without_user = lower.without_user;
+    (file.first_script, file.first_notify_script) = (lower.first_script, lower.first_notify_script);
     file
 }
 
@@ -159,6 +166,8 @@ struct Lower<'a> {
     scripts_below: BTreeSet<String>,
     /// The first script that names no user.
     without_user: Option<Pos>,
+    first_script: Option<Pos>,
+    first_notify_script: Option<Pos>,
 }
 
 impl Lower<'_> {

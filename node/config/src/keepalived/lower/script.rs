@@ -33,6 +33,10 @@ impl Lower<'_> {
                 (self.runnable_command(first.unescaped(), first.at), Some(who))
             }
         };
+        // The reader of a FIFO has no time limit.
+        if !line.name().ends_with("fifo_script") {
+            self.first_notify_script.get_or_insert(line.keyword.at);
+        }
         Some(self.script(command, who, line.keyword.at))
     }
 
@@ -105,6 +109,10 @@ impl Lower<'_> {
 
     /// Makes a script that runs as `who`. Records the position of the first script without a user.
     pub(super) fn script(&mut self, command: String, who: Option<RunAs>, at: Pos) -> Script {
+        // The import itself writes the BFD query, which needs no environment.
+        if !command.starts_with("leasehold bfd ") {
+            self.first_script.get_or_insert(at);
+        }
         if who.is_none() {
             self.without_user.get_or_insert(at);
         }

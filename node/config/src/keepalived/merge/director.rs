@@ -1,16 +1,36 @@
 //! Merges the settings of an instance that may differ between directors: priority, interface,
 //! preemption, unicast peers, tracking and notify scripts.
 
-use leasehold_model::{Candidate, Instance, Notify, OWNER};
+use leasehold_model::{Candidate, Instance, Notify, OWNER, Tracking};
 
 use super::instance::Member;
+use super::interfaces::InterfaceNames;
 use super::{Merge, common};
 use crate::keepalived::lower::Router;
 use crate::keepalived::report::Pos;
 
 impl Merge<'_> {
-    /// Adds the member's director to the instance, with its priority, interface and source address.
-    pub(super) fn candidate(&mut self, name: &str, member: Member<'_>, instance: &mut Instance) {
+    /// Records that `node`, whose file lacks the instance, never holds it.
+    pub(super) fn exclude(&mut self, Router { name, at, .. }: &Router, node: &str) {
+        self.report.warn(
+            *at,
+            format!("vrrp_instance {name} is not in the file of {node}, so {node} never holds it"),
+            &format!("to make {node} a spare instead, remove its never_holds"),
+        );
+        if let Some(instance) = self.config.instances.get_mut(name) {
+            instance.directors.entry(node.to_owned()).or_default().never_holds = true;
+        }
+    }
+
+    /// Adds the member's director to the instance, with its priority, interfaces and source address.
+    /// The instance has the interface names of `first`.
+    pub(super) fn candidate(
+        &mut self,
+        first: &Router,
+        member: Member<'_>,
+        instance: &mut Instance,
+    ) {
+        let name = first.name.as_str();
         let priority = member.router.priority();
         let at = member.router.priority.as_ref().map_or(member.router.at, |given| given.at);
         let Some(node) = member.node else {
@@ -37,8 +57,15 @@ impl Merge<'_> {
             self.note(&["instance", name, "director", node, "src_ip"], source.at);
         }
         let src_ip = member.router.source.map(|source| source.value);
-        let candidate =
-            Candidate { priority: Some(priority), interface, src_ip, ..Candidate::default() };
+        let interface_names =
+            InterfaceNames::between(first, member.router).others(&instance.interface);
+        let candidate = Candidate {
+            priority: Some(priority),
+            interface,
+            interface_names,
+            src_ip,
+            ..Candidate::default()
+        };
         instance.directors.insert(node.to_owned(), candidate);
     }
 
@@ -115,6 +142,24 @@ impl Merge<'_> {
         instance.adverts.unicast_peer.dedup();
     }
 
+    /// What `router` tracks, with the interface names of `first`.
+    fn renamed_tracking(&mut self, first: &Router, router: &Router) -> Tracking {
+        let there = InterfaceNames::between(router, first);
+        let back = InterfaceNames::between(first, router);
+        for name in router.settings.value.tracking.interfaces.keys() {
+            let tracked = back.of(&there.of(name));
+            if tracked != *name {
+                let message = format!(
+                    "{tracked} is tracked instead of {name}: the instance at {} calls that link {name}",
+                    self.report.place(first.at)
+                );
+                let at = router.settings.places.find("track_interface").unwrap_or(router.at);
+                self.report.warn(at, message, "to track another link, import this file first");
+            }
+        }
+        router.renamed_settings(&there).tracking
+    }
+
     /// Merges tracking and notify settings. What is equal in all files is stored on the instance.
     /// Any other setting is stored per director.
     pub(super) fn tracking_and_notify(&mut self, members: &[Member<'_>], instance: &mut Instance) {
@@ -122,7 +167,7 @@ impl Merge<'_> {
         let mut own: Vec<Notify> = members.iter().map(notify).collect();
         instance.notify = common::notify(&mut own);
         let tracking =
-            |member: &Member<'_>| member.router.shared_settings(&instance.interface).tracking;
+            |member: &Member<'_>| self.renamed_tracking(members[0].router, member.router);
         let mut tracked: Vec<_> = members.iter().map(tracking).collect();
         instance.tracking = common::tracking(&mut tracked);
         for (Member { node, router }, own) in members.iter().zip(own.into_iter().zip(tracked)) {

@@ -99,18 +99,21 @@ impl Merge<'_> {
     }
 
     pub(super) fn sync_daemon(&mut self, files: &Files<'_>) {
-        let mut all = files.iter().filter_map(|(_, file)| file.sync.as_ref());
-        let Some(first) = all.next() else { return };
-        for other in all.filter(|other| other.value != first.value) {
-            let place = self.report.place(first.at);
-            self.report.error(
-                other.at,
-                format!("lvs_sync_daemon differs from the value at {place}"),
-                SAME,
-            );
-        }
+        let mut all = files.iter().filter_map(|(node, file)| Some((node, file.sync.as_ref()?)));
+        let Some((_, first)) = all.next() else { return };
         let At { value: LoweredSyncDaemon { daemon, has_id }, at } = first;
         let mut daemon = daemon.clone();
+        for (node, other) in all {
+            let mut theirs = other.value.daemon.clone();
+            let own = std::mem::replace(&mut theirs.interface, daemon.interface.clone());
+            if (&theirs, other.value.has_id) != (&first.value.daemon, *has_id) {
+                let place = self.report.place(*at);
+                let message = format!("lvs_sync_daemon differs from the value at {place}");
+                self.report.error(other.at, message, SAME);
+            } else if let Some(node) = node.filter(|_| own != daemon.interface) {
+                daemon.interface_at.insert(node.to_owned(), own);
+            }
+        }
         if let Some(name) = &daemon.instance
             && !has_id
         {

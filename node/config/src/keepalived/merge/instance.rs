@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_model::{Family, Instance, Notify, Vip, VrrpVersion, Zoned};
+use leasehold_model::{Family, Instance, Vip, VrrpVersion, Zoned};
 
+use super::interfaces::InterfaceNames;
 use super::{Files, Merge, absent_nodes, differences, first_indices};
-use crate::document::canonical;
 use crate::document::write::vrrp_settings;
+use crate::document::{canonical, rebalanced};
 use crate::keepalived::lower::Router;
 use crate::keepalived::report::{At, Pos};
 
@@ -25,17 +26,22 @@ impl Merge<'_> {
                 members.entry(&router.name).or_default().push(Member { node: *node, router });
             }
         }
-        for (name, members) in &members {
-            for node in absent_nodes(files, members.iter().map(|member| member.node)) {
-                self.report.warn(
-                    members[0].router.at,
-                    format!("vrrp_instance {name} is not in the file of {node}"),
-                    &format!(
-                        "{node} becomes a spare: it holds {name} only if no other director can"
-                    ),
-                );
-            }
+        for (name, members) in &mut members {
+            // A director may use one interface where another uses two. The instance needs both names.
+            let is_detailed = |member: &Member<'_>| {
+                members.iter().all(|other| member.router.is_as_detailed_as(other.router))
+            };
+            let first = members.iter().position(is_detailed).unwrap_or(0);
+            members[..=first].rotate_right(1);
             self.instance(name, members);
+            for node in absent_nodes(files, members.iter().map(|member| member.node)) {
+                self.exclude(members[0].router, node);
+            }
+        }
+        // keepalived moves nothing between equals. Earlier versions refuse the setting, so it is
+        // written only where it has an effect.
+        for name in rebalanced(&self.config) {
+            self.config.instances.entry(name).and_modify(|instance| instance.rebalance = false);
         }
         if members.keys().any(|name| !self.config.instances.contains_key(*name)) {
             // Skip the validation of these sections. They refer to instances, so a missing instance
@@ -59,14 +65,15 @@ impl Merge<'_> {
         if self.report.errors > errors || members.iter().any(|member| member.router.broken) {
             return;
         }
+        let same = InterfaceNames::default();
         let mut instance = Instance {
             advert_int_ms: first.advert_int_ms.as_ref().map_or(1000, |every| every.value),
             authentication: first.authentication.as_ref().map(|auth| auth.value.clone()),
             virtual_router_id: vrid.value,
             interface: interface.value.clone(),
-            virtual_ipaddress: first.vips(&interface.value, &first.addresses),
-            virtual_ipaddress_excluded: first.vips(&interface.value, &first.excluded),
-            ..first.shared_settings(&interface.value)
+            virtual_ipaddress: first.renamed_vips(&same, &first.addresses),
+            virtual_ipaddress_excluded: first.renamed_vips(&same, &first.excluded),
+            ..first.settings.value.clone()
         };
         instance.adverts.version = first.version.map(|version| version.value);
         // The file that defines this instance may have a different `vrrp_version` than the first
@@ -79,7 +86,7 @@ impl Merge<'_> {
         self.preemption(members, &mut instance);
         self.peers(members, &mut instance);
         for member in members {
-            self.candidate(name, *member, &mut instance);
+            self.candidate(first, *member, &mut instance);
         }
         self.tracking_and_notify(members, &mut instance);
         canonical::instance(&mut instance);
@@ -139,9 +146,9 @@ impl Merge<'_> {
 
     /// Compares the advert and routing settings of an instance.
     fn compare_settings(&mut self, first: &Router, other: &Router) {
-        let base = first.interface_name();
-        let (mine, theirs) = (first.shared_settings(base), other.shared_settings(base));
-        for (name, mine, theirs) in differences(&vrrp_settings(&mine), &vrrp_settings(&theirs)) {
+        let mine = first.renamed_settings(&InterfaceNames::between(first, other));
+        let theirs = &other.settings.value;
+        for (name, mine, theirs) in differences(&vrrp_settings(&mine), &vrrp_settings(theirs)) {
             let at = |router: &Router| router.settings.places.find(name).unwrap_or(router.at);
             self.report_difference(name, &mine, at(first), &theirs, at(other));
         }
@@ -165,9 +172,10 @@ impl Merge<'_> {
         (first, mine): (&Router, &[At<Vip>]),
         (other, theirs): (&Router, &[At<Vip>]),
     ) {
-        let base = first.interface_name();
+        let base = other.interface_name();
         let located = |router: &Router, all: &[At<Vip>]| -> Vec<(Vip, Pos)> {
-            router.vips(base, all).into_iter().zip(all.iter().map(|vip| vip.at)).collect()
+            let names = InterfaceNames::between(router, other);
+            router.renamed_vips(&names, all).into_iter().zip(all.iter().map(|vip| vip.at)).collect()
         };
         let (mine, theirs) = (located(first, mine), located(other, theirs));
         let zoned = |vip: &Vip| Zoned::new(vip.address, vip.dev.as_deref().unwrap_or(base));
@@ -182,7 +190,7 @@ impl Merge<'_> {
                     self.report.error(
                         *at,
                         message,
-                        "only the instance's own interface may differ between nodes",
+                        "interfaces may have other names, but must carry the same VIPs on every node",
                     );
                 }
                 Some((own, first_at)) if own != vip => {
@@ -241,41 +249,5 @@ impl Router {
     /// The version of this director's adverts.
     fn advert_version(&self) -> VrrpVersion {
         if self.is_v3 { VrrpVersion::V3 } else { VrrpVersion::V2 }
-    }
-
-    /// The settings that all directors share, with this director's interface renamed to
-    /// `base`.
-    pub(super) fn shared_settings(&self, base: &str) -> Instance {
-        let own = self.interface_name();
-        let named = |name: &str| if name == own { base.to_owned() } else { name.to_owned() };
-        let mut shared = self.settings.value.clone();
-        shared.notify = Notify::default();
-        let tracked = std::mem::take(&mut shared.tracking.interfaces);
-        shared.tracking.interfaces =
-            tracked.into_iter().map(|(name, weight)| (named(&name), weight)).collect();
-        for route in &mut shared.virtual_routes {
-            route.dev = route.dev.as_deref().map(named);
-        }
-        for rule in &mut shared.virtual_rules {
-            rule.iif = rule.iif.as_deref().map(named);
-            rule.oif = rule.oif.as_deref().map(named);
-        }
-        shared
-    }
-
-    /// The VIPs with this director's interface renamed to `base`, so that files can be compared:
-    /// the label `ens3:1` becomes `eth0:1`.
-    fn vips(&self, base: &str, all: &[At<Vip>]) -> Vec<Vip> {
-        let own = self.interface_name();
-        let vip = |located: &At<Vip>| {
-            let Vip { address, prefix, dev, label, broadcast, scope } = located.value.clone();
-            let dev = dev.filter(|dev| dev != own);
-            let label = label.map(|label| match label.strip_prefix(own) {
-                Some(rest) if dev.is_none() => format!("{base}{rest}"),
-                Some(_) | None => label,
-            });
-            Vip { address, prefix, dev, label, broadcast, scope }
-        };
-        all.iter().map(vip).collect()
     }
 }

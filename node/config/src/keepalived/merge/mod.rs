@@ -10,6 +10,7 @@ mod common;
 mod director;
 mod global;
 mod instance;
+mod interfaces;
 mod names;
 mod script;
 mod sync_group;
@@ -56,10 +57,12 @@ pub(super) fn merge(
     report: &mut Report,
 ) -> (Config, Places) {
     names::unify(files, report);
+    sync_group::add_absent_members(files);
     weights::move_to_trackers(files);
     let mut merge = Merge { report, config: Config::default(), places: Places::default() };
     merge.global(files);
     merge.script_user(files, machine);
+    merge.warn_of_script_limits(files);
     merge.compare_globals(files);
     merge.router_ids(files);
     merge.mcast_group4(files);

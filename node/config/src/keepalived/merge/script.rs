@@ -1,11 +1,11 @@
 //! Decides which user runs the scripts, and keeps each director's own tracked commands.
 
-use leasehold_model::{Script, TrackScript};
+use leasehold_model::{Alerts, Script, TrackScript};
 
 use super::{Files, Merge, SAME, by_settings};
 use crate::document::write::script_settings;
 use crate::keepalived::Includes;
-use crate::keepalived::lower::Named;
+use crate::keepalived::lower::{Named, NodeFile};
 use crate::keepalived::report::{At, Pos};
 
 /// keepalived runs scripts as this user if it exists, and otherwise as root.
@@ -19,6 +19,7 @@ impl Merge<'_> {
     /// `script_user` or rely on keepalived's default.
     pub(super) fn script_user(&mut self, files: &Files<'_>, machine: &dyn Includes) {
         let default = self.default_user(files, machine);
+        self.default_pipe_owner(files, machine);
         let mut all = files.iter().filter_map(|(_, file)| {
             let alerts = &file.global.alerts;
             Some(match alerts.script_user.as_deref() {
@@ -74,6 +75,42 @@ impl Merge<'_> {
         let message = format!("script_user is not set: scripts run as {user}, as in keepalived");
         self.report.warn(at, message, hint);
         Some(user)
+    }
+
+    /// A FIFO belongs to the default user of scripts. Writes keepalived's default, unless the files
+    /// name a user, or have a script that decides it.
+    fn default_pipe_owner(&mut self, files: &Files<'_>, machine: &dyn Includes) {
+        let decides = |(_, file): &(_, NodeFile)| {
+            file.global.alerts.script_user.is_some() || file.script_without_user.is_some()
+        };
+        let Some((_, first)) = files.first().filter(|_| !files.iter().any(decides)) else { return };
+        let keys = ["notify_fifo", "vrrp_notify_fifo", "lvs_notify_fifo"];
+        let Some(at) = keys.into_iter().find_map(|key| first.places.find(key)) else { return };
+        let user = if machine.has_user(DEFAULT_USER) { DEFAULT_USER } else { "root" };
+        let message =
+            format!("script_user is not set: the FIFO belongs to {user}, as in keepalived");
+        let hint = format!("scripts that you add later run as {user} too, unless they name a user");
+        self.report.warn(at, message, &hint);
+        self.config.global.alerts.script_user = Some(user.to_owned());
+    }
+
+    /// Names the two limits that keepalived does not put on scripts, each once.
+    pub(super) fn warn_of_script_limits(&mut self, files: &Files<'_>) {
+        if let Some(at) = files.iter().find_map(|(_, file)| file.first_script) {
+            self.report.warn(
+                at,
+                "unlike in keepalived, scripts do not inherit the daemon's environment",
+                "if they need variables, list them in script_environment in [global.alerts]",
+            );
+        }
+        if let Some(at) = files.iter().find_map(|(_, file)| file.first_notify_script) {
+            let seconds = Alerts::NOTIFY_TIMEOUT_MS / 1000;
+            self.report.warn(
+                at,
+                format!("unlike in keepalived, notify scripts have a time limit of {seconds} s"),
+                "if they need longer, set notify_timeout_ms in [global.alerts]",
+            );
+        }
     }
 
     /// Compares two files' versions of a `vrrp_script`.

@@ -1,12 +1,30 @@
 //! Merges the `vrrp_sync_group` blocks of the same name, whose tracking and notify settings may differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{SyncGroup, SyncGroupDirector};
 
 use super::{Files, Merge, by_settings, common};
 use crate::document::write::sync_group_settings;
 use crate::keepalived::lower::LoweredSyncGroup;
+
+/// Adds to each file's groups the members that only other files define. A group then differs
+/// between the files only if they disagree about an instance that both have.
+pub(super) fn add_absent_members(files: &mut Files<'_>) {
+    let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for copy in files.iter().flat_map(|(_, file)| &file.sync_groups) {
+        all.entry(copy.name.clone()).or_default().extend(copy.value.group.members.iter().cloned());
+    }
+    for (_, file) in files {
+        let defined: BTreeSet<_> = file.routers.iter().map(|router| &router.name).collect();
+        for copy in &mut file.sync_groups {
+            let members = &mut copy.value.group.members;
+            members.extend(all[&copy.name].iter().filter(|name| !defined.contains(name)).cloned());
+            members.sort();
+            members.dedup();
+        }
+    }
+}
 
 impl Merge<'_> {
     pub(super) fn sync_groups(&mut self, files: &Files<'_>) {

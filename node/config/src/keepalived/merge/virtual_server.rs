@@ -42,6 +42,7 @@ impl Merge<'_> {
                 all.entry(server.value.key()).or_default().push((*node, server));
             }
         }
+        let mut missing: BTreeMap<&str, Vec<&LoweredServer>> = BTreeMap::new();
         for members in all.values() {
             let first = members[0].1;
             if members.iter().any(|(_, server)| server.broken) {
@@ -52,13 +53,9 @@ impl Merge<'_> {
             for (other, value) in servers.iter().zip(&values).skip(1) {
                 self.compare_servers((first, &values[0]), (other, value));
             }
-            for node in absent_nodes(files, members.iter().map(|(node, _)| *node)) {
-                let service = &first.value.service;
-                let message = format!("virtual_server {service} is not in the file of {node}");
-                let hint = format!(
-                    "{node} will serve this virtual server anyway whenever it holds the VIP"
-                );
-                self.report.warn(first.at, message, &hint);
+            let absent = absent_nodes(files, members.iter().map(|(node, _)| *node));
+            for node in &absent {
+                missing.entry(node).or_default().push(first);
             }
             let index = self.config.virtual_servers.len().to_string();
             if index == "0" {
@@ -72,8 +69,23 @@ impl Merge<'_> {
                 self.note(&path, *at);
             }
             let Some(mut server) = values.into_iter().next() else { continue };
-            self.choose_instance(first, &mut server);
+            self.choose_instance(first, &mut server, &absent);
             self.config.virtual_servers.insert(server);
+        }
+        for (node, servers) in missing {
+            self.warn_served_anyway(node, &servers);
+        }
+    }
+
+    /// Warns of the `servers` that `node` may have to serve, although its file lacks them.
+    fn warn_served_anyway(&mut self, node: &str, servers: &[&LoweredServer]) {
+        let never_served = self.config.never_served_by(node);
+        for server in servers.iter().filter(|server| !never_served.contains(&server.value.key())) {
+            let service = &server.value.service;
+            let message = format!("virtual_server {service} is not in the file of {node}");
+            let hint =
+                format!("{node} will serve this virtual server anyway whenever it holds the VIP");
+            self.report.warn(server.at, message, &hint);
         }
     }
 
@@ -81,9 +93,14 @@ impl Merge<'_> {
     /// a VIP. The holder of that instance serves the virtual server. keepalived.conf has no such
     /// setting, since every keepalived node serves everything.
     ///
-    /// Prefers the instance that has the server's other addresses, then the first instance of the
-    /// same family, then the first instance.
-    fn choose_instance(&mut self, first: &LoweredServer, server: &mut VirtualServer) {
+    /// Prefers the instance that has the server's other addresses, then an instance that is missing
+    /// in the same files (`absent`), then an instance of the same family, then the first instance.
+    fn choose_instance(
+        &mut self,
+        first: &LoweredServer,
+        server: &mut VirtualServer,
+        absent: &[&str],
+    ) {
         if self.config.instances.len() < 2 {
             return;
         }
@@ -97,12 +114,15 @@ impl Merge<'_> {
             ServiceMatch::Address { address, .. } => Family::of(*address),
             ServiceMatch::Fwmark { family, .. } => *family,
         });
-        let mut like = self.config.instances.iter().filter(|(_, instance)| {
-            instance.virtual_ipaddress.first().map(|vip| Family::of(vip.address)) == family
+        let nearest = self.config.instances.iter().min_by_key(|(_, instance)| {
+            let mut directors = instance.directors.iter();
+            let own = instance.virtual_ipaddress.first().map(|vip| Family::of(vip.address));
+            (
+                directors.any(|(node, own)| own.never_holds != absent.contains(&&**node)),
+                own != family,
+            )
         });
-        let any = || self.config.instances.keys().next().map(String::as_str);
-        let like = || like.next().map(|(name, _)| name.as_str());
-        let taken = owners.first().copied().or_else(like).or_else(any);
+        let taken = owners.first().copied().or(nearest.map(|(name, _)| name.as_str()));
         let Some(name) = taken.map(str::to_owned) else { return };
         let service = &server.service;
         let message = format!(

@@ -78,8 +78,10 @@ impl Writer<'_> {
 
     fn alerts(&mut self, alerts: &Alerts) {
         let Alerts {
-            script_user,
-            script_group,
+            script_user: _,
+            script_group: _,
+            script_environment: _,
+            notify_timeout_ms: _,
             notify_fifo,
             notify_fifo_script,
             vrrp_notify_fifo,
@@ -113,10 +115,31 @@ impl Writer<'_> {
         self.switch("smtp_alert_vrrp", smtp_alert.then_some(true));
         self.switch("smtp_alert_checker", *smtp_alert_checker);
         self.flag("no_email_faults", *no_email_faults);
+        self.script_defaults(alerts);
+        for (name, pipe, reader) in [
+            ("notify_fifo", notify_fifo, notify_fifo_script),
+            ("vrrp_notify_fifo", vrrp_notify_fifo, vrrp_notify_fifo_script),
+            ("lvs_notify_fifo", lvs_notify_fifo, lvs_notify_fifo_script),
+        ] {
+            self.text(name, pipe.as_deref());
+            let script = format!("{name}_script");
+            self.script(&script, reader.as_ref());
+        }
+        if !webhook.is_empty() {
+            self.leave_out(
+                "webhook",
+                "keepalived has no webhooks; call the URL from a notify script",
+            );
+        }
+    }
+
+    fn script_defaults(&mut self, alerts: &Alerts) {
+        let Alerts { script_user, script_group, .. } = alerts;
         // Leasehold always makes these checks.
         self.flag("enable_script_security", self.has_script);
         let mut script_user = script_user.as_deref();
-        if script_user.is_none() && self.needs_user {
+        let pipes = [&alerts.notify_fifo, &alerts.vrrp_notify_fifo, &alerts.lvs_notify_fifo];
+        if script_user.is_none() && (self.needs_user || pipes.into_iter().any(Option::is_some)) {
             let why = "the export sets script_user to `nobody`, so that keepalived does not run \
                  scripts as root; if the user keepalived_script exists, change script_user to \
                  that user";
@@ -133,20 +156,12 @@ impl Writer<'_> {
                 .leave_out("script_group", "keepalived accepts a group only together with a user"),
             (None, None) => {}
         }
-        for (name, pipe, reader) in [
-            ("notify_fifo", notify_fifo, notify_fifo_script),
-            ("vrrp_notify_fifo", vrrp_notify_fifo, vrrp_notify_fifo_script),
-            ("lvs_notify_fifo", lvs_notify_fifo, lvs_notify_fifo_script),
-        ] {
-            self.text(name, pipe.as_deref());
-            let script = format!("{name}_script");
-            self.script(&script, reader.as_ref());
+        if !alerts.script_environment.is_empty() {
+            let why = "keepalived passes its whole environment on; set the variables in its unit";
+            self.leave_out("script_environment", why);
         }
-        if !webhook.is_empty() {
-            self.leave_out(
-                "webhook",
-                "keepalived has no webhooks; call the URL from a notify script",
-            );
+        if alerts.notify_timeout_ms.is_some() {
+            self.leave_out("notify_timeout_ms", "keepalived has no time limit for notify scripts");
         }
     }
 
@@ -188,7 +203,8 @@ impl Writer<'_> {
     }
 
     fn sync_daemon(&mut self, daemon: &SyncDaemon) {
-        let SyncDaemon { interface, instance, id, maxlen, port, ttl, group } = daemon;
+        let SyncDaemon { interface, interface_at: _, instance, id, maxlen, port, ttl, group } =
+            &daemon.at(self.director);
         let mut line = format!("lvs_sync_daemon {}", self.name(interface));
         push(&mut line, "inst", instance.as_ref().map(|instance| self.name(instance)));
         push(&mut line, "id", Some(id));

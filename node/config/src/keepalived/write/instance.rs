@@ -8,6 +8,7 @@ use leasehold_model::{
 };
 
 use super::{UNWRITABLE_TEXT, Writer, global, push, words};
+use crate::document::rebalanced;
 use crate::keepalived::keywords::values::Spelled;
 
 /// The priority written for a spare director: the lowest that keepalived accepts.
@@ -17,9 +18,16 @@ const VMAC_WORDS: [&str; 3] = ["name", "netlink_notify_msg", "group"];
 
 impl Writer<'_> {
     pub(super) fn instances(&mut self) {
-        for (name, instance) in &self.config.instances {
+        let rebalanced = rebalanced(self.config);
+        for (name, instance) in self.config.instances_at(self.director) {
             self.named_block("vrrp_instance", "instance", name, |writer| {
-                writer.instance(name, instance)
+                writer.instance(name, instance);
+                if rebalanced.contains(name) {
+                    writer.leave_out(
+                        "rebalance",
+                        "keepalived moves nothing between equal priorities",
+                    );
+                }
             });
         }
     }
@@ -47,7 +55,7 @@ impl Writer<'_> {
             self.authentication(instance, auth);
         }
         self.garp("garp", &instance.garp);
-        let own = |written: &str| own(instance, self.director, written);
+        let own = |written: &str| instance.interface_name_at(written, self.director).to_owned();
         self.tracking(&instance.tracking_at(self.director), own);
         if instance.follow_role {
             self.leave_out("follow_role", "keepalived treats the standbys as faulty");
@@ -261,6 +269,7 @@ impl Writer<'_> {
         push(&mut line, "brd", *broadcast);
         // `dev` defaults to the instance's interface.
         let dev = dev.as_ref().filter(|dev| **dev != instance.interface);
+        let dev = dev.map(|dev| instance.interface_name_at(dev, self.director));
         push(&mut line, "dev", dev.map(|dev| self.name(dev)));
         let has_scope = *scope != Scope::Global && address.is_ipv4();
         push(&mut line, "scope", has_scope.then(|| scope.word()));
@@ -280,8 +289,8 @@ impl Writer<'_> {
         .to_owned();
         line.push_str(&to.as_ref().map_or("default".to_owned(), network));
         push(&mut line, "via", *via);
-        let dev = dev.as_ref().map(|dev| own(instance, self.director, dev));
-        push(&mut line, "dev", dev.map(|dev| self.name(&dev)));
+        let dev = dev.as_ref().map(|dev| instance.interface_name_at(dev, self.director));
+        push(&mut line, "dev", dev.map(|dev| self.name(dev)));
         push(&mut line, "src", *src);
         push(&mut line, "table", *table);
         push(&mut line, "metric", *metric);
@@ -297,8 +306,9 @@ impl Writer<'_> {
         push(&mut line, "from", from.as_ref().map(network));
         push(&mut line, "to", to.as_ref().map(network));
         for (word, interface) in [("iif", iif), ("oif", oif)] {
-            let interface = interface.as_ref().map(|name| own(instance, self.director, name));
-            push(&mut line, word, interface.map(|name| self.name(&name)));
+            let interface =
+                interface.as_ref().map(|name| instance.interface_name_at(name, self.director));
+            push(&mut line, word, interface.map(|name| self.name(name)));
         }
         push(&mut line, "fwmark", *fwmark);
         push(&mut line, "priority", *priority);
@@ -325,12 +335,6 @@ impl Writer<'_> {
         };
         self.notify(&notify, is_own);
     }
-}
-
-/// Maps the instance's interface to its name on `director`; other interfaces keep their names.
-fn own(instance: &Instance, director: &str, written: &str) -> String {
-    let is_own = written == instance.interface;
-    if is_own { instance.interface_at(director).to_owned() } else { written.to_owned() }
 }
 
 fn network(network: &Network) -> String {

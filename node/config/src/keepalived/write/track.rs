@@ -2,7 +2,7 @@
 
 use leasehold_model::{
     Config, Notify, ParamMatch, Script, SyncGroup, TrackFile, TrackProcess, TrackScript, Tracking,
-    Weight,
+    Unit, Weight,
 };
 
 use super::global::MAX_SECONDS;
@@ -138,7 +138,8 @@ impl Writer<'_> {
     }
 
     pub(super) fn sync_groups(&mut self) {
-        for (name, group) in &self.config.sync_groups {
+        for Unit { name, sync_group, .. } in self.config.units_at(self.director) {
+            let Some(group) = sync_group else { continue };
             self.named_block("vrrp_sync_group", "sync_group", name, |writer| {
                 writer.sync_group(group)
             });

@@ -26,7 +26,9 @@ impl Writer<'_> {
     }
 
     pub(super) fn servers(&mut self) {
-        for (index, server) in self.config.virtual_servers.iter().enumerate() {
+        let never_served = self.config.never_served_by(self.director);
+        let all = self.config.virtual_servers.iter().enumerate();
+        for (index, server) in all.filter(|(_, server)| !never_served.contains(&server.key())) {
             let what = match &server.service {
                 Service::Address(at) if at.port() == 0 => at.ip().to_string(),
                 Service::Address(at) => format!("{} {}", at.ip(), at.port()),

@@ -25,6 +25,8 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
         let inherited = of_group.and_then(|group| group.notify.notify_priority_changes);
         version(instance, config.global.vrrp_version);
         *instance = each(instance, nodes, inherited);
+        // A single director has no equal.
+        instance.rebalance |= nodes.len() == 1;
     }
     for process in config.processes.values_mut() {
         self::process(process);
@@ -135,7 +137,12 @@ fn each(instance: &Instance, nodes: &[String], inherited: Option<bool>) -> Insta
         .zip(all)
         .map(|(node, notify)| {
             let own = instance.directors.get(node);
+            if instance.excludes(node) {
+                return (node.clone(), Candidate { never_holds: true, ..Candidate::default() });
+            }
             let candidate = Candidate {
+                never_holds: false,
+                interface_names: own.map(|own| own.interface_names.clone()).unwrap_or_default(),
                 tracking: own.map(|own| own.tracking.clone()).unwrap_or_default(),
                 priority: Some(instance.priority_of(node)).filter(|priority| *priority != 0),
                 interface: Some(instance.interface_at(node).to_owned()).filter(|own| *own != base),
@@ -249,6 +256,8 @@ fn global(config: &mut Config, path: &[&str]) {
 fn alerts(config: &mut Config, path: &[&str]) {
     let alerts = &mut config.global.alerts;
     match path {
+        ["script_environment"] => alerts.script_environment.clear(),
+        ["notify_timeout_ms"] => alerts.notify_timeout_ms = None,
         ["webhook"] => alerts.webhook.clear(),
         ["script_group"] => alerts.script_group = None,
         ["smtp_helo_name"] => alerts.smtp_helo_name = None,
@@ -264,6 +273,7 @@ fn instance(target: &mut Instance, path: &[&str]) {
     match path {
         ["authentication"] => target.authentication = None,
         ["follow_role"] => target.follow_role = false,
+        ["rebalance"] => target.rebalance = true,
         ["preempt"] => target.preempt = true,
         ["preempt_delay_ms"] => target.preempt_delay_ms = 0,
         ["foreign_master"] => target.adverts.foreign_master = ForeignMaster::Warn,

@@ -162,6 +162,11 @@ fn assert_round_trip(config: &Config) {
         // The export writes `nobody` as the default user, so that scripts do not run as root.
         expected.global.alerts.script_user.get_or_insert("nobody".to_owned());
     }
+    // The export gives all spares priority 1, which makes them equals.
+    if left_out.iter().any(|path| path.ends_with(&["priority".to_owned()])) {
+        let rebalance = |name: &String| ["instance", name, "rebalance"].map(String::from).into();
+        left_out.extend(config.instances.keys().map(rebalance).collect::<Vec<Vec<String>>>());
+    }
     for path in &left_out {
         expressible::forget(&mut expected, path);
         expressible::forget(&mut read, path);

@@ -100,6 +100,11 @@ fn alerts(draw: &mut Draw) -> Alerts {
     alerts.smtp_alert = draw.rarely(3);
     alerts.no_email_faults = draw.rarely(3);
     alerts.webhook = draw.list(1, |_, _| "http://127.0.0.1:8080/hook".into());
+    // No further draws: they would change all documents in the test data.
+    if alerts.smtp_alert && alerts.no_email_faults {
+        alerts.notify_timeout_ms = Some(90_000);
+        alerts.script_environment = vec!["HOME=/a b".to_owned(), "ZONE".to_owned()];
+    }
     alerts
 }
 
@@ -107,6 +112,7 @@ fn sync_daemon(draw: &mut Draw, config: &Config) -> SyncDaemon {
     let names: Vec<&String> = config.instances.keys().collect();
     let instance = if names.is_empty() { None } else { Some(draw.pick(&names).clone()) };
     SyncDaemon {
+        interface_at: [].into(),
         interface: "eth0".to_owned(),
         instance,
         id: byte(draw),

@@ -10,7 +10,7 @@ fn pin(site: &mut Site, node: NodeId) -> Pin {
 
 fn is_moving(site: &Site) -> bool {
     let input = PlacementInput::new(&site.state, &site.leader.reports, |_, _| false);
-    FailoverPreview::of(&site.state.config, &input.directors(), &input.slots(), DS3).moving
+    FailoverPreview::of(&site.state, &input.directors(), &input.slots(), DS3).moving
 }
 
 #[test]

@@ -49,7 +49,9 @@ enum Bar<'a> {
 fn bar(Condition { code, subject, reason, .. }: &Condition) -> Bar<'_> {
     let (name, detail) = match code {
         Code::MemberUnreachable => return Bar::Name("unheard"),
-        Code::Witness | Code::Drained | Code::Stopping => return Bar::Name(code.name()),
+        Code::Witness | Code::NeverHolds | Code::Drained | Code::Stopping => {
+            return Bar::Name(code.name());
+        }
         Code::InterfaceDown => ("interface_down", subject),
         Code::SharedOnLink => ("neighbours", subject),
         Code::Yielding => ("yields", reason),
@@ -74,7 +76,8 @@ impl Part {
     pub(super) fn rank(&self) -> String {
         let Candidacy { configured, delta, effective, .. } = &self.candidacy;
         match (configured, delta) {
-            (0, _) => "spare".to_owned(),
+            _ if self.candidacy.has(Code::NeverHolds) => "excluded".to_owned(),
+            (0, _) => "no priority".to_owned(),
             (_, 0) => format!("priority {effective}"),
             (_, _) => format!("priority {effective} ({configured}{delta:+} by tracking)"),
         }
@@ -98,7 +101,8 @@ impl fmt::Display for Part {
                 write!(f, ", but impaired: {}", impairment.reason)?;
             }
         } else {
-            let bars: Vec<String> = candidacy.bars().map(describe_bar).collect();
+            let causes = candidacy.bars().filter(|bar| !candidacy.is_consequence(bar));
+            let bars: Vec<String> = causes.map(describe_bar).collect();
             write!(f, ", not eligible: {}", bars.join("; "))?;
         }
         candidacy.remark().iter().try_for_each(|remark| write!(f, "; {remark}"))

@@ -1,13 +1,13 @@
 //! Conditions that are judged by comparing the directors, and the verdict that follows from them.
 
-use leasehold_model::{Config, Down, Severity, Since};
+use leasehold_model::{Down, Severity, Since};
 use serde_json::json;
 
 use super::*;
 use crate::cluster_health::{ClusterHealth, ListedCondition};
 
 /// ds1 holds the group, and all three directors have checked revision 2.
-fn serving() -> World {
+pub(super) fn serving() -> World {
     let mut world = World::of(&[150, 100, 90]);
     world.held_by(1);
     world.revision = Revision(2);
@@ -28,9 +28,9 @@ fn sees_down(world: &mut World, node: u64, unnamed: u32) {
     }
 }
 
-fn health(world: &mut World) -> ClusterHealth {
-    let preview =
-        world.with(|_, all, slots| FailoverPreview::of(&Config::default(), all, slots, NodeId(1)));
+pub(super) fn health(world: &mut World) -> ClusterHealth {
+    let state = world.state.clone();
+    let preview = world.with(|_, all, slots| FailoverPreview::of(&state, all, slots, NodeId(1)));
     ClusterHealth::new(Vec::new(), preview.findings.as_ref(), 1)
 }
 
@@ -164,7 +164,7 @@ fn stay_on(world: &mut World, node: u64) {
     world.held_by(node);
 }
 
-fn settle(world: &mut World) -> Option<u64> {
+pub(super) fn settle(world: &mut World) -> Option<u64> {
     for _ in 0..3 {
         let decisions = world.decisions();
         world.carry_out(&decisions);
@@ -247,4 +247,30 @@ fn a_witness_is_not_blamed_for_an_interface() {
     assert!(world.explain().contains("down or missing"));
     world.members[1].2 = Role::Witness;
     assert!(!world.explain().contains("down or missing"), "{}", world.explain());
+}
+
+#[test]
+fn a_director_that_never_holds_the_group_is_no_candidate_no_fault_and_no_comparison() {
+    let mut world = serving();
+    world.groups[0].instance.directors.get_mut("ds2").unwrap().never_holds = true;
+    assert_eq!(world.successor(1), Some(NodeId(3)));
+    world.report(2).interfaces_up.clear();
+    assert_eq!(lines(&mut world), [""; 0]);
+    cannot_start(&mut world, 1);
+    cannot_start(&mut world, 3);
+    assert!(lines(&mut world)[0].contains("is ignored"), "ds2 does not run the script");
+    world.drain(3);
+    assert_eq!(health(&mut world).survives, Some(0));
+}
+
+#[test]
+fn without_rebalance_only_a_higher_priority_takes_a_group() {
+    let mut world = World::empty(2);
+    for name in ["a", "b"] {
+        let group = world.add(name, &[100, 100]);
+        (group.holder, group.over, group.instance.rebalance) = (Some(NodeId(1)), false, false);
+    }
+    assert_eq!(world.place(), Placement::default());
+    world.report(2).priority_delta.insert("a".to_owned(), 1);
+    assert_eq!(world.decisions(), handover(2, Cause::Preempted));
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_model::{
     BootNanos, Candidate, Eligibility, GroupId, Instance, NodeId, Revision, Role, Scope, Vip,
 };
+use leasehold_raft_core::state::State;
 
 use super::super::*;
 
@@ -19,6 +20,8 @@ pub(super) struct World {
     pub(super) placer: Placer,
     pub(super) now: BootNanos,
     pub(super) revision: Revision,
+    /// For the pause, and for what the verdict reads.
+    pub(super) state: State,
 }
 
 #[derive(Debug)]
@@ -63,6 +66,7 @@ impl World {
             placer: Placer::new(),
             now: BootNanos(1_000_000_000_000),
             revision: Revision::default(),
+            state: State::default(),
         }
     }
 
@@ -147,6 +151,7 @@ impl World {
                 over: group.over,
                 handover: group.handover,
                 pin: group.pin,
+                paused: self.state.is_paused(&group.members()),
                 cause: group.cause,
                 changed_ago: Duration::from_secs(180),
                 foreign: foreign(&directors, &group.members()),

@@ -1,26 +1,30 @@
-//! The path of an `Apply` call, in five steps:
+//! [`ControlService::apply_change`], which the `Apply` call, the first start and a reload all use:
 //!
-//! 1. Parse the configuration ([`parse`]), and run the checks that any node can make.
-//! 2. Forward the call, unless this node is the leader. The leader begins again at step 1.
-//! 3. Validate the configuration against the cluster ([`validate`]).
+//! 1. Run the checks that any node can make.
+//! 2. Forward the change, unless this node is the leader. The leader begins again at step 1.
+//! 3. Validate the change against the cluster ([`validate`]), and let the directors try it if asked.
 //! 4. In a dry run, return the plan and stop ([`plan`](super::plan)).
-//! 5. Commit the configuration ([`commit`](super::commit)).
+//! 5. Commit the configuration, the timing and the quorum together ([`commit`](super::commit)).
 //!
 //! Steps 2 to 5 are retried if the leader changes. `Edit` and `Rollback` get their configuration in
 //! another way, and share the steps from 3 on.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Config, Revision};
-use leasehold_proto::control::{ApplyRequest, ApplyResponse};
+use leasehold_node_core::cluster_file::Settings;
+use leasehold_proto::control::ApplyResponse;
+use leasehold_raft::state::Command;
 use tonic::{Response, Status};
 
-use super::commit::Proposal;
+use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
-use super::{parse, validate};
+use super::{confirm, validate};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::not_made;
 use crate::api::grpc::forwarding::leader::Leaders;
+use crate::member::cluster_file::ClusterFile;
 
 /// The pauses between attempts. Their sum must outlast an election on a LAN, because a leader that
 /// is stepping down fails each attempt at once.
@@ -29,37 +33,111 @@ const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
 /// The result of one attempt at a change. `Ok(None)`: nothing changed, and a retry may succeed.
 pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
 
+/// A change of the cluster. `ApplyRequest` in control.proto describes the options.
+#[derive(Default)]
+pub(crate) struct ClusterChange {
+    /// `None` keeps the configuration.
+    pub(super) config: Option<Arc<Config>>,
+    /// The file whose timing and quorum are applied too.
+    pub(super) file: Option<Arc<ClusterFile>>,
+    pub(super) if_revision: Option<Revision>,
+    pub(super) author: String,
+    pub(super) message: String,
+    pub(super) allow_empty: bool,
+    pub(super) dry_run: bool,
+    pub(super) preflight: bool,
+    pub(super) keep_serving: bool,
+    pub(super) confirm_within_ms: Option<u64>,
+}
+
+impl ClusterChange {
+    fn settings(&self) -> Settings {
+        self.file.as_ref().map(|file| file.settings).unwrap_or_default()
+    }
+}
+
 impl ControlService {
-    pub(crate) async fn apply_config(
+    pub(crate) async fn apply_change(
         &self,
-        request: ApplyRequest,
-    ) -> Result<Response<ApplyResponse>, Status> {
-        let mut request = parse::toml_to_json(request)?;
-        validate::message(&request.message)?;
-        let config = self.unpack_config(&mut request).await?;
-        validate::locally(&config, &self.state(), request.allow_empty)?;
-        retry(|| self.try_apply(&request, &config)).await
+        change: &ClusterChange,
+    ) -> Result<ApplyResponse, Status> {
+        self.check_locally(change)?;
+        retry(|| self.try_apply(change)).await.map(Response::into_inner)
     }
 
-    async fn try_apply(&self, request: &ApplyRequest, config: &Config) -> Attempt {
-        // Validation needs the directors' reports, which only the leader has. A dry run commits
-        // nothing, so a quorum must confirm the leader instead. A leader that is cut off has stale
-        // state.
-        let leader = if request.dry_run {
-            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
-        } else {
+    fn check_locally(&self, change: &ClusterChange) -> Result<(), Status> {
+        validate::message(&change.message)?;
+        if let Some(config) = &change.config {
+            validate::locally(config, &self.state(), change.allow_empty)?;
+        }
+        change.confirm_within_ms.map(confirm::check_time).transpose()?;
+        let has_settings = !change.settings().differing_from(self.settings()).is_empty();
+        if has_settings || change.config.is_none() || change.confirm_within_ms.is_some() {
+            self.require_upgraded_cluster()?;
+        }
+        Ok(())
+    }
+
+    /// A leader of an earlier version would ignore the options that it does not know.
+    pub(super) fn require_upgraded_cluster(&self) -> Result<(), Status> {
+        let why = self.state().unsupported_reason(&Command::Transaction(Vec::new()));
+        why.map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
+    }
+
+    async fn try_apply(&self, change: &ClusterChange) -> Attempt {
+        // Validation needs the directors' reports, which only the leader has. Only a plain change does
+        // not depend on the leader's state, which is stale if the leader is new or cut off.
+        let is_plain = !change.dry_run && !change.keep_serving && change.file.is_none();
+        let leader = if is_plain {
             self.leader().await?
+        } else {
+            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         };
         if let Some(leader) = leader {
-            return self.forward_apply(leader, request, config).await.map(Some);
+            let (request, config) = (change.to_request(), change.config.as_deref());
+            return self.forward_apply(leader, &request, config).await.map(Some);
         }
-        if let Some(why) = self.validate_in_cluster(config).await {
+        let changed_settings = change.settings().changes_since(self.settings());
+        let proposal = self.prepare_proposal(change).await?;
+        let tried = match change.keep_serving {
+            true => Some(self.ensure_keeps_serving(&proposal.config).await?),
+            false => None,
+        };
+        let answer =
+            if change.dry_run { self.plan(proposal).await? } else { self.commit(proposal).await? };
+        let Some(mut answer) = answer.map(Response::into_inner) else { return Ok(None) };
+        answer.warnings.extend(tried.iter().flat_map(|tried| tried.warnings.clone()));
+        answer.preflight = answer.preflight.or(tried);
+        answer.changed |= !changed_settings.is_empty();
+        answer.changed_settings = changed_settings;
+        answer.warnings.extend(change.file.iter().flat_map(|file| self.ignored_parts(file)));
+        Ok(Some(Response::new(answer)))
+    }
+
+    async fn prepare_proposal(&self, change: &ClusterChange) -> Result<Proposal, Status> {
+        let ClusterChange { preflight, confirm_within_ms, .. } = *change;
+        let state = self.state();
+        validate::is_confirmed(&state)?;
+        let config = Config::clone(change.config.as_ref().unwrap_or(&state.config));
+        if let Some(why) = self.validate_in_cluster(&config).await {
             return Err(Status::failed_precondition(why));
         }
-        let ApplyRequest { if_revision, author, message, dry_run, .. } = request.clone();
-        let if_revision = if_revision.map(Revision);
-        let proposal = Proposal { config: config.clone(), if_revision, author, message };
-        if dry_run { self.plan(proposal).await } else { self.commit(proposal).await }
+        let settings = self.commands_for(change.settings(), &change.author).await?;
+        if !settings.is_empty() && confirm_within_ms.is_some() {
+            return Err(Status::failed_precondition(
+                "the file changes the timing or the quorum, which a rollback would not restore; \
+                 change them first, without --confirm-within",
+            ));
+        }
+        let depends_on_state = change.keep_serving || change.config.is_none();
+        Ok(Proposal {
+            config,
+            if_revision: change.if_revision.or(depends_on_state.then_some(state.revision)),
+            author: change.author.clone(),
+            message: change.message.clone(),
+            preflight,
+            additions: Additions { settings, confirm_within_ms },
+        })
     }
 }
 

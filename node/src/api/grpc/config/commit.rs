@@ -16,15 +16,40 @@ use tonic::{Response, Status};
 use super::apply::Attempt;
 use super::checks::disk_space;
 use super::checks::results::Awaited;
+use super::validate;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::{check_proposal, conflict};
 
 /// A validated configuration, and the details to record with it.
+#[derive(Default)]
 pub(super) struct Proposal {
     pub(super) config: Config,
     pub(super) if_revision: Option<Revision>,
     pub(super) author: String,
     pub(super) message: String,
+    /// In a dry run, the directors try the configuration too.
+    pub(super) preflight: bool,
+    pub(super) additions: Additions,
+}
+
+/// What takes effect in the same log entry as the configuration.
+#[derive(Default)]
+pub(super) struct Additions {
+    /// The commands that change the timing and the quorum.
+    pub(super) settings: Vec<Command>,
+    pub(super) confirm_within_ms: Option<u64>,
+}
+
+impl Additions {
+    fn add_to(&self, mut command: Command) -> Command {
+        if let Some(within_ms) = self.confirm_within_ms {
+            command = Command::Unconfirmed { change: Box::new(command), within_ms };
+        }
+        if self.settings.is_empty() {
+            return command;
+        }
+        Command::Transaction(self.settings.iter().cloned().chain([command]).collect())
+    }
 }
 
 /// The exclusive lock on the configuration changes that this node commits. `base` is the state at
@@ -46,15 +71,17 @@ impl ControlService {
     }
 
     async fn commit_whole(&self, proposal: Proposal) -> Attempt {
-        let Proposal { config, if_revision, author, message } = proposal;
+        let Proposal { config, if_revision, author, message, additions, .. } = proposal;
         let shared = self.writers.read().await;
         let mut answer = self.prepare_response(&config)?;
-        let awaited = Awaited::of(&self.state().config, &config);
+        let before = self.state();
+        let awaited = Awaited::of(&before.config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
-        let proposed = check_proposal(self.raft.propose(command).await)?;
+        let proposed = check_proposal(self.raft.propose(additions.add_to(command)).await)?;
         drop(shared);
         answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
-        self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
+        let answer = complete_response(answer, &proposed.outcome);
+        self.name_effects(self.warn_of_results(answer, awaited).await, before).await
     }
 
     /// Takes the exclusive lock. Returns `None` if no quorum confirms that this node is the leader.
@@ -67,17 +94,28 @@ impl ControlService {
     /// Commits the differences between `lock.base` and the proposal, then releases the lock.
     pub(super) async fn commit_locked(&self, lock: ConfigLock, proposal: Proposal) -> Attempt {
         let ConfigLock { base, exclusive } = lock;
-        let Proposal { config, if_revision, author, message } = proposal;
+        let Proposal { config, if_revision, author, message, additions, .. } = proposal;
+        validate::is_confirmed(&base)?;
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
             return Err(conflict(expected, base.revision, base.current_revision().origin));
         }
         let mut answer = self.prepare_response(&config)?;
-        let awaited = Awaited::of(&base.config, &config);
+        if additions.settings.is_empty() && config == *base.config {
+            drop(exclusive);
+            answer.warnings.extend(self.wait_for_standbys(base.applied).await?);
+            let outcome = Outcome::Applied { revision: base.revision, changed: false };
+            return self
+                .warn_of_results(complete_response(answer, &outcome), Awaited::default())
+                .await;
+        }
+        let (awaited, before) = (Awaited::of(&base.config, &config), base.clone());
         let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };
-            let proposed = raft.propose_config(base, config, note, || !sender.is_closed()).await;
+            let wrap = |command| additions.add_to(command);
+            let proposed =
+                raft.propose_config(base, config, note, wrap, || !sender.is_closed()).await;
             drop(exclusive);
             drop(sender.send(proposed));
         });
@@ -90,14 +128,15 @@ impl ControlService {
             proposed => {
                 let proposed = check_proposal(proposed)?;
                 answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
-                self.warn_of_results(complete_response(answer, &proposed.outcome), awaited).await
+                let answer = complete_response(answer, &proposed.outcome);
+                self.name_effects(self.warn_of_results(answer, awaited).await, before).await
             }
         }
     }
 
     /// Checks disk space, then computes the warnings and the summary from the state before the
     /// change.
-    fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
+    pub(super) fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
         let (state, reports) = (self.state(), self.view.governor.reports());
         let report = |node| reports.get(node).map(|report| &report.eligibility);
         if let Some(why) = disk_space::refuse(&state, report) {
@@ -108,7 +147,7 @@ impl ControlService {
     }
 }
 
-fn complete_response(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
+pub(super) fn complete_response(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
     let &Outcome::Applied { revision, changed } = outcome else {
         return Err(Status::internal("internal error: unexpected result of an apply"));
     };

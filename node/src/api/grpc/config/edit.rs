@@ -29,9 +29,16 @@ impl ControlService {
         {
             return Err(Status::failed_precondition(why));
         }
-        let proposal =
-            Proposal { config, if_revision: None, author: request.author.clone(), message };
+        let proposal = Proposal {
+            config,
+            if_revision: None,
+            author: request.author.clone(),
+            message,
+            preflight: request.preflight,
+            ..Proposal::default()
+        };
         let answer = if request.dry_run {
+            drop(lock);
             self.plan(proposal).await?
         } else {
             self.commit_locked(lock, proposal).await?

@@ -18,20 +18,18 @@ use crate::api::grpc::forwarding::reply;
 pub(super) const LOCAL_HISTORY_HINT: &str =
     "read this node's copy with `leasehold history --local`";
 
+const LOCAL_EXPORT_HINT: &str = "read this node's copy with `leasehold export --local`";
+
 impl ControlService {
     pub(crate) async fn read_document(
         &self,
         request: ExportRequest,
     ) -> Result<Response<ExportResponse>, Status> {
-        if !request.local {
-            let otherwise = "read this node's copy with `leasehold export --local`";
-            if let Some(mut leader) = self.confirmed_leader(Leaders::Any, otherwise).await?
-                && !self.has_document(&mut leader, request.revision).await?
-// An export may be applied again, so it must not come from a witness.
-&& let Some(mut leader) = self.confirmed_leader(Leaders::OnlyDirectors, otherwise).await?
-            {
-                return reply::read_only(leader.export(request).await);
-            }
+        if !request.local
+            && let Some(mut leader) =
+                self.source_of(request.revision).await.map_err(suggest_local)?
+        {
+            return reply::read_only(leader.export(request).await);
         }
         let state = self.state();
         let revised = match request.revision {
@@ -44,7 +42,39 @@ impl ControlService {
             toml: document::to_toml(revised.config),
             revision: revised.revision.0,
             origin: Some(to_proto(&revised)),
+            cluster_section: self.cluster_section().to_toml(),
         }))
+    }
+
+    /// The leader, unless this node can export `revision` itself.
+    async fn source_of(
+        &self,
+        revision: Option<u64>,
+    ) -> Result<Option<ControlClient<Transport>>, Status> {
+        let leader = self.confirmed_leader(Leaders::Any, LOCAL_EXPORT_HINT).await?;
+        let Some(mut leader) = leader else { return Ok(None) };
+        if self.has_document(&mut leader, revision).await? {
+            return Ok(None);
+        }
+        // An export may be applied again, so it must not come from a witness.
+        self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_EXPORT_HINT).await
+    }
+
+    /// Waits until this node has every revision that was acknowledged before the call.
+    pub(super) async fn catch_up(&self) -> Result<(), Status> {
+        let leader = self.confirmed_leader(Leaders::Any, "see `leasehold status`").await?;
+        let Some(mut leader) = leader else { return Ok(()) };
+        if self.has_document(&mut leader, None).await? {
+            return Ok(());
+        }
+        Err(Status::unavailable("this member lags behind the leader; try again"))
+    }
+
+    /// Waits for up to a ttl.
+    pub(super) async fn has_revision_soon(&self, revision: Revision) -> bool {
+        let mut state = self.raft.state();
+        let arrived = state.wait_for(|state| state.revision >= revision);
+        matches!(tokio::time::timeout(self.raft.timing().ttl, arrived).await, Ok(Ok(_)))
     }
 
     /// Whether this follower can serve `revision` from its own state. `None` means the current
@@ -58,12 +88,8 @@ impl ControlService {
         let latest = leader.history(HistoryRequest { local: false, limit: 1 }).await;
         let latest = reply::read_only(latest)?.into_inner().revisions;
         let latest = Revision(latest.first().map_or(0, |newest| newest.number));
-        let mut state = self.raft.state();
-        let arrived = state.wait_for(|state| state.revision >= latest);
-        let Ok(Ok(state)) = tokio::time::timeout(self.raft.timing().ttl, arrived).await else {
-            return Ok(false);
-        };
-        Ok(revision.is_none_or(|asked| state.find_revision(Revision(asked)).is_ok()))
+        Ok(self.has_revision_soon(latest).await
+            && revision.is_none_or(|asked| self.state().find_revision(Revision(asked)).is_ok()))
     }
 
     pub(crate) async fn read_history(
@@ -90,6 +116,13 @@ impl ControlService {
             incoming_percent,
         }))
     }
+}
+
+fn suggest_local(status: Status) -> Status {
+    if status.message().ends_with(LOCAL_EXPORT_HINT) {
+        return status;
+    }
+    Status::new(status.code(), format!("{}; {LOCAL_EXPORT_HINT}", status.message()))
 }
 
 pub(super) fn to_proto(revised: &RevisionView<'_>) -> control::Revision {

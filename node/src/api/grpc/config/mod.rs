@@ -3,11 +3,15 @@
 pub(super) mod apply;
 pub(crate) mod checks;
 mod commit;
+pub(crate) mod confirm;
 pub(crate) mod edit;
-pub(crate) mod first;
+pub(crate) mod file;
 mod history;
+mod listed_members;
 mod parse;
-mod plan;
+pub(super) mod plan;
+mod preflight;
 mod rollback;
+mod settings;
 mod validate;
 pub(crate) mod watch;

@@ -1,70 +1,118 @@
-//! Parses a configuration that a client sends as TOML.
+//! Converts between an `ApplyRequest` and a [`ClusterChange`].
 
-use leasehold_node_config::document;
+use std::path::Path;
+use std::sync::Arc;
+
+use leasehold_model::{Config, Revision};
+use leasehold_node_config::{cluster_file, document};
 use leasehold_proto::control::ApplyRequest;
 use tonic::Status;
 
+use super::apply::ClusterChange;
+use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::invalid;
-use crate::api::grpc::forwarding::upload::json;
+use crate::member::cluster_file::ClusterFile;
 
-/// Parses the request's `toml` field, and stores the result as JSON in its `config` field.
-///
-/// # Errors
-/// If the TOML is invalid, with one line for each fault; or if both `toml` and `config` are set.
-pub(super) fn toml_to_json(request: ApplyRequest) -> Result<ApplyRequest, Status> {
-    let ApplyRequest { config, toml, .. } = &request;
-    match (config.is_empty(), toml.is_empty()) {
-        (false, true) => return Ok(request),
-        (false, false) => {
-            return Err(Status::invalid_argument(
-                "the request sets both toml and config; send only toml",
-            ));
+/// The name of the request's text in error messages.
+const SOURCE: &str = "toml";
+
+impl ControlService {
+    pub(crate) async fn parse_change(
+        &self,
+        request: ApplyRequest,
+    ) -> Result<ClusterChange, Status> {
+        let (config, file) = match (request.config.is_empty(), request.toml.is_empty()) {
+            (true, _) => parse_toml(&request.toml, request.allow_empty)?,
+            (false, true) => {
+                (self.unpack_config(&request).await?, parse_section(&request.cluster_section)?)
+            }
+            (false, false) => {
+                return Err(Status::invalid_argument(
+                    "the request sets both toml and config; send only toml",
+                ));
+            }
+        };
+        if config.is_none() && file.is_none() {
+            return Err(Status::invalid_argument("the request has no configuration; send toml"));
         }
-        // If both fields are empty, parse the empty TOML: that is a valid configuration.
-        (true, _) => {}
+        Ok(ClusterChange {
+            config: config.map(Arc::new),
+            file: file.map(Arc::new),
+            if_revision: request.if_revision.map(Revision),
+            author: request.author,
+            message: request.message,
+            allow_empty: request.allow_empty,
+            dry_run: request.dry_run,
+            preflight: request.preflight,
+            keep_serving: request.keep_serving,
+            confirm_within_ms: request.confirm_within_ms,
+        })
     }
-    let (config, faults) = document::parse_toml("toml", toml);
+}
+
+impl ClusterChange {
+    /// The request for the leader, still without the configuration.
+    pub(super) fn to_request(&self) -> ApplyRequest {
+        ApplyRequest {
+            cluster_section: self.file.iter().map(|file| file.section.trim()).collect(),
+            if_revision: self.if_revision.map(|revision| revision.0),
+            author: self.author.clone(),
+            message: self.message.clone(),
+            allow_empty: self.allow_empty,
+            dry_run: self.dry_run,
+            preflight: self.preflight,
+            keep_serving: self.keep_serving,
+            confirm_within_ms: self.confirm_within_ms,
+            ..ApplyRequest::default()
+        }
+    }
+}
+
+/// An error has one line for each fault.
+fn parse_toml(
+    toml: &str,
+    allow_empty: bool,
+) -> Result<(Option<Config>, Option<ClusterFile>), Status> {
+    let (section, document) = cluster_file::split(toml);
+    let file = parse_section(&section)?;
+    let (config, faults) = document::parse_toml(SOURCE, &document);
     let errors = faults.iter().filter(|fault| fault.is_error()).map(ToString::to_string);
-    let errors: Vec<String> = errors.collect();
-    let Some(config) = config else {
-        return Err(invalid(&errors));
-    };
-    let config = json(&config)?;
-    Ok(ApplyRequest { config, toml: String::new(), ..request })
+    let config = config.ok_or_else(|| invalid(&errors.collect::<Vec<_>>()))?;
+    let is_left_out = file.is_some() && !allow_empty && config == Config::default();
+    Ok(((!is_left_out).then_some(config), file))
+}
+
+fn parse_section(section: &str) -> Result<Option<ClusterFile>, Status> {
+    let file = (!section.trim().is_empty()).then(|| ClusterFile::parse(Path::new(SOURCE), section));
+    file.transpose().map_err(|error| invalid(&[format!("{error:#}")]))
 }
 
 #[cfg(test)]
 mod tests {
-    use leasehold_model::Config;
-
     use super::*;
 
-    fn parse(config: &[u8], toml: &str) -> Result<ApplyRequest, Status> {
-        let (config, toml) = (config.to_vec(), toml.to_owned());
-        toml_to_json(ApplyRequest { config, toml, if_revision: Some(7), ..ApplyRequest::default() })
+    fn parse(toml: &str) -> Result<Option<Config>, Status> {
+        parse_toml(toml, false).map(|(config, _)| config)
     }
 
     #[test]
-    fn toml_is_converted_to_json() {
+    fn only_a_cluster_file_can_leave_the_configuration_out() {
         let toml = "[instance.a]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
                     virtual_ipaddress = [\"10.0.0.1/24\"]\n";
-        let read = parse(b"", toml).unwrap();
-        let config: Config = serde_json::from_slice(&read.config).unwrap();
-        assert!(config.instances.contains_key("a"));
-        assert_eq!((read.toml.as_str(), read.if_revision), ("", Some(7)));
-        let nothing = parse(b"", "").unwrap();
-        assert_eq!(serde_json::from_slice::<Config>(&nothing.config).unwrap(), Config::default());
-        assert_eq!(parse(b"{}", "").unwrap().config, b"{}");
+        assert!(parse(toml).unwrap().unwrap().instances.contains_key("a"));
+        assert_eq!(parse("").unwrap(), Some(Config::default()));
+        let members = "[cluster.directors]\nds1 = \"10.0.0.2\"\n";
+        assert_eq!(parse(members).unwrap(), None);
+        assert_eq!(parse_toml(members, true).unwrap().0, Some(Config::default()));
     }
 
     #[test]
     fn every_fault_is_reported_with_its_position() {
-        let why = parse(b"", "[instance.a]\npriority = 999\n").unwrap_err();
+        let why = parse("[instance.a]\npriority = 999\n").unwrap_err();
         assert!(why.message().contains("toml:2:12: error: priority 999"), "{}", why.message());
         assert!(why.message().contains("virtual_router_id is missing"), "{}", why.message());
         let many: String = (0..300).map(|nth| format!("[instance.a{nth}]\n")).collect();
-        let why = parse(b"", &many).unwrap_err();
+        let why = parse(&many).unwrap_err();
         assert!(why.message().len() < 5000 && why.message().ends_with(" more faults"));
-        assert!(parse(b"{}", "x = 1").unwrap_err().message().contains("sets both toml and config"));
     }
 }

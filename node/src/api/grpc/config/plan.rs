@@ -1,81 +1,217 @@
-//! Computes the plan of a dry run: what would change, and which instances would move.
+//! What a change does to the VIPs: the plan of a dry run, the judgement of a preflight, and the
+//! effects that the response to a commit names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId, Revision};
 use leasehold_node_core::leader::{PlacementInput, Reports};
-use leasehold_node_core::plan::{self, ClusterView, Plan};
-use leasehold_proto::control::ApplyResponse;
+use leasehold_node_core::plan::{self, AllFindings, ClusterView, Judgement, Transition};
+use leasehold_node_core::timers::CHECKED_WITHIN;
+use leasehold_proto::control::{ApplyResponse, PreflightResult};
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::{Command, Entry, Outcome, State};
+use leasehold_raft::state::{Command, Entry, Lease, Outcome, State};
+use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use super::apply::Attempt;
+use super::apply::{Attempt, retry};
 use super::commit::Proposal;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::conflict;
+use crate::api::grpc::wait::POLL_INTERVAL;
+
+/// A refusal travels in a header, so the number and length of its lines are limited.
+const REFUSAL_LINES: usize = 3;
+const REFUSAL_LINE_BYTES: usize = 1000;
 
 impl ControlService {
     /// Predicts what [`commit`](Self::commit) would do, from the leader's state and reports.
     pub(super) async fn plan(&self, proposal: Proposal) -> Attempt {
-        let Proposal { config, if_revision, .. } = proposal;
-        let term = self.raft.leadership().borrow().own_term();
+        self.dry_run(proposal.config, proposal.if_revision, proposal.preflight).await
+    }
+
+    /// Has the directors try `config`. Fails if a served VIP or pool that it still lists would go
+    /// down.
+    pub(super) async fn ensure_keeps_serving(
+        &self,
+        config: &Config,
+    ) -> Result<PreflightResult, Status> {
+        let answer = retry(|| self.dry_run(config.clone(), None, true)).await?.into_inner();
+        let result = answer.preflight.unwrap_or_default();
+        match result.outages.is_empty() {
+            true => Ok(result),
+            false => Err(Status::failed_precondition(refusal(&result.outages))),
+        }
+    }
+
+    async fn dry_run(&self, config: Config, if_revision: Option<Revision>, tries: bool) -> Attempt {
+        let Some(term) = self.raft.leadership().borrow().own_term() else { return Ok(None) };
         self.wait_for_reports().await;
-        let warnings = self.warnings(&config);
-        let (state, reports) = (self.state(), self.view.governor.reports());
+        let (warnings, before) = (self.warnings(&config), self.state());
+        let (before, (after, changed)) = off_runtime(move || {
+            apply_to_copy(&before, config, if_revision).map(|applied| (before, applied))
+        })
+        .await??;
+        let (findings, untried) = match tries {
+            true => self.try_on_directors(&before, &after.config).await?,
+            false => Default::default(),
+        };
+        let revision = before.revision.0;
+        let states = self.states(before, Arc::new(after));
         // Retry if the leader changed meanwhile, because a change of leader discards the reports.
-        if term.is_none() || term != self.raft.leadership().borrow().own_term() {
+        if Some(term) != self.raft.leadership().borrow().own_term() {
             return Ok(None);
         }
-        let (leader, revision) = (self.raft.node(), state.revision.0);
-        // Planning a large configuration is slow, and must not block other calls.
-        let planned = tokio::task::spawn_blocking(move || {
-            plan_on_copy(&state, &reports, leader, config, if_revision)
+        let (plan, judgement) = off_runtime(move || {
+            let plan = states.transition(Pause::Ignored, |change| change.plan(&findings));
+            (plan, tries.then(|| states.judge(&findings)))
+        })
+        .await?;
+        let preflight = judgement.map(|Judgement { outages, removals, warnings }| {
+            PreflightResult { outages, removals, warnings: [untried, warnings].concat() }
         });
-        let planned = planned.await.map_err(|error| Status::internal(error.to_string()))?;
-        let Planned { plan, changed } = planned?;
         let plan_json = serde_json::to_string(&plan)
             .map_err(|error| Status::internal(format!("encoding the plan: {error}")))?;
-        let plan_text = plan.to_string();
-        let summary = String::new();
-        let answer = ApplyResponse { revision, changed, warnings, plan_json, plan_text, summary };
-        Ok(Some(Response::new(answer)))
+        Ok(Some(Response::new(ApplyResponse {
+            revision,
+            changed,
+            warnings,
+            plan_json,
+            plan_text: plan.to_string(),
+            preflight,
+            ..ApplyResponse::default()
+        })))
+    }
+
+    /// Adds to the response of a commit which VIPs it removes or moves. Only a change of tracking
+    /// waits for the directors' first results.
+    pub(super) async fn name_effects(&self, attempt: Attempt, before: Arc<State>) -> Attempt {
+        let Some(mut answer) = attempt? else { return Ok(None) };
+        let config = self.state().config.clone();
+        if !answer.get_ref().changed
+            || before.leases.values().all(|lease| lease.holder.is_none())
+            || !plan::may_have_effects(&before.config, &config)
+        {
+            return Ok(Some(answer));
+        }
+        self.wait_for_reports().await;
+        if plan::changes_tracking(&before.config, &config) {
+            self.wait_for_tracking(Revision(answer.get_ref().revision)).await;
+        }
+        let states = self.states(before, self.state());
+        // A former leader has no reports, and would find every VIP down.
+        if states.reports.get(states.leader).is_some() {
+            let effects = move || states.transition(Pause::Observed, |change| change.effects());
+            answer.get_mut().effects = off_runtime(effects).await.unwrap_or_default();
+        }
+        Ok(Some(answer))
+    }
+
+    async fn wait_for_tracking(&self, revision: Revision) {
+        let is_pending = || {
+            let (state, reports) = (self.state(), self.view.governor.reports());
+            let tracked = |node: &NodeId| reports.get(*node)?.eligibility.tracked;
+            state.members.keys().filter_map(tracked).any(|tracked| tracked < revision)
+        };
+        let until = Instant::now() + CHECKED_WITHIN;
+        while is_pending() && Instant::now() < until {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn states(&self, before: Arc<State>, after: Arc<State>) -> States {
+        let reports = Reports::clone(&self.view.governor.reports());
+        States { before, after, reports, leader: self.raft.node() }
     }
 }
 
-struct Planned {
-    plan: Plan,
-    changed: bool,
+/// Planning a large configuration is slow, and must not block other calls.
+async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Applies the document to a copy of the state, and computes the resulting placement.
-fn plan_on_copy(
-    state: &Arc<State>,
-    reports: &Reports,
+/// The message that refuses a change because of `outages`.
+pub(crate) fn refusal(outages: &[String]) -> String {
+    let shorten = |line: &String| {
+        if line.len() <= REFUSAL_LINE_BYTES {
+            return line.clone();
+        }
+        let [head, tail] = [REFUSAL_LINE_BYTES / 2, line.len() - REFUSAL_LINE_BYTES / 2]
+            .map(|at| line.floor_char_boundary(at));
+        format!("{} ... {}", &line[..head], &line[tail..])
+    };
+    let mut lines: Vec<_> = outages.iter().take(REFUSAL_LINES).map(shorten).collect();
+    if outages.len() > REFUSAL_LINES {
+        lines.push(format!("and {} more", outages.len() - REFUSAL_LINES));
+    }
+    format!(
+        "{}; nothing was changed; correct the file, or force it with a plain `leasehold apply`",
+        lines.join("; ")
+    )
+}
+
+/// The state on both sides of a change, and the leader's reports.
+struct States {
+    before: Arc<State>,
+    after: Arc<State>,
+    reports: Reports,
     leader: NodeId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pause {
+    Observed,
+    Ignored,
+}
+
+impl States {
+    /// A change must keep the VIPs served during a pause, and also after it.
+    fn judge(&self, findings: &AllFindings) -> Judgement {
+        let mut judgement = self.transition(Pause::Observed, |change| change.judge(findings));
+        if self.before.pause.is_some() && judgement.outages.is_empty() {
+            judgement.outages =
+                self.transition(Pause::Ignored, |change| change.judge(findings)).outages;
+        }
+        judgement
+    }
+
+    fn transition<T>(&self, pause: Pause, read: impl FnOnce(&Transition<'_>) -> T) -> T {
+        let holder =
+            |(name, _, _, lease): (&str, _, _, &Lease)| Some((name.to_owned(), lease.holder?));
+        let held: BTreeMap<_, _> = self.before.instances().filter_map(holder).collect();
+        let inputs = [&self.before, &self.after].map(|state| {
+            let input = PlacementInput::new(state, &self.reports, |_, _| false);
+            let mut slots = input.slots();
+            slots.iter_mut().for_each(|slot| slot.paused &= pause == Pause::Observed);
+            (input.directors(), slots)
+        });
+        let [cluster_before, cluster_after] = inputs.each_ref().map(|(directors, slots)| {
+            ClusterView { directors, slots, leader: self.leader, held: &held }
+        });
+        let (before, after) = (&self.before.config, &self.after.config);
+        read(&Transition { before, after, cluster_before, cluster_after })
+    }
+}
+
+/// Returns the state with `config`, and whether that is a new revision.
+fn apply_to_copy(
+    state: &State,
     config: Config,
     if_revision: Option<Revision>,
-) -> Result<Planned, Status> {
-    let mut after = State::clone(state);
+) -> Result<(State, bool), Status> {
+    // The rollback of an unconfirmed change is planned too.
+    let mut after = State { unconfirmed: None, ..state.clone() };
     let command = Command::Apply { config: Arc::new(config), if_revision, note: None };
-    let entry = Entry { at_unix_ms: unix_ms(), command };
-    let changed = match after.apply(state.applied + 1, &entry) {
-        Outcome::Applied { changed, .. } => changed,
+    match after.apply(state.applied + 1, &Entry { at_unix_ms: unix_ms(), command }) {
+        Outcome::Applied { changed, .. } => Ok((after, changed)),
         Outcome::Conflict { expected, in_force, origin } => {
-            return Err(conflict(expected, in_force, origin.as_ref()));
+            Err(conflict(expected, in_force, origin.as_ref()))
         }
-        Outcome::Refused(why) => return Err(Status::failed_precondition(why)),
+        Outcome::Refused(why) => Err(Status::failed_precondition(why)),
         Outcome::Done | Outcome::Admitted { .. } | Outcome::Each(_) | Outcome::Stale => {
-            return Err(Status::internal("internal error: unexpected result of an apply"));
+            Err(Status::internal("internal error: unexpected result of an apply"))
         }
-    };
-    let holder = |(name, _, _, lease): (&str, _, _, &leasehold_raft::state::Lease)| {
-        Some((name.to_owned(), lease.holder?))
-    };
-    let held: BTreeMap<_, _> = state.instances().filter_map(holder).collect();
-    let situation = PlacementInput::new(&after, reports, |_, _| false);
-    let (directors, slots) = (situation.directors(), situation.slots());
-    let outlook = ClusterView { directors: &directors, slots: &slots, leader, held: &held };
-    Ok(Planned { plan: plan::plan(&state.config, &after.config, &outlook), changed })
+    }
 }

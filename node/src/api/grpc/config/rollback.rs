@@ -2,18 +2,20 @@
 
 use leasehold_model::{Config, Revision};
 use leasehold_proto::control::RollbackRequest;
+use leasehold_raft::state::{Command, Note, Outcome};
 use tonic::Status;
 
 use super::apply::Attempt;
-use super::commit::Proposal;
+use super::commit::{Proposal, complete_response};
 use super::history::LOCAL_HISTORY_HINT;
 use super::validate;
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::check_proposal;
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
-    pub(crate) async fn try_rollback(&self, request: RollbackRequest) -> Attempt {
+    pub(crate) async fn try_rollback(&self, mut request: RollbackRequest) -> Attempt {
         validate::message(&request.message)?;
         // Forward to the leader: this node may not have received the revision yet.
         if let Some(mut leader) =
@@ -24,7 +26,16 @@ impl ControlService {
                 .map(Some);
         }
         let asked = Revision(request.revision);
+        if request.message.is_empty() {
+            request.message = format!("rollback to revision {asked}");
+        }
         let state = self.state();
+        let replaced = state.unconfirmed.as_ref().filter(|replaced| replaced.previous == asked);
+        if let Some(replaced) = replaced.filter(|_| !request.dry_run) {
+            let revision = request.if_revision.map_or(state.revision, Revision);
+            let note = Note { author: request.author, message: request.message, bytes: 0 };
+            return self.revert_now(&replaced.config, Command::Revert { revision, note }).await;
+        }
         let revised =
             state.find_revision(asked).map_err(|why| Status::not_found(why.to_string()))?;
         let config = Config::clone(revised.config);
@@ -42,11 +53,29 @@ impl ControlService {
                  --revision {asked}`, then fix and apply it"
             )));
         }
-        let RollbackRequest { if_revision, author, mut message, dry_run, .. } = request;
-        if message.is_empty() {
-            message = format!("rollback to revision {asked}");
-        }
-        let proposal = Proposal { config, if_revision: if_revision.map(Revision), author, message };
+        let RollbackRequest { if_revision, author, message, dry_run, preflight, .. } = request;
+        let proposal = Proposal {
+            config,
+            if_revision: if_revision.map(Revision),
+            author,
+            message,
+            preflight,
+            ..Proposal::default()
+        };
         if dry_run { self.plan(proposal).await } else { self.commit(proposal).await }
+    }
+
+    /// Rolls an unconfirmed change back before its time is up.
+    async fn revert_now(&self, restored: &Config, revert: Command) -> Attempt {
+        let (mut answer, before) = (self.prepare_response(restored)?, self.state());
+        let proposed = self.raft.propose(revert).await;
+        if proposed.as_ref().is_ok_and(|proposed| proposed.outcome == Outcome::Stale) {
+            return Err(Status::aborted(
+                "that change no longer waits for confirmation; see `leasehold history`",
+            ));
+        }
+        let proposed = check_proposal(proposed)?;
+        answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
+        self.name_effects(complete_response(answer, &proposed.outcome), before).await
     }
 }

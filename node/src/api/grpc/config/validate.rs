@@ -1,6 +1,6 @@
 //! Validates a change: the document by itself, and then against the cluster.
 
-use leasehold_model::Config;
+use leasehold_model::{Config, Role};
 use leasehold_node_config::{Diagnostic, document};
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
@@ -24,6 +24,11 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
         ));
     }
     Ok(())
+}
+
+/// Refuses a change while another waits for confirmation, before any work is spent on it.
+pub(super) fn is_confirmed(state: &State) -> Result<(), Status> {
+    state.refusal_while_unconfirmed().map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
 }
 
 /// The configuration's first validation error, on one line.
@@ -72,7 +77,8 @@ impl ControlService {
 
     pub(super) fn warnings(&self, config: &Config) -> Vec<String> {
         let state = self.state();
-        let names = state.members.values().map(|member| member.name.clone()).collect();
+        let directors = state.members.values().filter(|member| member.role == Role::Director);
+        let names = directors.map(|member| member.name.clone()).collect();
         let mut warnings: Vec<String> =
             document::check_directors(config, &names).iter().map(ToString::to_string).collect();
         warnings.extend(overrides::ended(config, &state.overrides));

@@ -24,7 +24,7 @@ impl ControlService {
         &self,
         mut leader: ControlClient<Transport>,
         request: &ApplyRequest,
-        config: &Config,
+        config: Option<&Config>,
     ) -> Result<Response<ApplyResponse>, Status> {
         let mut answer =
             leader.apply(self.pack_config(request, config, &self.state()).await?).await;
@@ -41,13 +41,13 @@ impl ControlService {
     async fn pack_config(
         &self,
         request: &ApplyRequest,
-        config: &Config,
+        config: Option<&Config>,
         base: &State,
     ) -> Result<ApplyRequest, Status> {
         let leadership = self.raft.leadership().borrow().clone();
         let mut upload_id = None;
         if let Some((node, address)) = leadership.leader.zip(leadership.leader_address)
-            && !is_small(config)
+            && let Some(config) = config.filter(|config| !is_small(config))
         {
             let changes = config.changes_since(&base.config);
             let upload = json(&Upload { base: base.revision, changes })?;
@@ -61,19 +61,22 @@ impl ControlService {
         // After an upload, `config` is the JSON `null` rather than empty. An older leader that does
         // not support uploads rejects `null`, but would read an empty field as an empty
         // configuration.
-        let config = json(&upload_id.is_none().then_some(config))?;
+        let config = json(&config.filter(|_| upload_id.is_none()))?;
         Ok(ApplyRequest { config, parcel: upload_id, ..request.clone() })
     }
 
     /// Takes the configuration out of a request, or rebuilds it from the upload that the request
-    /// names.
-    pub(crate) async fn unpack_config(&self, request: &mut ApplyRequest) -> Result<Config, Status> {
+    /// names. `None` if the request keeps the configuration.
+    pub(crate) async fn unpack_config(
+        &self,
+        request: &ApplyRequest,
+    ) -> Result<Option<Config>, Status> {
         let invalid =
             |error| Status::invalid_argument(format!("cannot parse the configuration: {error}"));
-        let json = std::mem::take(&mut request.config);
-        let Some(upload_id) = request.parcel.take() else {
-            let mut config: Config = serde_json::from_slice(&json).map_err(invalid)?;
-            config.virtual_servers.normalize();
+        let Some(upload_id) = request.parcel else {
+            let mut config: Option<Config> =
+                serde_json::from_slice(&request.config).map_err(invalid)?;
+            config.iter_mut().for_each(|config| config.virtual_servers.normalize());
             return Ok(config);
         };
         let json = self.raft.collect(upload_id).await?;
@@ -82,7 +85,7 @@ impl ControlService {
             Revision(0) => Config::default().with(&changes),
             _ => self.state().find_revision(base).ok().and_then(|base| base.config.with(&changes)),
         };
-        config.ok_or_else(|| {
+        config.map(Some).ok_or_else(|| {
             Status::not_found(format!("revision {base} is not in the leader's history"))
         })
     }

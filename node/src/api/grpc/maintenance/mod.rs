@@ -1,6 +1,7 @@
 //! The maintenance calls. None of them changes the configuration.
 
 pub(super) mod overrides;
+mod pause;
 mod placement;
 mod silence;
 mod vote;

@@ -8,7 +8,7 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::support::utc::utc;
 
-/// The longest silence is a week, so that a forgotten silence ends by itself.
+/// A silence or a pause lasts at most a week, so that it ends even if it is forgotten.
 const SECONDS_MAX: u64 = 604_800;
 
 impl ControlService {
@@ -18,13 +18,7 @@ impl ControlService {
         author: &str,
     ) -> Result<Response<Done>, Status> {
         let SilenceRequest { seconds, message } = request;
-        if seconds > SECONDS_MAX {
-            return Err(Status::invalid_argument("alerts can be silenced for at most 7 days"));
-        }
-        if message.len() > MESSAGE_MAX || message.contains(char::is_control) {
-            let why = format!("the message must be one line of at most {MESSAGE_MAX} bytes");
-            return Err(Status::invalid_argument(why));
-        }
+        check_period("alerts can be silenced", seconds, &message)?;
         let until_unix_ms = unix_ms() + seconds * 1000;
         let silence = Silence { until_unix_ms, author: author.to_owned(), message };
         let command = Command::Silence((seconds > 0).then_some(silence));
@@ -41,4 +35,16 @@ impl ControlService {
             },
         ))
     }
+}
+
+/// Checks the duration and the message of a silence or a pause.
+pub(super) fn check_period(what: &str, seconds: u64, message: &str) -> Result<(), Status> {
+    if seconds > SECONDS_MAX {
+        return Err(Status::invalid_argument(format!("{what} for at most 7 days")));
+    }
+    if message.len() > MESSAGE_MAX || message.contains(char::is_control) {
+        let why = format!("the message must be one line of at most {MESSAGE_MAX} bytes");
+        return Err(Status::invalid_argument(why));
+    }
+    Ok(())
 }

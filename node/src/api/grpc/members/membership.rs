@@ -45,6 +45,20 @@ impl ControlService {
         &self,
         request: ChangeMemberRequest,
     ) -> Result<Response<Done>, Status> {
+        let is_leaving = request.change() == Change::Remove
+            && find_node(&self.state(), &request.node).is_ok_and(|node| node == self.raft.node());
+        let done = self.change_at_leader(request).await?;
+        if is_leaving {
+            tracing::info!("this node was removed from the cluster, as requested");
+            self.raft.record_removal();
+        }
+        Ok(done)
+    }
+
+    async fn change_at_leader(
+        &self,
+        request: ChangeMemberRequest,
+    ) -> Result<Response<Done>, Status> {
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.change_member(request).await, "status");
         }

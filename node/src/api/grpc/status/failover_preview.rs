@@ -55,7 +55,7 @@ impl ControlService {
         let (state, reports) = (self.state(), self.view.governor.reports());
         let situation = PlacementInput::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());
-        let mut preview = FailoverPreview::of(&state.config, &directors, &slots, self.raft.node());
+        let mut preview = FailoverPreview::of(&state, &directors, &slots, self.raft.node());
         preview.moving |= self.is_vote_moving(&state);
         Some(preview)
     }

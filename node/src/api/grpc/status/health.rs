@@ -7,7 +7,7 @@ use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::votes;
 use leasehold_raft::clock::unix_ms;
 
-use super::presence::Presence;
+use super::presence::{NOBODY_ELIGIBLE, Presence};
 use super::view::View;
 use crate::support::utc::utc;
 
@@ -32,6 +32,19 @@ impl View {
             let (until, author) = (utc(silence.until_unix_ms), &silence.author);
             let why = format!("alerts are silenced until {until} by {author}: {}", silence.message);
             found.add(None, [], Condition::new(Code::AlertsSilenced, why));
+        }
+        if let Some(pause) = &presence.state.pause {
+            let (until, author, message) =
+                (utc(pause.until_unix_ms), &pause.author, &pause.message);
+            let colon = if message.is_empty() { "" } else { ": " };
+            let why = format!("moves are paused until {until} by {author}{colon}{message}");
+            found.add(None, [], Condition::new(Code::Paused, why));
+        }
+        if let Some(unconfirmed) = &presence.state.unconfirmed {
+            let (revision, until) = (presence.state.revision, utc(unconfirmed.until_unix_ms));
+            let why =
+                format!("revision {revision} is not confirmed, and is rolled back at {until}");
+            found.add(None, [], Condition::new(Code::UnconfirmedChange, why));
         }
         if let Some(notice) = votes::risk(&presence.state) {
             found.add(None, [], notice);
@@ -99,6 +112,11 @@ fn add_unserved<'a>(
         let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
             && listed()
                 .any(|other| other.code == Code::ForeignMaster && other.instances.contains(name));
+        // Each director's obstacle is a condition of its own.
+        let why = match why.contains(NOBODY_ELIGIBLE) && listed().next().is_some() {
+            true => NOBODY_ELIGIBLE,
+            false => &why,
+        };
         let condition = Condition::new(Code::InstanceUnserved, format!("nobody holds it: {why}"));
         let severity = if is_yielded { Severity::Warning } else { condition.severity };
         let since = lease.holder.is_none().then_some(lease.since_unix_ms);
@@ -111,8 +129,8 @@ fn with_addresses(mut findings: LeaderFindings, presence: &Presence) -> LeaderFi
     let state = &presence.state;
     for condition in &mut findings.conditions {
         if condition.code == Code::MemberUnreachable {
-            let members = state.members.values();
-            let members = members.filter(|member| condition.members.contains(&member.name));
+            let named = |name: &String| state.members.values().find(|member| member.name == *name);
+            let members = condition.members.iter().filter_map(named);
             let addresses: Vec<_> = members.map(|member| member.address.as_str()).collect();
             let absences =
                 condition.members.iter().filter_map(|name| state.journal.absent.get(name));

@@ -3,8 +3,10 @@
 pub(super) mod events;
 mod failover_preview;
 mod health;
+pub(crate) mod host_report;
 mod kernel_table;
 pub(crate) mod presence;
+pub(crate) mod state_dump;
 pub(crate) mod view;
 pub(crate) mod virtual_servers;
 

@@ -12,6 +12,8 @@ use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::view::View;
 
+pub(super) const NOBODY_ELIGIBLE: &str = "no director is eligible";
+
 /// A snapshot of the cluster as this node sees it.
 pub(crate) struct Presence {
     pub(crate) state: Arc<State>,
@@ -157,7 +159,7 @@ impl Presence {
             Some(Successor::Nobody(bars)) if bars.is_empty() => {
                 "there is no other director".to_owned()
             }
-            Some(Successor::Nobody(bars)) => format!("no director is eligible ({bars})"),
+            Some(Successor::Nobody(bars)) => format!("{NOBODY_ELIGIBLE} ({bars})"),
             None => "the leader has not assigned a director; `leasehold explain` shows the reason"
                 .to_owned(),
         };

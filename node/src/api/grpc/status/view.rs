@@ -1,11 +1,11 @@
 //! Builds the output of `status` and `explain`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
-use leasehold_model::{Code, Down, Eligibility, GroupId, NodeId, Role};
+use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role};
 use leasehold_node_core::events::{NoQuorum, Outbox};
 use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
@@ -139,6 +139,7 @@ impl View {
                     && state.voters == [wanted_voters(state, &presence.liveness.failed_members())],
                 "no_quorum": no_quorum, "timing": self.timing(state),
                 "silence": state.silence_at(unix_ms()),
+                "pause": state.pause,
                 "warnings": outlook.map(|outlook| &outlook.warnings),
                 "moving": outlook.map(|outlook| outlook.moving),
             },
@@ -192,13 +193,20 @@ impl View {
         let node = |(id, member): (&NodeId, &Member)| {
             let has_vote = voters.contains_key(id);
             let is_voter = has_vote || (take_turns && member.votes && member.incarnation > 0);
+            let version = match *id == self.node {
+                true => Some(env!("CARGO_PKG_VERSION")),
+                false => outlook.and_then(|all| all.versions.get(&member.name)).map(String::as_str),
+            };
             json!({
                 "id": id, "name": member.name, "address": member.address,
+                "version": version, "format": (member.incarnation > 0).then_some(member.format),
                 "spare_addresses": presence.state.spare_addresses_of(*id),
                 "role": member.role, "voter": is_voter, "has_vote": has_vote,
                 "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
                 "drained": member.drained, "holds": presence.held_by(*id),
                 "real_servers_down": down_count(witnesses, &member.name),
+                "checking": outlook.map(|outlook| outlook.checking.contains(id)),
+                "unreached_voters": outlook.and_then(|outlook| outlook.unreached_voters.get(id)),
                 "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
             })
         };
@@ -212,6 +220,10 @@ impl View {
         outlook: Option<&FailoverPreview>,
     ) -> Vec<Value> {
         let state = &presence.state;
+        let directors = state.members.values().filter(|member| member.role == Role::Director);
+        let directors: Vec<_> = directors
+            .map(|director| (director.name.as_str(), state.config.never_held_by(&director.name)))
+            .collect();
         let mut tracking = self.tracking(state);
         let prospects = outlook.map(FailoverPreview::by_group).unwrap_or_default();
         let instances = presence.instances().into_iter().map(|(name, group, instance, lease)| {
@@ -223,6 +235,8 @@ impl View {
             let mut described = json!({
                 "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
                 "holder": holder.map(|member| &member.name),
+                "pin": state.pins.get(&group).map(|node| state.name_of(*node)),
+                "priorities": priorities(&directors, (name, instance), outlook),
                 "state": held, "lease_ms_left": left,
                 "unserved": presence.unserved(lease, prospect),
                 "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
@@ -356,6 +370,26 @@ impl View {
             None => Ok(()),
         }
     }
+}
+
+/// The priority of each director that may hold the instance: as configured, and after tracking if
+/// the leader has said so. A shared instance has none. Each director comes with the instances that
+/// it never holds.
+fn priorities(
+    directors: &[(&str, BTreeSet<&str>)],
+    (name, instance): (&str, &Instance),
+    outlook: Option<&FailoverPreview>,
+) -> Value {
+    let candidates =
+        directors.iter().filter(|(_, never)| !instance.shared && !never.contains(name));
+    let describe = |director: &str| {
+        let configured = instance.priority_of(director);
+        let deltas = outlook.and_then(|outlook| outlook.priority_deltas.get(director));
+        let delta = deltas.map(|deltas| deltas.get(name).copied().unwrap_or(0));
+        let effective = delta.map(|delta| placement::effective(configured, delta));
+        (director.to_owned(), json!({ "configured": configured, "effective": effective }))
+    };
+    candidates.map(|(director, _)| describe(director)).collect()
 }
 
 /// How many real servers fail the checks of the director `name`. `None` if the local node has no

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::timing_measurement::{MEASURE_EVERY, Tuner};
+use leasehold_node_core::timing_measurement::{MEASURE_EVERY, TimingMeasurement, Tuner};
 use leasehold_proto::control::{Done, SetTimingRequest};
 use leasehold_raft::lease::{Timing, UnknownProfile};
 use leasehold_raft::state::{Command, TimingSource};
@@ -12,13 +12,19 @@ use tonic::{Response, Status};
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
+/// A timing that the members can run with, and the command that sets it.
+pub(crate) struct CheckedTiming {
+    timing: Timing,
+    pub(crate) command: Command,
+    survey: TimingMeasurement,
+}
+
 impl ControlService {
-    pub(crate) async fn change_timing(
+    /// Checks the `asked` timing against the members' measurements. `None` asks for automatic timing.
+    pub(crate) async fn check_timing(
         &self,
-        request: SetTimingRequest,
-        author: &str,
-    ) -> Result<Response<Done>, Status> {
-        let asked = asked_timing(&request)?;
+        asked: Option<Timing>,
+    ) -> Result<CheckedTiming, Status> {
         let (choice, current) =
             (asked.map_or(TimingSource::Auto, |_| TimingSource::Manual), self.timing());
         let change = self.retime(asked.unwrap_or(current), choice);
@@ -26,22 +32,33 @@ impl ControlService {
             return Err(Status::failed_precondition(why));
         }
         let survey = self.measure_all().await;
-        let recommended = survey.recommended();
-        let timing = asked.unwrap_or_else(|| Timing::profile(recommended));
+        let timing = asked.unwrap_or_else(|| Timing::profile(survey.recommended()));
         if let Some(why) = survey.refusal(&current, &timing) {
             return Err(Status::failed_precondition(format!(
                 "the timing was not changed from {current}: {why}"
             )));
         }
+        Ok(CheckedTiming { timing, command: self.retime(timing, choice), survey })
+    }
+
+    pub(crate) async fn change_timing(
+        &self,
+        request: SetTimingRequest,
+        author: &str,
+    ) -> Result<Response<Done>, Status> {
+        let asked = asked_timing(&request)?;
+        let current = self.timing();
+        let CheckedTiming { timing, command, survey } = self.check_timing(asked).await?;
+        let recommended = survey.recommended();
         let was_auto = self.state().retimed.is_some_and(|retimed| retimed.auto);
-        let index = self.propose_for(author, self.retime(timing, choice)).await?.index;
+        let index = self.propose_for(author, command).await?.index;
         let mut message = format!("the timing is {timing}");
         if timeout(COMPLETION_TIMEOUT + current.ttl, self.wait_until_applied(index)).await.is_err()
         {
             message += "; the longer ttl applies until every holder has the new timing (see \
                  `leasehold timing`)";
         }
-        if choice == TimingSource::Auto {
+        if asked.is_none() {
             message += "; from now on it is adjusted automatically";
         } else if timing.slack < survey.slack_needed() && timing.name() != Some(recommended) {
             message += &format!("; current measurements recommend the profile {recommended}");

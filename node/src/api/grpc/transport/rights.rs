@@ -25,9 +25,8 @@ fn needed(call: &str) -> Rights {
     match call {
         "Status" | "KernelTable" | "Explain" | "Events" | "FailoverPreview" | "Outlook"
         | "History" | "Watch" => Rights::View,
-        "Move" | "Drain" | "OverrideRealServer" | "Silence" | "MeasureTiming" | "Survey" => {
-            Rights::Operate
-        }
+        "Move" | "Drain" | "OverrideRealServer" | "Pause" | "Silence" | "MeasureTiming"
+        | "Survey" => Rights::Operate,
         // `Export` is among these calls, because the configuration contains passwords and webhook
         // URLs.
         _ => Rights::Administer,
@@ -37,15 +36,26 @@ fn needed(call: &str) -> Rights {
 /// A witness stores the configuration anyway. The handler of `ChangeMember` lets it change only itself.
 fn is_open_to_witness(call: &str) -> bool {
     needed(call) == Rights::View
-        || matches!(call, "Export" | "MeasureTiming" | "Survey" | "ChangeMember")
+        || matches!(call, "Export" | "MeasureTiming" | "Survey" | "ChangeMember" | "HostReport")
 }
 
 fn check(own: NodeRights, caller: Option<&Caller>, path: &str) -> Result<(), Status> {
     let call = path.rsplit('/').next().unwrap_or(path);
+    // On a witness, these calls apply nothing.
+    let is_own_file = own == NodeRights::Witness && matches!(call, "Reload" | "CompareClusterFile");
     if (own == NodeRights::Witness || matches!(caller, Some(Caller::Witness(_))))
         && !is_open_to_witness(call)
+        && !is_own_file
     {
         return Err(Status::permission_denied(WITNESS_REFUSAL));
+    }
+    // A director's log and file are more than a witness stores.
+    if call == "HostReport"
+        && own != NodeRights::Witness
+        && matches!(caller, Some(Caller::Witness(_)))
+    {
+        let why = "a witness may not read a director's log; run `leasehold bundle` on a director";
+        return Err(Status::permission_denied(why));
     }
     match (caller, needed(call)) {
         (Some(Caller::Client { name, rights, .. }), needed) if *rights < needed => {

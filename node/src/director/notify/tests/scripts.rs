@@ -24,6 +24,10 @@ async fn next(scripts: &mut Scripts, sink: &mut Sink) -> String {
     }
 }
 
+fn limited_to(ms: u32) -> Alerts {
+    Alerts { notify_timeout_ms: Some(ms), ..Alerts::default() }
+}
+
 fn every(text: &str) -> Notify {
     Notify { notify: Some(shell(text)), ..Notify::default() }
 }
@@ -43,7 +47,7 @@ async fn the_state_script_runs_first_and_gets_no_extra_arguments() {
         notify_master_rx_lower_pri: script("lower"),
         ..Notify::default()
     };
-    let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(64));
     for (state, word, own) in [
         (State::Backup, "BACKUP", "backup"),
         (State::Master, "MASTER", "master"),
@@ -74,7 +78,7 @@ async fn a_sync_group_is_notified_with_kind_group() {
     let mut group_change = change("G", State::Fault, 7, &notify);
     group_change.transition.kind = Kind::Group;
     group_change.transition.priority = 0;
-    let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(64));
     scripts.handle_notification(&group_change.notification(&Alerts::default()), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "GROUP G FAULT 0 GROUP");
 }
@@ -84,7 +88,7 @@ async fn the_environment_describes_the_transition() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let text = format!("(env | grep ^LEASEHOLD_ | sort; id -un) > {}", sink.path());
-    let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(64));
     scripts.handle_notification(
         &notification("VI_1", State::Master, 42, &every(&text)),
         &Alerts::default(),
@@ -124,8 +128,8 @@ async fn a_bad_script_delays_only_its_own_instance_until_it_times_out() {
         let notify =
             Notify { notify_master: Some(shell(bad)), notify: good("late"), ..Notify::default() };
         let unrelated = Notify { notify: good("other"), ..Notify::default() };
-        let mut scripts = Scripts::new(Duration::from_secs(2), Duration::ZERO, starts(64));
-        let alerts = Alerts::default();
+        let mut scripts = Scripts::new(Duration::ZERO, starts(64));
+        let alerts = limited_to(2000);
         let began = std::time::Instant::now();
         scripts.handle_notification(&notification("bad", State::Master, 1, &notify), &alerts);
         scripts.handle_notification(&notification("good", State::Master, 1, &unrelated), &alerts);
@@ -149,7 +153,7 @@ async fn queued_scripts_run_in_order_and_a_full_queue_drops_the_oldest() {
     let text = "test $LEASEHOLD_EPOCH != 0 || read line < GATE; echo $LEASEHOLD_EPOCH > SINK";
     let text = text.replace("GATE", &gate.display().to_string());
     let notify = every(&text.replace("SINK", &sink.path().to_string()));
-    let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(64));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(64));
     let total = MAX_QUEUED_PER_KEY as u64 + 5;
     for epoch in 0..=total {
         let state = if epoch % 2 == 0 { State::Backup } else { State::Master };
@@ -170,7 +174,7 @@ async fn script_starts_keep_their_minimum_interval() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let apart = Duration::from_millis(50);
-    let mut scripts = Scripts::new(LONG, apart, starts(64));
+    let mut scripts = Scripts::new(apart, starts(64));
     let notify = every(&format!("echo $LEASEHOLD_INSTANCE > {}", sink.path()));
     let began = std::time::Instant::now();
     for name in ["a", "b", "c", "d", "e"] {
@@ -201,10 +205,10 @@ async fn hung_starts_delay_only_scripts_of_the_same_category() {
     let mut sink = Sink::new(folder.path());
     let notify = |who: &str| every(&format!("echo {who} > {}", sink.path()));
     let (held, free) = (notify("held"), notify("free"));
-    let mut hanging = Scripts::new(Duration::from_millis(100), Duration::ZERO, starts(0));
-    hanging.handle_notification(&notification("VI_1", State::Master, 7, &held), &Alerts::default());
+    let mut hanging = Scripts::new(Duration::ZERO, starts(0));
+    hanging.handle_notification(&notification("VI_1", State::Master, 7, &held), &limited_to(100));
     hanging.finish().await;
-    let mut scripts = Scripts::new(LONG, Duration::ZERO, starts(1));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(1));
     scripts.handle_notification(&notification("VI_1", State::Master, 7, &free), &Alerts::default());
     assert_eq!(next(&mut scripts, &mut sink).await, "free");
 }
@@ -212,7 +216,7 @@ async fn hung_starts_delay_only_scripts_of_the_same_category() {
 #[tokio::test]
 async fn the_total_number_of_queued_scripts_is_bounded() {
     // The first script waits for a permit for ever, and the others stay queued behind it.
-    let mut scripts = Scripts::new(LONG, LONG, starts(0));
+    let mut scripts = Scripts::new(LONG, starts(0));
     for number in 0..=MAX_QUEUED + 5 {
         let notification = notification(&number.to_string(), State::Master, 7, &every("true"));
         scripts.handle_notification(&notification, &Alerts::default());
@@ -225,4 +229,21 @@ async fn the_total_number_of_queued_scripts_is_bounded() {
         &Alerts::default(),
     );
     assert_eq!(scripts.dropped(), 6);
+}
+
+#[tokio::test]
+async fn a_killed_script_counts_only_for_the_takeover_that_started_it() {
+    let (slow, quick) = (every("exec tail -f /dev/null"), every("true"));
+    let mut scripts = Scripts::new(Duration::ZERO, starts(64));
+    let mut killed_after = async |changes: &[(State, &Notify, u32)]| {
+        for (state, notify, ms) in changes {
+            scripts.handle_notification(&notification("VI_1", *state, 7, notify), &limited_to(*ms));
+        }
+        scripts.finish().await;
+        scripts.killed().map(|(_, why)| why.clone()).collect::<Vec<_>>()
+    };
+    let (hanging, backup) = ((State::Master, &slow, 1000), (State::Backup, &quick, 30_000));
+    assert_eq!(killed_after(&[hanging]).await, ["notify was killed after 1 s"]);
+    assert!(killed_after(&[backup]).await.is_empty());
+    assert!(killed_after(&[hanging, backup, (State::Master, &quick, 30_000)]).await.is_empty());
 }

@@ -285,7 +285,7 @@ async fn the_script_of_a_quorum_comes_before_those_of_real_servers_that_wait() {
     let mut sink = Sink::new(folder.path());
     let alerts = Alerts { script_user: Some(user().name), ..Alerts::default() };
     let starting = Box::leak(Box::new(Semaphore::new(64)));
-    let mut scripts = Scripts::new(LONG, Duration::from_millis(300), starting);
+    let mut scripts = Scripts::new(Duration::from_millis(300), starting);
     for subject in [real(1), real(2), Subject::VirtualServer] {
         let mut event = event(subject, false, Cause::Quorum);
         event.script = Some(shell(&format!("echo $LEASEHOLD_KIND > {}", sink.path())));

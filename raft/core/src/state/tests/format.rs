@@ -99,6 +99,34 @@ fn a_vip_on_lo_and_a_script_that_asks_for_bfd_need_format_3() {
 }
 
 #[test]
+fn new_settings_and_names_need_format_9_whole_as_changes_and_in_a_snapshot() {
+    use serde_json::json;
+    let instance = |name: &str, key: &str, value| {
+        json!({"instance": {name: {
+            "virtual_router_id": 1, "interface": "eth0", "virtual_ipaddress": [], key: value,
+        }}})
+    };
+    for document in [
+        instance("a", "rebalance", json!(false)),
+        instance("a", "director", json!({"ds1": {"never_holds": true}})),
+        instance("a", "director", json!({"ds1": {"interface_names": {"eth1": "ens4"}}})),
+        instance("a/b", "priority", json!(1)),
+        json!({"sync_group": {"a+b": {}}}),
+        json!({"global": {"alerts": {"notify_timeout_ms": 1}}}),
+        json!({"global": {"alerts": {"script_environment": ["A"]}}}),
+        json!({"global": {"lvs_sync_daemon": {"interface": "a", "interface_at": {"ds1": "b"}}}}),
+    ] {
+        let config: leasehold_model::Config = serde_json::from_value(document.clone()).unwrap();
+        let (empty, note) = (crate::state::State::default(), crate::state::Note::default);
+        let parts = empty.parts(&config, note(), 1 << 20).into_iter();
+        assert_eq!(parts.map(|part| Command::Revise(part).format()).max(), Some(9), "{document}");
+        assert_eq!(Command::apply_whole(config.clone(), None, note()).format(), 9, "{document}");
+        let state = crate::state::State { config: config.into(), ..empty };
+        assert_eq!(state.format(), 9, "{document}");
+    }
+}
+
+#[test]
 fn new_settings_need_format_8_whole_and_as_changes() {
     let instance = |more: &str| {
         format!(

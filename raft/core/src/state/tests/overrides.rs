@@ -164,3 +164,13 @@ fn a_snapshot_without_overrides_omits_the_field() {
     assert!(!written.contains("overrides"), "{written}");
     assert_eq!(serde_json::from_str::<State>(&written).unwrap(), log.state);
 }
+
+#[test]
+fn a_drained_server_that_an_unconfirmed_change_removed_returns_drained() {
+    let (mut log, ..) = drained();
+    let before = log.overrides();
+    let revision = log.apply_unconfirmed();
+    assert_eq!(log.overrides(), []);
+    log.revert(revision);
+    assert_eq!(log.overrides(), before);
+}

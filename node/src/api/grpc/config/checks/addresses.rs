@@ -79,7 +79,7 @@ pub(crate) fn warn<'a>(
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use leasehold_model::Role;
     use leasehold_node_config::document;
     use leasehold_raft::state::Member;

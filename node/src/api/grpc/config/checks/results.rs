@@ -15,7 +15,7 @@ use crate::api::grpc::wait::POLL_INTERVAL;
 const WARNINGS_MAX: usize = 4;
 
 /// The checks that a response waits for. Later results appear in `status`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Awaited {
     other_clusters: bool,
     services: bool,

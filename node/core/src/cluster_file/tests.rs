@@ -1,0 +1,101 @@
+//! A host's file and the cluster, changed in every order.
+
+use leasehold_node_config::cluster_file::QuorumSetting;
+use leasehold_node_config::document;
+use leasehold_raft_core::state::{Command, Entry, Note, REVISIONS_KEPT};
+
+use super::Comparison::{Diverged, Edited, Matches, NeverMatched, Outdated};
+use super::*;
+
+fn config(version: usize) -> Config {
+    let text = format!(
+        "[instance.web]\nvirtual_router_id = {version}\ninterface = \"eth0\"\n\
+         virtual_ipaddress = [\"192.0.2.1/24\"]\n"
+    );
+    document::parse_toml("cluster.toml", &text).0.unwrap()
+}
+
+fn file(version: usize) -> Contents {
+    Contents { config: Some(Arc::new(config(version))), ..Contents::default() }
+}
+
+fn with_quorum(version: usize, quorum: QuorumSetting) -> Contents {
+    Contents { settings: Settings { timing: None, quorum: Some(quorum) }, ..file(version) }
+}
+
+struct Host {
+    state: State,
+    running: Settings,
+    last_match: Option<LastMatch>,
+}
+
+impl Host {
+    fn after(versions: impl IntoIterator<Item = usize>) -> Self {
+        let running = Settings::OF_NEW_CLUSTER;
+        let mut host = Self { state: State::default(), running, last_match: None };
+        versions.into_iter().for_each(|version| host.apply(version));
+        host
+    }
+
+    fn apply(&mut self, version: usize) {
+        let command = Command::apply_whole(config(version), None, Note::default());
+        self.state.apply(self.state.applied + 1, &Entry { at_unix_ms: 0, command });
+    }
+
+    fn compare(&mut self, file: &Contents) -> Comparison {
+        let record = self.last_match.get_or_insert_with(|| LastMatch::assume(file, &self.state));
+        record.compare(file, &self.state, self.running)
+    }
+}
+
+#[test]
+fn an_edit_counts_only_while_the_cluster_is_unchanged() {
+    let mut host = Host::after([1]);
+    assert_eq!([1, 2].map(|version| host.compare(&file(version))), [Matches, Edited]);
+    host.apply(3);
+    let found = [1, 2, 3, 2].map(|version| host.compare(&file(version)));
+    assert_eq!(found, [Outdated, Diverged, Matches, Edited]);
+}
+
+#[test]
+fn a_late_reload_does_not_repeat_an_edit_that_was_rolled_back() {
+    let mut host = Host::after([1]);
+    host.compare(&file(1));
+    host.apply(2);
+    host.apply(1);
+    assert_eq!([2, 3].map(|version| host.compare(&file(version))), [Diverged, Edited]);
+}
+
+#[test]
+fn an_edit_can_be_undone_in_the_file() {
+    let mut host = Host::after([1, 2]);
+    assert_eq!([2, 1].map(|version| host.compare(&file(version))), [Matches, Edited]);
+}
+
+#[test]
+fn a_file_without_a_record_is_judged_by_the_history() {
+    assert_eq!(Host::after([1, 2]).compare(&file(1)), Outdated);
+    assert_eq!(Host::after([1, 2]).compare(&file(3)), NeverMatched);
+    assert_eq!(Host::after(1..REVISIONS_KEPT + 9).compare(&file(1)), Outdated);
+    assert_eq!(Host::after([1]).compare(&with_quorum(1, QuorumSetting::Fixed)), NeverMatched);
+}
+
+#[test]
+fn a_file_without_a_configuration_neither_gains_nor_loses_a_match() {
+    let mut host = Host::after([1]);
+    let files = [Contents::default(), file(2), file(1), Contents::default(), file(2)];
+    let found = files.map(|file| host.compare(&file));
+    assert_eq!(found, [Matches, NeverMatched, Matches, Matches, Edited]);
+}
+
+#[test]
+fn a_setting_conflicts_only_if_the_file_has_it() {
+    let mut host = Host::after([1]);
+    host.compare(&file(1));
+    assert_eq!(host.compare(&with_quorum(1, QuorumSetting::Fixed)), Edited);
+    assert_eq!(host.compare(&with_quorum(1, QuorumSetting::Auto)), Matches);
+    host.running.quorum = Some(QuorumSetting::Dynamic);
+    assert_eq!(host.compare(&with_quorum(1, QuorumSetting::Auto)), Outdated);
+    assert_eq!(host.compare(&with_quorum(2, QuorumSetting::Auto)), Diverged);
+    assert_eq!(host.compare(&file(2)), Edited);
+}

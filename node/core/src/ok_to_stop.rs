@@ -1,0 +1,251 @@
+//! Decides whether the quorum and every VIP survive the clean stop of one member.
+//!
+//! The input is the status document, because every version writes it. So the answer is available in
+//! the middle of an upgrade, whichever version leads.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{Code, Role, Severity};
+use serde::Deserialize;
+
+use crate::cluster_health::{CONDITIONS_MAX, ClusterHealth, ListedCondition, PENDING};
+use crate::placement::QUORUM_NEEDS;
+
+/// A member with one of these conditions can't be counted on to vote.
+const NOT_VOTING: [Code; 4] =
+    [Code::MemberUnreachable, Code::Stopping, Code::Lagging, Code::ForkLost];
+
+/// If the member that was asked has one of these conditions, its status may be out of date.
+const UNINFORMED: [Code; 6] = [
+    Code::NoQuorum,
+    Code::NotReached,
+    Code::LeaderSilent,
+    Code::Lagging,
+    Code::Removed,
+    Code::ForkLost,
+];
+
+/// A director with one of these conditions may refuse clients, even if placement accepts it.
+const DOUBTFUL: [Code; 6] = [
+    Code::TrackingWarning,
+    Code::TooFewRealServers,
+    Code::HookFailed,
+    Code::ScriptFailed,
+    Code::RoleStandby,
+    Code::Lagging,
+];
+
+/// The part of the status document that decides.
+#[derive(Debug, Deserialize)]
+pub struct Status {
+    cluster: Cluster,
+    node: AskedMember,
+    nodes: Vec<Member>,
+    instances: Vec<Instance>,
+    health: ClusterHealth,
+}
+
+#[derive(Debug, Deserialize)]
+struct Cluster {
+    quorum: String,
+    voters_settled: bool,
+    moving: Option<bool>,
+}
+
+#[derive(Debug, Deserialize)]
+struct AskedMember {
+    name: String,
+    started: bool,
+}
+
+#[derive(Debug, Deserialize)]
+struct Member {
+    name: String,
+    role: Role,
+    /// The member has a vote, or takes turns with the member that has the only vote.
+    voter: bool,
+    has_vote: bool,
+    checking: Option<bool>,
+    unreached_voters: Option<BTreeSet<String>>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Instance {
+    name: String,
+    holder: Option<String>,
+    /// Only a shared instance has this.
+    holders: Option<BTreeSet<String>>,
+    next: Option<String>,
+    no_next: Option<String>,
+}
+
+/// A reason not to stop the member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Objection {
+    pub reason: String,
+    /// The cluster is changing, so the answer may differ in a moment.
+    pub is_transient: bool,
+}
+
+impl Objection {
+    #[must_use]
+    pub fn firm(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_transient: false }
+    }
+
+    fn transient(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_transient: true }
+    }
+
+    fn with_consequence(self, consequence: &str) -> Self {
+        Self { reason: format!("{consequence}: {}", self.reason), ..self }
+    }
+}
+
+impl Status {
+    /// The member that wrote the status.
+    #[must_use]
+    pub fn own_name(&self) -> &str {
+        &self.node.name
+    }
+
+    #[must_use]
+    pub fn member_names(&self) -> Vec<&str> {
+        self.nodes.iter().map(|member| member.name.as_str()).collect()
+    }
+
+    /// Why this status is no basis for a decision, if it is not.
+    #[must_use]
+    pub fn uncertainty(&self) -> Option<Objection> {
+        let name = self.own_name();
+        let reason = match self.member_fault(name, &UNINFORMED) {
+            Some(condition) => condition.line(),
+            None if self.node.started => return None,
+            None => format!("{name} has not caught up with the log yet"),
+        };
+        Some(Objection::transient(reason))
+    }
+
+    /// The reasons not to stop `node`. What is unknown counts as a reason.
+    #[must_use]
+    pub fn objections(&self, node: &str) -> Vec<Objection> {
+        if let Some(uncertainty) = self.uncertainty() {
+            return vec![uncertainty];
+        }
+        let conditions = &self.health.conditions;
+        // An outage that only this member causes ends when another director takes over.
+        let is_own = |found: &ListedCondition| found.members.iter().eq([node]);
+        let outages = conditions.iter().filter(|found| {
+            found.code == Code::Fork || (found.severity == Severity::Down && !is_own(found))
+        });
+        let mut all = Vec::from_iter(self.quorum_without(node));
+        all.extend(
+            self.instances.iter().filter_map(|instance| self.instance_without(instance, node)),
+        );
+        all.extend(outages.map(|found| Objection::firm(found.line())));
+        if conditions.len() >= CONDITIONS_MAX {
+            all.push(Objection::firm("there are too many faults to tell; see `leasehold health`"));
+        }
+        if !self.cluster.voters_settled || self.cluster.moving == Some(true) {
+            all.push(Objection::transient("an instance or a vote is still moving"));
+        }
+        all
+    }
+
+    fn quorum_without(&self, node: &str) -> Option<Objection> {
+        let others = || self.nodes.iter().filter(|member| member.voter && member.name != node);
+        let fault = |member: &Member| self.member_fault(&member.name, &NOT_VOTING);
+        let working: Vec<_> = others().filter(|member| fault(member).is_none()).collect();
+        let votes = self.nodes.iter().filter(|member| member.has_vote).count();
+        let left = || working.iter().filter(|member| member.has_vote);
+        if left().count() > votes / 2 {
+            // The stopping member may be the only link between the others.
+            return working.iter().find_map(|member| {
+                let unreached = member.unreached_voters.as_ref()?;
+                let (cut, reached): (Vec<_>, Vec<_>) =
+                    left().map(|voter| &voter.name).partition(|name| unreached.contains(*name));
+                let (from, to) = (&member.name, cut.first()?);
+                let reason = format!("the quorum would be lost: {from} does not reach {to}");
+                (reached.len() <= votes / 2).then(|| Objection::transient(reason))
+            });
+        }
+        // With a dynamic quorum, the stop waits until another director has the vote.
+        if self.cluster.quorum == "dynamic"
+            && working.iter().any(|member| member.role == Role::Director)
+        {
+            return None;
+        }
+        let reason = match others().find_map(fault) {
+            Some(fault) => fault.line(),
+            None => {
+                format!("{} of {votes} votes would be left; add a member first", left().count())
+            }
+        };
+        Some(Objection::firm(reason).with_consequence("the quorum would be lost"))
+    }
+
+    fn instance_without(&self, instance: &Instance, node: &str) -> Option<Objection> {
+        let Instance { name, holder, holders, next, no_next } = instance;
+        if holders.iter().flatten().chain(holder).all(|holder| holder != node) {
+            return None;
+        }
+        let lacks_only_vote = no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
+        let would_serve = |member: &&Member| match holders {
+            _ if member.name == node || member.role != Role::Director => false,
+            Some(holders) => holders.contains(&member.name),
+            None => lacks_only_vote || next.as_ref() == Some(&member.name),
+        };
+        let successors = self.nodes.iter().filter(would_serve);
+        // One successor without a fault is enough.
+        let faults: Vec<_> = successors
+            .map(|member| self.successor_fault(member, name, node))
+            .collect::<Option<_>>()?;
+        let why = no_next.as_deref().filter(|why| !why.is_empty());
+        let nobody = Objection::firm(why.unwrap_or("no other director would serve it"));
+        let objection = faults.into_iter().next().unwrap_or(nobody);
+        Some(objection.with_consequence(&format!("{name} would go down")))
+    }
+
+    /// Why `successor` might serve `instance` worse than `holder` does.
+    fn successor_fault(
+        &self,
+        successor: &Member,
+        instance: &str,
+        holder: &str,
+    ) -> Option<Objection> {
+        let applies = |found: &&ListedCondition| {
+            found.instances.is_empty() || found.instances.contains(instance)
+        };
+        let is_on_holder_too = |found: &ListedCondition| {
+            let mut own = self.conditions_of(holder).filter(applies);
+            own.any(|own| {
+                (own.code, own.severity, &own.reason) == (found.code, found.severity, &found.reason)
+            })
+        };
+        let counts = |found: &&ListedCondition| {
+            let is_doubtful = found.severity >= Severity::Suspect || DOUBTFUL.contains(&found.code);
+            found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
+        };
+        let name = &successor.name;
+        let conditions = || self.conditions_of(name).filter(applies);
+        if let Some(fault) = conditions().find(counts) {
+            return Some(Objection::firm(format!("{name}: {}; {}", fault.reason, fault.remedy)));
+        }
+        let is_checking = successor.checking == Some(true)
+            || conditions().any(|found| PENDING.contains(&found.code));
+        is_checking.then(|| Objection::transient(format!("{name} has not finished its checks")))
+    }
+
+    /// The member's first condition among `codes`. A member on probation has caught up again.
+    fn member_fault(&self, member: &str, codes: &[Code]) -> Option<&ListedCondition> {
+        self.conditions_of(member)
+            .find(|found| codes.contains(&found.code) && found.severity != Severity::Probation)
+    }
+
+    fn conditions_of(&self, member: &str) -> impl Iterator<Item = &ListedCondition> {
+        self.health.conditions.iter().filter(move |found| found.members.contains(member))
+    }
+}
+
+#[cfg(test)]
+mod tests;

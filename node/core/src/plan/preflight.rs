@@ -1,0 +1,194 @@
+//! Judges an uncommitted change by what the directors found when they tried it.
+//!
+//! Each director answers with the report that it would send, and placement runs on these reports. A
+//! director that could not try the change is presumed to fail wherever all the others newly fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use leasehold_model::{Code, Condition, Eligibility, NodeId, ServiceMatch, VirtualServer};
+use serde::{Deserialize, Serialize};
+
+use super::moves::{Holders, holders, predicted_moves};
+use super::transition::{Fate, Served, Transition, instances_of};
+use super::{Plan, changes};
+use crate::placement::Director;
+use crate::tracking::predict_report;
+
+/// What one director found when it tried a configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Findings {
+    /// The report that the director would send.
+    pub report: Eligibility,
+    /// The VIPs that clients would no longer reach on this director, and why.
+    pub cut_off: BTreeMap<IpAddr, String>,
+    /// The names of the changed virtual servers that this director can't serve now.
+    pub pools_down_before: BTreeSet<String>,
+    /// The changed virtual servers that it could not serve afterwards, and why.
+    pub pools_down: BTreeMap<String, String>,
+    pub warnings: BTreeSet<String>,
+}
+
+/// The findings of the directors that tried the change.
+pub type AllFindings = BTreeMap<NodeId, Findings>;
+
+/// The result of a preflight, as lines for the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Judgement {
+    /// What is served and stays configured, but would go down.
+    pub outages: Vec<String>,
+    /// What is served, and is missing from the new configuration.
+    pub removals: Vec<String>,
+    /// Every failure that is new.
+    pub warnings: Vec<String>,
+}
+
+impl Transition<'_> {
+    /// The plan of a dry run. Without findings, new checks are assumed to pass.
+    #[must_use]
+    pub fn plan(&self, all: &AllFindings) -> Plan {
+        let (moves, more_moves) = self.cluster_after.with_reports(
+            |director, report| self.predict(all, director, report),
+            |cluster| predicted_moves(self.before, self.after, cluster),
+        );
+        Plan { changes: changes(self.before, self.after), moves, more_moves }
+    }
+
+    #[must_use]
+    pub fn judge(&self, all: &AllFindings) -> Judgement {
+        // What goes down even without the change is not held against the change.
+        let unchanged = self.cluster_before.with_reports(
+            |director, report| predict_report(self.before, self.before, director.name, report),
+            holders,
+        );
+        let mut served = self.held();
+        served.retain(|name, _| unchanged.get(*name).is_some_and(Result::is_ok));
+        let holders = (self.cluster_after)
+            .with_reports(|director, report| self.predict(all, director, report), holders);
+        let cut_off = |vip, to: &_| self.failure(all, to, |found| found.cut_off.get(&vip));
+        let removed = self.removed_servers(&served).map(|servers| (servers, Fate::Removed));
+        let servers = self.lost_pools(all, &served, &holders).into_iter().chain(removed);
+        let mut judgement = Judgement { warnings: self.warnings(all), ..Judgement::default() };
+        for (what, fate) in self.fates(&served, &holders, cut_off).into_iter().chain(servers) {
+            match fate {
+                Fate::Removed => judgement.removals.push(format!("{what} would be removed")),
+                Fate::Down(why) => judgement.outages.push(format!("{what} would go down ({why})")),
+                Fate::Moved { .. } => {}
+            }
+        }
+        judgement
+    }
+
+    /// The report that `director` would send instead of `now`.
+    fn predict(
+        &self,
+        all: &AllFindings,
+        director: &Director<'_>,
+        now: &Eligibility,
+    ) -> Eligibility {
+        if let Some(found) = all.get(&director.node) {
+            return predict_report(self.after, self.after, director.name, &found.report);
+        }
+        let mut report = predict_report(self.before, self.after, director.name, now);
+        for name in self.after.instances.keys() {
+            let fails = |(node, found): (&NodeId, &Findings)| {
+                let mut conditions = found.report.conditions.of(Some(name)).iter();
+                conditions.any(|condition| {
+                    let code = condition.code;
+                    (Code::TRACKING_FAULTS.contains(&code) || code == Code::BindFailed)
+                        && code != Code::NeverHolds
+                        && self.is_new(*node, Some(name), condition)
+                })
+            };
+            if !all.is_empty() && all.iter().all(fails) {
+                report.conditions.add(
+                    name,
+                    Code::TrackingFault,
+                    "not tried, and presumably the same",
+                );
+            }
+        }
+        report
+    }
+
+    fn is_new(&self, node: NodeId, instance: Option<&str>, condition: &Condition) -> bool {
+        let now = Director::find(self.cluster_before.directors, node).and_then(|own| own.report);
+        let known = now.and_then(|now| now.conditions.find_same(instance, condition));
+        known.is_none_or(|known| known.reason != condition.reason)
+    }
+
+    /// Each director's result, if all `holders` have the failure that `why` looks up.
+    fn failure(
+        &self,
+        all: &AllFindings,
+        holders: &BTreeSet<NodeId>,
+        why: impl Fn(&Findings) -> Option<&String>,
+    ) -> Option<String> {
+        let result = |(node, found): (&NodeId, &Findings)| {
+            let name = Director::name_of(self.cluster_after.directors, *node);
+            format!(
+                "{name}: {}",
+                why(found).map_or("passes, but would not hold it", String::as_str)
+            )
+        };
+        let fails = holders.iter().all(|node| finds(all, *node, |found| why(found).is_some()));
+        fails.then(|| all.iter().map(result).collect::<Vec<_>>().join("; "))
+    }
+
+    /// The virtual servers that are up and stay configured, but would refuse their clients.
+    fn lost_pools(
+        &self,
+        all: &AllFindings,
+        served: &Served<'_>,
+        holders: &Holders,
+    ) -> Vec<(String, Fate)> {
+        let (before, after) = (self.before.vip_index(), self.after.vip_index());
+        let why_lost = |new: &VirtualServer| {
+            let (old, name) = (self.before.virtual_servers.get(&new.key())?, new.name());
+            let from = instances_of(&before, old).into_iter().filter_map(|name| served.get(name));
+            let is_down = |found: &Findings| found.pools_down_before.contains(&name);
+            from.flatten().find(|node| !finds(all, **node, is_down))?;
+            let without_vip = self.after.service_matches(new).into_iter().find_map(|service| {
+                let ServiceMatch::Address { address, .. } = service else { return None };
+                let is_gone = before.of(address).is_some() && after.of(address).is_none();
+                is_gone.then(|| format!("{address} would no longer be a VIP"))
+            });
+            let instances = instances_of(&after, new).into_iter();
+            let mut to = instances.filter_map(|name| holders.get(name)?.as_ref().ok());
+            without_vip.or_else(|| {
+                to.find_map(|to| self.failure(all, to, |found| found.pools_down.get(&name)))
+            })
+        };
+        let lost = |key| {
+            let server = self.after.virtual_servers.get(&key)?;
+            Some((format!("virtual server {}", server.name()), Fate::Down(why_lost(server)?)))
+        };
+        self.after.affected_since(self.before).into_iter().filter_map(lost).collect()
+    }
+
+    /// One line for each new failure, with the directors that found it.
+    fn warnings(&self, all: &AllFindings) -> Vec<String> {
+        let mut lines: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+        for (node, found) in all {
+            let new = found.report.conditions.iter().filter(|(instance, condition)| {
+                let code = condition.code;
+                (code.is_tracking() || code == Code::BindFailed)
+                    && !matches!(code, Code::RoleClaimed | Code::RoleStandby | Code::NeverHolds)
+                    && self.is_new(*node, *instance, condition)
+            });
+            let reasons = new.map(|(_, condition)| &condition.reason);
+            for why in reasons.chain(&found.warnings).chain(found.cut_off.values()) {
+                let name = Director::name_of(self.cluster_after.directors, *node);
+                lines.entry(why).or_default().insert(name);
+            }
+        }
+        let line = |(why, names)| format!("warning: {}: {why}", Vec::from_iter(names).join(", "));
+        lines.into_iter().map(line).collect()
+    }
+}
+
+/// Whether `node` found something. If it did not try the change: whether all the others did.
+fn finds(all: &AllFindings, node: NodeId, has: impl Fn(&Findings) -> bool) -> bool {
+    all.get(&node).map_or_else(|| !all.is_empty() && all.values().all(&has), &has)
+}

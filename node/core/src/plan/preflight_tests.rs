@@ -1,0 +1,123 @@
+//! Judgements and effects of changes, with ds1 as the holder and ds2 as the standby.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::{Code, Network, NodeId};
+
+use super::tests::{Site, WEB, read, slots};
+use super::*;
+
+const POOL: &str = "192.0.2.1:80";
+
+fn change<T>(site: &Site, after: &str, ask: impl FnOnce(&Transition<'_>) -> T) -> T {
+    let (before, after, directors) = (&read(WEB), &read(after), &site.directors());
+    let held = &BTreeMap::from([("web".to_owned(), NodeId(1))]);
+    let both = [before, after].map(|config| slots(config, held, &[("web", 1), ("www", 2)]));
+    let [cluster_before, cluster_after] =
+        both.each_ref().map(|slots| ClusterView { directors, slots, leader: NodeId(2), held });
+    ask(&Transition { before, after, cluster_before, cluster_after })
+}
+
+fn outages(site: &Site, after: &str, found: &[(u64, &Findings)]) -> Vec<String> {
+    let all = found.iter().map(|(node, found)| (NodeId(*node), (*found).clone())).collect();
+    change(site, after, |change| change.judge(&all).outages)
+}
+
+fn passing() -> Findings {
+    Findings { report: Site::new().up, ..Findings::default() }
+}
+
+fn failing(instance: &str) -> Findings {
+    let mut found = passing();
+    found.report.conditions.add(instance, Code::ScriptFailed, "no");
+    found
+}
+
+#[test]
+fn a_vip_goes_down_only_if_no_director_passes_whatever_its_instance_is_called() {
+    for name in ["web", "www"] {
+        let (site, after, fails) = (Site::new(), WEB.replace("web", name), &failing(name));
+        assert_eq!(
+            outages(&site, &after, &[(1, fails), (2, fails)]),
+            ["192.0.2.1, 192.0.2.2 of web would go down (no director can hold it: \
+              ds1: fault: no; ds2: fault: no)"]
+        );
+        assert!(outages(&site, &after, &[(1, fails), (2, &passing())]).is_empty());
+        let drained = Site { drained: true, ..site };
+        assert_eq!(outages(&drained, &after, &[(1, fails), (2, &passing())]).len(), 1);
+    }
+}
+
+#[test]
+fn a_director_that_did_not_try_is_presumed_to_be_like_the_others() {
+    let lost = outages(&Site::new(), WEB, &[(2, &failing("web"))]);
+    assert!(lost[0].contains("ds1: fault: not tried"), "{lost:?}");
+    assert!(outages(&Site::new(), WEB, &[(2, &passing())]).is_empty());
+}
+
+#[test]
+fn what_is_down_already_blocks_nothing() {
+    let fails = &failing("web");
+    let site = Site { up: fails.report.clone(), drained: false };
+    assert!(outages(&site, WEB, &[(1, fails), (2, fails)]).is_empty());
+}
+
+#[test]
+fn a_pool_is_judged_on_its_holder() {
+    let (site, after) = (Site::new(), WEB.replace("10.0.0.", "10.0.1."));
+    let mut down =
+        Findings { pools_down: [(POOL.to_owned(), "no".to_owned())].into(), ..passing() };
+    assert_eq!(
+        outages(&site, &after, &[(1, &down), (2, &passing())]),
+        ["virtual server 192.0.2.1:80 would go down (ds1: no; ds2: passes, but would not hold it)"]
+    );
+    assert!(outages(&site, &after, &[(1, &passing()), (2, &down)]).is_empty());
+    assert_eq!(outages(&site, &after, &[(2, &down)]).len(), 1);
+    down.pools_down_before.insert(POOL.to_owned());
+    assert!(outages(&site, &after, &[(1, &down), (2, &down)]).is_empty());
+}
+
+#[test]
+fn effects_name_removed_and_moved_vips_and_a_new_weight_costs_no_prediction() {
+    let after = WEB.replace(", \"192.0.2.2/24\"", "").replace("1:80", "1:88")
+        + "[instance.web.director.ds2]\npriority = 200\n";
+    assert_eq!(
+        change(&Site::new(), &after, |change| change.effects()),
+        [
+            "removed: 192.0.2.2 of web",
+            "moving from ds1 to ds2: 192.0.2.1 of web",
+            "removed: virtual server 192.0.2.1:80"
+        ]
+    );
+    assert!(may_have_effects(&read(WEB), &read(&after)));
+    assert!(!may_have_effects(&read(WEB), &read(&WEB.replace("weight = 2", "weight = 3"))));
+}
+
+#[test]
+fn only_changes_that_leave_no_way_to_the_clients_cut_a_vip_off() {
+    let address = |text: &str| text.parse().unwrap();
+    let own = vec![Network::of(address("192.0.2.11"), 24)];
+    let mut host = HostNetwork {
+        links: [("eth0".to_owned(), own), ("eth1".to_owned(), Vec::new())].into(),
+        silent: [address("192.0.2.245")].into(),
+        ..HostNetwork::default()
+    };
+    let cuts = |host: &HostNetwork, right, wrong: &str| {
+        !host.cut_off(&read(WEB), &read(&WEB.replace(right, wrong))).is_empty()
+    };
+    for (route, is_bad) in [
+        ("default via 192.0.2.245", true),
+        ("default via 192.0.2.254", false),
+        ("default via 192.0.2.245 table 7", false),
+        ("192.0.2.0/25 dev eth1", true),
+        ("192.0.2.0/25 dev eth0", false),
+        ("blackhole 192.0.0.0/16", false),
+    ] {
+        let setting = format!("virtual_routes = [\"{route}\"]");
+        assert_eq!(cuts(&host, "priority = 100", &setting), is_bad, "{route}");
+    }
+    assert!(cuts(&host, "eth0", "eth1") && !cuts(&host, "eth0", "dummy0"));
+    assert!(!cuts(&host, "/24", "/32"));
+    host.links.insert("eth0".to_owned(), Vec::new());
+    assert!(cuts(&host, "/24", "/32"));
+}

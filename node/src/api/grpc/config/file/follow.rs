@@ -1,0 +1,139 @@
+//! Applies the cluster file to a new cluster, and from then on reports where the two differ.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use leasehold_model::{Code, Condition, Revision, Severity};
+use leasehold_node_core::cluster_file::Comparison;
+use leasehold_node_core::report::Fact;
+use leasehold_node_lease::ReportSender;
+use leasehold_raft::state::State;
+use tokio::time::{Instant, sleep};
+
+use super::reload::EITHER_WAY;
+use super::{LocalFile, Reading};
+use crate::api::grpc::config::apply::ClusterChange;
+use crate::api::grpc::config::listed_members::{member_mismatch, not_joined};
+use crate::api::grpc::control::ControlService;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The interval during a burst of changes, and while the cluster falls short of the file.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the first configuration waits for the listed members, so that a VIP starts on the right
+/// director.
+const MEMBERS_JOIN_WITHIN: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(
+    control: ControlService,
+    local: Arc<LocalFile>,
+    report: ReportSender,
+) -> Option<()> {
+    let apply_by = Instant::now() + MEMBERS_JOIN_WITHIN;
+    let version =
+        |state: &State| (state.revision, state.retimed, state.auto_quorum, state.dynamic_quorum);
+    let mut states = control.raft.state();
+    states.wait_for(|state| control.has_started(state)).await.ok()?;
+    loop {
+        let seen = version(&control.state());
+        let (fault, difference) = match local.read(&control.raft).await {
+            Ok(None) => (None, None),
+            Ok(Some(reading)) if !control.view.is_director => (None, witness_difference(&reading)),
+            Ok(Some(reading)) => (
+                control.complete_cluster(&reading, apply_by).await.err(),
+                difference(&local.path, &reading),
+            ),
+            Err(error) => (Some(error).filter(|_| control.view.is_director), None),
+        };
+        let is_pending = fault.is_some();
+        report.send(Fact::ClusterFile(fault.map(|why| format!("{why:#}"))));
+        report.send(Fact::FileNotApplied(difference));
+        let next_poll = async {
+            sleep(SHORTEST_INTERVAL).await;
+            if !is_pending {
+                let changed = states.wait_for(|state| version(state) != seen);
+                drop(tokio::time::timeout(POLL_INTERVAL, changed).await);
+            }
+        };
+        tokio::select! {
+            () = next_poll => {}
+            () = local.report_now.notified() => {}
+        }
+    }
+}
+
+impl ControlService {
+    /// Applies the file if the cluster is new. The error says where the cluster falls short of the file.
+    async fn complete_cluster(&self, reading: &Reading, apply_by: Instant) -> anyhow::Result<()> {
+        let (Reading { file, state, compared }, owned) = (reading, reading.file.clone());
+        tokio::task::spawn_blocking(move || owned.secret()).await??;
+        let is_due = not_joined(&file.members, state).is_empty() || Instant::now() >= apply_by;
+        if is_due && is_first(reading) {
+            let (contents, _) = compared.as_ref().map_err(|why| anyhow!("{why}"))?;
+            ensure!(
+                self.raft.leadership().borrow().is_leader,
+                "the first configuration is not applied yet; wait for the leader, whose file counts"
+            );
+            let change = ClusterChange {
+                config: contents.config.clone(),
+                file: Some(file.clone()),
+                if_revision: Some(Revision(0)),
+                author: "the cluster file".to_owned(),
+                ..ClusterChange::default()
+            };
+            let applied = self.apply_change(&change).await.map_err(|status| {
+                anyhow!("the first configuration was refused: {}", status.message())
+            })?;
+            applied.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            self.compare_file(Revision(applied.revision)).await;
+        }
+        if let Some(why) = member_mismatch(&file.members, state) {
+            bail!(why);
+        }
+        Ok(())
+    }
+}
+
+/// Whether the file has something for a cluster that nobody has configured yet.
+fn is_first(Reading { state, compared, .. }: &Reading) -> bool {
+    let has_first_settings = state.retimed.is_none() && state.auto_quorum;
+    state.revision == Revision(0)
+        && compared.as_ref().ok().is_none_or(|(contents, comparison)| {
+            contents.config.is_some()
+                || (has_first_settings && *comparison == Comparison::NeverMatched)
+        })
+}
+
+fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
+    if is_first(reading) {
+        return None;
+    }
+    let (path, condition) =
+        (path.display(), |why: String| Condition::new(Code::FileNotApplied, why));
+    Some(match &reading.compared {
+        Ok((_, Comparison::Matches)) => return None,
+        Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),
+        Ok((_, Comparison::Outdated)) => condition(format!(
+            "{path} is older than what runs; before you edit it, run `leasehold export \
+             --to-cluster-file` there"
+        ))
+        .with_severity(Severity::Notice),
+        Ok((_, Comparison::Diverged | Comparison::NeverMatched)) => {
+            condition(format!("{path} differs from what runs; on that member, {EITHER_WAY}"))
+        }
+        Err(why) => condition(format!("the cluster file is invalid and not applied: {why}")),
+    })
+}
+
+/// A witness's file is never applied, so a difference is no fault.
+fn witness_difference(reading: &Reading) -> Option<Condition> {
+    let is_untouched =
+        matches!(reading.compared, Ok((_, Comparison::Matches | Comparison::Outdated)));
+    let why = "the cluster file of this witness differs from what runs; make changes on a \
+               director, and keep only the members in this file";
+    (!is_untouched && !is_first(reading))
+        .then(|| Condition::new(Code::FileNotApplied, why).with_severity(Severity::Notice))
+}

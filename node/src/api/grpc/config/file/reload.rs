@@ -1,0 +1,172 @@
+//! A reload, by the `Reload` call or by SIGHUP: applies this host's file if only the file has changed.
+
+use std::sync::Arc;
+
+use leasehold_model::Revision;
+use leasehold_node_core::cluster_file::{Comparison, Contents};
+use leasehold_node_core::plan;
+use leasehold_proto::control::ApplyResponse;
+use tokio::signal::unix::{SignalKind, signal};
+use tonic::{Code, Status};
+
+use super::{LocalFile, Reading};
+use crate::api::grpc::config::apply::ClusterChange;
+use crate::api::grpc::config::validate;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::invalid;
+
+pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \
+    to use the file, or `leasehold export --to-cluster-file` to keep what runs";
+
+/// How much of a difference a refusal shows. gRPC clients limit an error to a few kilobytes.
+const LINES_SHOWN: usize = 20;
+const COLUMNS_SHOWN: usize = 120;
+
+const PUBLIC_SETTINGS: [&str; 6] = [
+    "virtual_ipaddress",
+    "virtual_ipaddress_excluded",
+    "virtual_router_id",
+    "interface",
+    "priority",
+    "weight",
+];
+
+pub(crate) async fn on_sighup(control: ControlService) -> std::io::Result<()> {
+    let mut hangups = signal(SignalKind::hangup())?;
+    while hangups.recv().await.is_some() {
+        // The result is in the log.
+        drop(control.reload_file("SIGHUP", false).await);
+    }
+    Ok(())
+}
+
+impl ControlService {
+    /// If nothing changes, the response's summary says why.
+    pub(crate) async fn reload_file(
+        &self,
+        author: &str,
+        dry_run: bool,
+    ) -> Result<ApplyResponse, Status> {
+        let result = match self.try_reload(author, dry_run).await {
+            // Another change came first. It may be the same edit, reloaded on another host.
+            Err(status) if status.code() == Code::Aborted => self.try_reload(author, dry_run).await,
+            result => result,
+        };
+        match &result {
+            _ if dry_run => {}
+            Ok(answer) => log(answer),
+            Err(status) => tracing::error!("the reload failed: {}", status.message()),
+        }
+        self.compare_file(Revision(result.as_ref().map_or(0, |answer| answer.revision))).await;
+        result
+    }
+
+    async fn try_reload(&self, author: &str, dry_run: bool) -> Result<ApplyResponse, Status> {
+        let unchanged = |summary, warnings| {
+            let revision = self.state().revision.0;
+            Ok(ApplyResponse { revision, summary, warnings, ..ApplyResponse::default() })
+        };
+        if !self.view.is_director {
+            return unchanged(
+                "a witness applies nothing; reload on a director".to_owned(),
+                Vec::new(),
+            );
+        }
+        let local = self.file.as_ref().ok_or_else(no_file)?;
+        let Reading { file, state, compared } = self.read_when_caught_up(local).await?;
+        let (contents, comparison) = compared.map_err(|why| invalid(&[why]))?;
+        let (path, revision) = (local.path.display(), state.revision);
+        if comparison != Comparison::Outdated && contents.config.is_some() {
+            validate::is_confirmed(&state)?;
+        }
+        let summary = match comparison {
+            Comparison::Matches if contents.config.is_none() => {
+                format!("{path} has no configuration, so revision {revision} stays")
+            }
+            Comparison::Matches => format!("{path} equals revision {revision}"),
+            Comparison::Outdated => {
+                format!("{path} was not edited, and is older than what runs; {EITHER_WAY}")
+            }
+            Comparison::Diverged => {
+                let why = format!("the cluster was changed since {path} last matched it");
+                return Err(self.refuse_with_difference(&why, &contents));
+            }
+            Comparison::NeverMatched => {
+                let why = format!("{path} has never matched the cluster");
+                return Err(self.refuse_with_difference(&why, &contents));
+            }
+            Comparison::Edited => {
+                self.require_upgraded_cluster()?;
+                if contents.config.as_ref().is_some_and(|config| config.instances.is_empty()) {
+                    return Err(Status::invalid_argument(format!(
+                        "{path} has no instances, so it would remove every VIP; if you mean that, \
+                         run `leasehold apply --allow-empty`"
+                    )));
+                }
+                let change = ClusterChange {
+                    config: contents.config,
+                    file: Some(file),
+                    if_revision: Some(revision),
+                    author: author.to_owned(),
+                    message: format!("reload on {}", self.view.name),
+                    keep_serving: true,
+                    dry_run,
+                    ..ClusterChange::default()
+                };
+                return self.apply_change(&change).await;
+            }
+        };
+        unchanged(summary, self.ignored_parts(&file))
+    }
+
+    async fn read_when_caught_up(&self, local: &Arc<LocalFile>) -> Result<Reading, Status> {
+        self.catch_up().await?;
+        let reading = local.read(&self.raft).await;
+        reading.map_err(|error| invalid(&[format!("{error:#}")]))?.ok_or_else(no_file)
+    }
+
+    fn refuse_with_difference(&self, why: &str, file: &Contents) -> Status {
+        let running = self.state().config.clone();
+        let changes = file.config.iter().flat_map(|config| plan::changes(&running, config));
+        let changes: String = changes.map(|change| without_secrets(change).to_string()).collect();
+        let settings = file.settings.changes_since(self.settings());
+        let mut lines = settings.iter().map(String::as_str).chain(changes.lines());
+        let shown: String = lines
+            .by_ref()
+            .take(LINES_SHOWN)
+            .map(|line| format!("\n  {line:.COLUMNS_SHOWN$}"))
+            .collect();
+        let more = if lines.next().is_some() { "\n  and more" } else { "" };
+        Status::failed_precondition(format!(
+            "{why}, so nothing was applied; {EITHER_WAY}\nthe file would change:{shown}{more}"
+        ))
+    }
+}
+
+/// A refusal ends up in the journal, so it shows only values that can't be secret.
+fn without_secrets(mut change: plan::Change) -> plan::Change {
+    for setting in &mut change.settings {
+        if !PUBLIC_SETTINGS.iter().any(|name| setting.name.ends_with(name)) {
+            setting
+                .before
+                .iter_mut()
+                .chain(&mut setting.after)
+                .for_each(|value| *value = "...".into());
+        }
+    }
+    plan::Change {
+        real_servers: change.real_servers.into_iter().map(without_secrets).collect(),
+        ..change
+    }
+}
+
+fn no_file() -> Status {
+    Status::failed_precondition("this member has no cluster file; use `leasehold apply FILE`")
+}
+
+fn log(answer: &ApplyResponse) {
+    let ApplyResponse { revision, changed, summary, .. } = answer;
+    tracing::info!(revision, changed, "reloaded: {summary}");
+    answer.changed_settings.iter().chain(&answer.effects).for_each(|line| tracing::info!("{line}"));
+    answer.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+}

@@ -1,0 +1,94 @@
+//! Compares the members in a cluster file with the cluster's members.
+
+use leasehold_model::Role;
+use leasehold_node_config::cluster_file::ListedMember;
+use leasehold_raft::state::{Member, State};
+
+/// The names of the listed members that have never started.
+pub(super) fn not_joined<'a>(listed: &'a [ListedMember], state: &State) -> Vec<&'a str> {
+    let has_started =
+        |name: &str| state.node_named(name).is_some_and(|(_, member)| member.incarnation > 0);
+    listed.iter().map(|member| member.name.as_str()).filter(|name| !has_started(name)).collect()
+}
+
+/// The first difference, with its remedy.
+pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<String> {
+    if let Some(why) = state.members.values().find_map(|member| relisted(member, listed, state)) {
+        return Some(why);
+    }
+    let missing = not_joined(listed, state);
+    if !missing.is_empty() {
+        return Some(format!("listed in the cluster file, but not joined: {}", missing.join(", ")));
+    }
+    // If every listed host were wiped, they would found a second cluster beside this member.
+    let is_listed = |name: &str| listed.iter().any(|host| host.name == name);
+    let member = state.members.values().find(|member| !is_listed(&member.name))?;
+    Some(format!("the cluster file does not list {}; add it, or remove that member", member.name))
+}
+
+/// What to do if `member` is listed with another role, or its address with a new name. A member keeps
+/// both for life, so the host must leave and join again.
+fn relisted(member: &Member, listed: &[ListedMember], state: &State) -> Option<String> {
+    let Member { name, address, role, .. } = member;
+    let (difference, purpose, last_step) = match listed.iter().find(|host| host.name == *name) {
+        Some(host) if host.role == *role => return None,
+        Some(ListedMember { role: new, .. }) => (
+            format!("a {new}, but it is a {role}"),
+            "change its role",
+            format!("set it up as a {new}"),
+        ),
+        None => {
+            let mut new_hosts = listed.iter().filter(|host| state.node_named(&host.name).is_none());
+            let new = new_hosts.find(|host| host.address == *address)?;
+            (new.name.clone(), "rename it", "let its daemon start again".to_owned())
+        }
+    };
+    let has_other_director =
+        state.members.values().any(|other| other.role == Role::Director && other.name != *name);
+    let steps = match has_other_director {
+        true => {
+            format!("copy the file to every host, run `leasehold leave` on {name}, and {last_step}")
+        }
+        false => "add another director first".to_owned(),
+    };
+    Some(format!(
+        "the cluster file lists {name} as {difference}; to {purpose}, {steps}; otherwise correct \
+         the file"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_model::NodeId;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_member_that_the_cluster_can_spare_is_told_to_leave() {
+        let hosts = |hosts: [(&str, &str); 2]| {
+            let all = hosts.into_iter().zip([Role::Director, Role::Witness]);
+            all.map(|((name, address), role)| ListedMember {
+                name: name.to_owned(),
+                address: address.to_owned(),
+                role,
+            })
+            .collect::<Vec<_>>()
+        };
+        let (real, mut state) = ([("ds1", "a:1"), ("web1", "b:1")], State::default());
+        for (host, id) in hosts(real).into_iter().zip(1..) {
+            let member = serde_json::from_value(json!(host)).unwrap();
+            state.members.insert(NodeId(id), Member { incarnation: 1, ..member });
+        }
+        assert_eq!(member_mismatch(&hosts(real), &state), None);
+        for (listed, expected) in [
+            ([real[0], ("web2", "b:1")], "`leasehold leave` on web1"),
+            ([real[0], ("web2", "c:1")], "not joined: web2"),
+            ([("lb1", "a:1"), real[1]], "to rename it, add another director first"),
+            ([real[1], real[0]], "to change its role, add another director first"),
+        ] {
+            let why = member_mismatch(&hosts(listed), &state).unwrap();
+            assert!(why.contains(expected), "{why}");
+        }
+    }
+}

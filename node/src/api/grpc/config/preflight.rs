@@ -1,0 +1,167 @@
+//! Both ends of the `Preflight` call, with which the leader has the directors try a change.
+//!
+//! A preflight runs scripts that are not in the log, so no signature protects it. Each director
+//! therefore checks by its own state that the caller is a director.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use futures::future::join_all;
+use leasehold_model::{Change, Config, NodeId, Revision, Role};
+use leasehold_node_core::plan::{AllFindings, Findings};
+use leasehold_node_core::timers::PREFLIGHT_WITHIN;
+use leasehold_proto::control::{PreflightRequest, PreflightResponse};
+use leasehold_raft::identity::Caller;
+use leasehold_raft::state::{State, WITNESS_REFUSAL};
+use tokio::time::timeout;
+use tonic::{Code, Request, Response, Status};
+
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::upload::json;
+use crate::director::preflight::{self, Current};
+
+/// Larger changes are sent as a chunked upload.
+const INLINE_BYTES: usize = 8 * 1024;
+
+/// How long a director waits to receive the revision that the changes refer to.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
+
+impl ControlService {
+    /// Fails if this node or the caller of a change is a witness. The role check does not stop a
+    /// witness whose certificate is from an earlier version.
+    pub(crate) fn allow_preflight<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let caller = request.extensions().get();
+        let is_operator = matches!(caller, Some(Caller::Local | Caller::Client { .. }));
+        match self.view.is_director && (is_operator || is_director(&self.state(), caller)) {
+            true => Ok(()),
+            false => Err(Status::permission_denied(WITNESS_REFUSAL)),
+        }
+    }
+
+    /// Has every director that reports to this leader try `config`. Also returns a warning for each
+    /// director that did not.
+    pub(super) async fn try_on_directors(
+        &self,
+        state: &State,
+        config: &Config,
+    ) -> Result<(AllFindings, Vec<String>), Status> {
+        let (mut all, mut warnings) = (AllFindings::new(), Vec::new());
+        let changes = config.changes_since(&state.config);
+        if changes.is_empty() {
+            return Ok((all, warnings));
+        }
+        let (changes, mut calls) = (&json(&changes)?, Vec::new());
+        for (&node, member) in state.members.iter().filter(|(_, own)| own.role == Role::Director) {
+            calls.push(async move {
+                let found = match node == self.view.node {
+                    true => self.try_here(config).await,
+                    false => self.try_on(node, &member.address, state.revision, changes).await,
+                };
+                (node, found)
+            });
+        }
+        for (node, found) in join_all(calls).await {
+            let failed = |why| format!("{} did not try the change: {why:#}", state.name_of(node));
+            match found.map_err(failed) {
+                Ok(found) => drop(all.insert(node, found)),
+                // Without any findings, every change would pass.
+                Err(why) if node == self.view.node => return Err(Status::failed_precondition(why)),
+                Err(why) => warnings.push(format!("warning: {why}")),
+            }
+        }
+        Ok((all, warnings))
+    }
+
+    async fn try_on(
+        &self,
+        node: NodeId,
+        address: &str,
+        base: Revision,
+        changes: &[u8],
+    ) -> anyhow::Result<Findings> {
+        self.view.governor.reports().get(node).context("it is unreachable")?;
+        let describe = |status: Status| match status.code() == Code::Unimplemented {
+            true => anyhow!("it runs an older version"),
+            false => anyhow!("{}", status.message()),
+        };
+        let mut client = self.peers.connect(node, address).await?;
+        let mut request = PreflightRequest { base: base.0, changes: Vec::new(), parcel: None };
+        if changes.len() > INLINE_BYTES {
+            request.parcel =
+                self.raft.upload(node, address, changes.to_vec()).await.map_err(describe)?;
+        } else {
+            request.changes = changes.to_vec();
+        }
+        let answer = timeout(PREFLIGHT_WITHIN, client.preflight(request)).await;
+        let answer = answer.ok().context("it did not answer in time")?.map_err(describe)?;
+        Ok(serde_json::from_slice(&answer.get_ref().findings)?)
+    }
+
+    pub(crate) async fn serve_preflight(
+        &self,
+        request: Request<PreflightRequest>,
+    ) -> Result<Response<PreflightResponse>, Status> {
+        if !self.view.is_director || !is_director(&self.state(), request.extensions().get()) {
+            return Err(Status::permission_denied("only directors ask each other for a preflight"));
+        }
+        let PreflightRequest { base, mut changes, parcel } = request.into_inner();
+        if let Some(upload) = parcel {
+            changes = self.raft.collect(upload).await?;
+        }
+        let changes: Vec<Change> = serde_json::from_slice(&changes)
+            .map_err(|error| Status::invalid_argument(format!("cannot parse it: {error}")))?;
+        let mut states = self.raft.state();
+        drop(timeout(CAUGHT_UP_WITHIN, states.wait_for(|state| state.revision.0 >= base)).await);
+        let config = match Revision(base) {
+            Revision(0) => Config::default().with(&changes),
+            base => self.state().find_revision(base).ok().and_then(|old| old.config.with(&changes)),
+        };
+        let config =
+            config.ok_or_else(|| Status::not_found(format!("it lacks revision {base}")))?;
+        let found = self.try_here(&config).await;
+        let found = found.map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
+        Ok(Response::new(PreflightResponse { findings: json(&found)? }))
+    }
+
+    async fn try_here(&self, config: &Config) -> anyhow::Result<Findings> {
+        let current = Current {
+            name: self.view.name.clone(),
+            state: self.state(),
+            report: self.view.eligibility.borrow().clone(),
+            tracked: self.tracked.borrow().clone(),
+            health: self.view.health.borrow().clone(),
+            sources: self.sources.clone(),
+        };
+        let found = timeout(PREFLIGHT_WITHIN, Box::pin(preflight::run(current, config))).await;
+        found.ok().context("it took too long")?
+    }
+}
+
+fn is_director(state: &State, caller: Option<&Caller>) -> bool {
+    matches!(caller, Some(Caller::Node(node)) if state.role_of(*node) == Some(Role::Director))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_raft::identity::Rights;
+
+    use super::super::checks::addresses::tests::state;
+    use super::*;
+
+    #[test]
+    fn both_the_certificate_and_the_membership_must_be_those_of_a_director() {
+        let (mut state, member) = (state("192.0.2.12:7400"), NodeId(2));
+        assert!(is_director(&state, Some(&Caller::Node(member))));
+        let client = Caller::Client {
+            name: "ops".to_owned(),
+            rights: Rights::Administer,
+            id: String::new(),
+        };
+        for caller in [Caller::Witness(member), Caller::Node(NodeId(3)), Caller::Local, client] {
+            assert!(!is_director(&state, Some(&caller)), "{caller:?}");
+        }
+        // An earlier version gave a witness the same certificate as a director.
+        state.members.get_mut(&member).unwrap().role = Role::Witness;
+        assert!(!is_director(&state, Some(&Caller::Node(member))));
+    }
+}

@@ -1,0 +1,99 @@
+//! Finds the members, and connects to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use leasehold_proto::control::StatusRequest;
+use leasehold_proto::control::control_client::ControlClient;
+use leasehold_raft::identity::{Identity, Settings};
+use serde_json::Value;
+use tonic::transport::Channel;
+
+use crate::cli::client::{CallError, RESPONSE_LIMIT, Target};
+use crate::cli::overview::each;
+use crate::member::cluster_file::ClusterFile;
+use crate::member::dial;
+
+/// How long a member may take for a connection, or for a reply.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) type Client = ControlClient<Channel>;
+
+pub(super) struct Members {
+    /// Each member's address, by name.
+    known: BTreeMap<String, String>,
+    asked: BTreeSet<String>,
+    /// Whether a daemon has listed the members.
+    pub(super) is_complete: bool,
+}
+
+impl Members {
+    /// Begins with the members that this node has saved, and those in its cluster file.
+    pub(super) fn new(settings: Option<&Settings>, file: Option<&ClusterFile>) -> Self {
+        let saved = settings.iter().flat_map(|settings| &settings.peers);
+        let saved = saved.map(|peer| (peer.name.clone(), peer.address.clone()));
+        let listed = file.iter().flat_map(|file| &file.members);
+        let listed = listed.map(|member| (member.name.clone(), member.address.clone()));
+        let asked = settings.iter().map(|own| own.name.clone()).collect();
+        Self { known: saved.chain(listed).collect(), asked, is_complete: false }
+    }
+
+    /// The first status that lists members replaces what was known.
+    pub(super) fn learn(&mut self, status: &Value) {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let entry = |node: &Value| text(&node["name"]).zip(text(&node["address"]));
+        let listed: BTreeMap<_, _> = each(&status["nodes"]).filter_map(entry).collect();
+        self.asked.extend(text(&status["node"]["name"]));
+        if !self.is_complete && !listed.is_empty() {
+            (self.known, self.is_complete) = (listed, true);
+        }
+    }
+
+    /// The names and addresses of the members that were not asked yet, if any.
+    pub(super) fn next_round(&mut self) -> Option<BTreeMap<String, String>> {
+        let mut round = self.known.clone();
+        round.retain(|name, _| self.asked.insert(name.clone()));
+        Some(round).filter(|round| !round.is_empty())
+    }
+}
+
+pub(super) async fn dial(
+    target: &Target,
+    identity: Option<&Identity>,
+    address: &str,
+) -> anyhow::Result<(Client, Value)> {
+    if let Some(remote) = target.redirected(address) {
+        return open(remote.channel()).await;
+    }
+    let identity = identity
+        .context("this host is no member yet, or you are not root; run `leasehold bundle` there")?;
+    let opened = open(dial::from_command(identity.any_endpoint(address)?)).await;
+    opened.map_err(|error| anyhow!("{address}: {error}; run `leasehold bundle` there"))
+}
+
+/// Returns a client, and the member's status.
+pub(super) async fn open(
+    channel: impl Future<Output = anyhow::Result<Channel>>,
+) -> anyhow::Result<(Client, Value)> {
+    let mut client =
+        Client::new(in_time(channel).await??).max_decoding_message_size(RESPONSE_LIMIT);
+    let status = reply(client.status(StatusRequest::default())).await?;
+    Ok((client, serde_json::from_str(&status.json)?))
+}
+
+pub(super) async fn reply<T>(
+    call: impl Future<Output = tonic::Result<tonic::Response<T>>>,
+) -> anyhow::Result<T> {
+    match in_time(call).await? {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == tonic::Code::Unimplemented => {
+            Err(anyhow!("its daemon runs an older version"))
+        }
+        Err(status) => Err(CallError(status).into()),
+    }
+}
+
+pub(super) async fn in_time<T>(work: impl Future<Output = T>) -> anyhow::Result<T> {
+    tokio::time::timeout(TIMEOUT, work).await.map_err(|_| anyhow!("no reply within {TIMEOUT:?}"))
+}

@@ -1,0 +1,157 @@
+//! Starts the threads that only a director has.
+
+use anyhow::Context;
+use leasehold_dataplane::fence::Fence;
+use tokio::sync::mpsc;
+
+use super::Daemon;
+use crate::director::health::summary;
+use crate::director::services::VirtualServers;
+use crate::director::{
+    after_fork, connectivity, handover, health, kernel, notify, services, tracking, vrrp,
+};
+use crate::support::paths;
+use crate::support::thread::{self, Thread};
+
+/// The capacity of the queues for foreign adverts. Dropping the excess is safe, as adverts repeat.
+const ADVERTS: usize = 256;
+
+impl Daemon {
+    /// Returns the threads to join at shutdown, in the order in which they exit.
+    pub(super) fn start_director(
+        &self,
+        fence: Option<Fence>,
+    ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
+        let Self { channels, settings, .. } = self;
+        let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
+        let server_changes = notify::server_changes();
+        let reports = self.eligibility.clone();
+        tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
+        self.start_tracking()?;
+        self.start_checks(server_changes.0)?;
+        let services = self.start_services()?;
+        let inputs = kernel::Inputs {
+            name: settings.name.clone(),
+            fence,
+            pin_dir: self.pin_dir.clone(),
+            timing: self.timing,
+            sources: self.dialer.sources.clone(),
+            state: self.raft.state(),
+            desired: channels.desired.reader(),
+            open: self.pin_dir.is_none().then(|| channels.open.reader()),
+            services_ready: channels.services_ready.reader(),
+            clearance: channels.clearance.reader(),
+            reannounce: reannounce.1,
+            programmed: channels.programmed.writer(),
+            report: self.report.clone(),
+            bound: channels.bound.writer(),
+            claims: channels.claims.writer(),
+            reporter: self.reporter.clone(),
+            orders: self.orders.clone(),
+        };
+        let kernel = thread::spawn("kernel", move || kernel::run(inputs))?;
+        let notify = notify::spawn(notify::Inputs {
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            open: channels.open.reader(),
+            bound: channels.bound.reader(),
+            eligibility: self.eligibility.clone(),
+            lower_adverts: lower_adverts.1,
+            server_changes: server_changes.1,
+            reporter: self.reporter.clone(),
+            report: self.report.clone(),
+            tallies: channels.tallies.writer(),
+        })?;
+        let inputs = vrrp::Inputs {
+            node: settings.node,
+            incarnation: settings.incarnation,
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            leadership: self.raft.leadership(),
+            open: channels.open.reader(),
+            claims: channels.claims.reader(),
+            report: self.report.clone(),
+            vrrp: channels.vrrp.writer(),
+            farewells: channels.farewells.writer(),
+            reannounce: reannounce.0,
+            lower_adverts: lower_adverts.0,
+            orders: self.orders.clone(),
+        };
+        let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
+        // The notify thread exits last: it reports STOP after the leases are closed.
+        Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+    }
+
+    /// Starts the tracking and connectivity threads, which determine this director's eligibility.
+    fn start_tracking(&self) -> anyhow::Result<()> {
+        let Self { channels, settings, .. } = self;
+        let inputs = tracking::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            state: self.state.clone(),
+            report: self.report.clone(),
+            sources: self.dialer.sources.clone(),
+            numbers: channels.numbers.writer(),
+            tracked: channels.tracked.writer(),
+            orders: self.orders.clone(),
+        };
+        thread::spawn("tracking", move || tracking::run(inputs))?;
+        let inputs = connectivity::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            cluster: self.dialer.identity.cluster().to_owned(),
+            incarnation: settings.incarnation,
+            state: self.state.clone(),
+            report: self.report.clone(),
+            clearance: channels.clearance.writer(),
+            links: channels.links.writer(),
+            orders: self.orders.clone(),
+        };
+        thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)
+    }
+
+    /// Starts the thread that checks real servers and reports the failed servers to the leader.
+    fn start_checks(&self, server_changes: notify::ServerChangeSender) -> anyhow::Result<()> {
+        let channels = &self.channels;
+        let summary = summary::Inputs {
+            state: self.state.clone(),
+            health: channels.health.reader(),
+            reasons: channels.reasons.reader(),
+            report: self.report.clone(),
+        };
+        let inputs = health::Inputs {
+            node: self.settings.node,
+            sources: self.dialer.sources.clone(),
+            sockets: health::socket_limit()?,
+            state: self.state.clone(),
+            open: channels.open.reader(),
+            numbers: channels.numbers.reader(),
+            health: channels.health.writer(),
+            reasons: channels.reasons.writer(),
+            server_changes,
+        };
+        let both = async move || {
+            tokio::join!(health::run(inputs), summary::run(summary));
+        };
+        thread::spawn("health", both).map(drop)
+    }
+
+    /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
+    fn start_services(&self) -> anyhow::Result<Thread> {
+        let channels = &self.channels;
+        let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
+        let name = self.settings.name.clone();
+        thread::spawn("handover", move || handover::run(name, asked, done))?;
+        let journal = paths::services_journal(&self.dialer.identity);
+        let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
+        let inputs = services::Inputs {
+            servers: servers.with_context(|| journal.display().to_string())?,
+            desired: channels.desired.reader(),
+            programmed: channels.programmed.reader(),
+            health: channels.health.reader(),
+            report: self.report.clone(),
+            services_ready: channels.services_ready.writer(),
+        };
+        thread::spawn("services", move || services::run(inputs))
+    }
+}

@@ -1,0 +1,92 @@
+//! Tries an uncommitted configuration on this director, and writes the report that it would send.
+//!
+//! New and changed checks run once, and the others keep their results. Nothing is bound, written to
+//! a tracked file or notified.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::checker::Health;
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::links::{self, Link};
+use leasehold_dataplane::{Sources, sysctl};
+use leasehold_model::{Code, Config, Eligibility, Revision};
+use leasehold_node_core::plan::Findings;
+use leasehold_node_core::report::{Fact, Machine, ReportWriter, obstacles};
+use leasehold_node_core::tracking::{Facts, evaluate};
+use leasehold_raft::state::State;
+
+use super::{connectivity, health, services, tracking};
+
+/// What the director knows under the running configuration.
+pub(crate) struct Current {
+    pub(crate) name: String,
+    pub(crate) state: Arc<State>,
+    pub(crate) report: Eligibility,
+    pub(crate) tracked: Facts,
+    pub(crate) health: Health,
+    pub(crate) sources: Sources,
+}
+
+pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Findings> {
+    let Current { name, state, report, mut tracked, health, sources } = current;
+    let before = &*state.config;
+    let addresses = Addresses::open()?;
+    let links = links::list(addresses.handle()).await?;
+    tracked.interfaces_up.clone_from(&report.interfaces_up);
+    // File checks of real servers need these numbers.
+    tracking::preflight::read_files(before, after, &name, &mut tracked).await;
+    let numbers = Arc::new(tracked.files.clone());
+    let mut found = Findings { report, ..Findings::default() };
+    let (tracked, pools, unprogrammable, network) = tokio::join!(
+        tracking::preflight::probe(before, after, &name, tracked, &sources),
+        health::preflight::probe(&state, after, &health, &numbers, &sources),
+        services::preflight::probe(before, after),
+        connectivity::preflight::probe(before, after, &name, &addresses, &links, &mut found),
+    );
+    network?;
+    (found.pools_down_before, found.pools_down) = (pools.down_before, pools.down);
+    found.warnings.extend(pools.warnings);
+    found.pools_down.extend(unprogrammable?);
+
+    let verdicts = evaluate(after, &name, &tracked, &BTreeMap::new());
+    let (mut writer, revision) = (ReportWriter::new(found.report), Revision(u64::MAX));
+    let fact = Fact::Tracking { verdicts, revision, is_complete: true, awaited: revision };
+    writer.handle(fact, boot_now(), 0);
+    found.report = writer.report().clone();
+
+    let [old, new] = [before, after].map(|config| bind_failures(config, &name, &links));
+    found.report.conditions.retain(|instance, condition| {
+        condition.code != Code::BindFailed || instance.is_none_or(|name| !old.contains_key(name))
+    });
+    for (instance, why) in new {
+        found.report.conditions.add(&instance, Code::BindFailed, why);
+    }
+    Ok(found)
+}
+
+/// The instances whose VIPs certainly can't be bound here, and why.
+fn bind_failures(
+    config: &Config,
+    name: &str,
+    links: &BTreeMap<String, Link>,
+) -> BTreeMap<String, String> {
+    let foreign = links.iter().filter(|(_, link)| !link.ours);
+    let machine = Machine {
+        name,
+        interfaces: &foreign.map(|(name, _)| name.as_str()).collect(),
+        refuses_ipv6: &sysctl::refuses_ipv6,
+        answers_arp_on: None,
+        fenced: &BTreeMap::new(),
+    };
+    let mut failures = obstacles(config, &machine);
+    // Placement itself checks the interfaces of the other instances.
+    for (key, instance) in config.instances.iter().filter(|(_, own)| own.dont_track_primary) {
+        let mut interfaces = instance.vips().map(|vip| instance.interface_of(vip, name));
+        if let Some(missing) = interfaces.find(|interface| !links.contains_key(*interface)) {
+            failures.insert(key.clone(), format!("interface {missing} is missing"));
+        }
+    }
+    failures
+}

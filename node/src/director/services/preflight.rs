@@ -1,0 +1,58 @@
+//! Finds the virtual servers that this director could no longer program or forward after an
+//! uncommitted change, for example of the scheduler.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::Context;
+use leasehold_model::{Config, Forward, GroupId, RealServer, VirtualServer};
+use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_raft::state::State;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::forwarding::Forwarding;
+use super::service_probe::ServiceProbes;
+
+/// The reason for each such virtual server, by name.
+pub(crate) async fn probe(
+    before: &Config,
+    after: &Config,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut changed = after.affected_since(before);
+    changed.retain(|key| {
+        let [old, new] = [before, after].map(|config| {
+            let server = config.virtual_servers.get(key)?;
+            let is_nat = |real: &RealServer| real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat;
+            let methods: BTreeSet<_> = server.real_servers.iter().map(is_nat).collect();
+            Some((config.global.dataplane, server.lb_algo, server.persistence.clone(), methods))
+        });
+        old.zip(new).is_some_and(|(old, new)| old != new)
+    });
+    let [before, after] = [before, after].map(|config| config.excerpt(&changed));
+    let probed = spawn_blocking(move || {
+        let mut new = failures(after);
+        if !new.is_empty() {
+            let old = failures(before);
+            new.retain(|name, _| !old.contains_key(name));
+        }
+        new
+    });
+    Ok(timeout(PREFLIGHT_CHECK_WITHIN, probed).await.context("probing the virtual servers")??)
+}
+
+fn failures(config: Config) -> BTreeMap<String, String> {
+    let groups = Arc::new(config.instances.keys().cloned().zip((1..).map(GroupId)).collect());
+    let state = State { config: Arc::new(config), groups, ..State::default() };
+    let (mut probes, mut forwarding) = (ServiceProbes::default(), Forwarding::default());
+    probes.handle_state(&state);
+    forwarding.poll(&state);
+    let failed: BTreeMap<_, _> = probes.groups().chain(forwarding.groups()).collect();
+    let index = state.config.vip_index();
+    let failure = |server: &VirtualServer| {
+        let mut instances = index.of_server(server).into_iter();
+        let why = instances.find_map(|(_, name)| failed.get(state.groups.get(name?)?))?;
+        Some((server.name(), (*why).to_owned()))
+    };
+    state.config.virtual_servers.iter().filter_map(failure).collect()
+}
