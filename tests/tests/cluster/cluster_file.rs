@@ -1,5 +1,6 @@
 //! Hosts that form their cluster from the file in docs/cluster-file.md.
 
+mod manual;
 mod renaming;
 mod secrets;
 
