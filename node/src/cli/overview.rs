@@ -98,7 +98,7 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
             plain(node["id"].to_string()),
             plain(str_or_dash(&node["role"])),
             plain(match (node["voter"].as_bool(), node["has_vote"].as_bool()) {
-                (Some(true), Some(false)) => "standby",
+                (Some(true), Some(false)) => "not now",
                 (Some(true), _) => "yes",
                 (Some(false) | None, _) => "no",
             }),
@@ -213,7 +213,7 @@ pub(super) fn virtual_servers<'a>(
         }
         if let Some(sorry) = server["sorry_server"]["address"].as_str() {
             let is_serving = server["sorry_server"]["serves"] == true;
-            let state = if is_serving { "serving" } else { "standby" };
+            let state = if is_serving { "serving" } else { "unused" };
             rows.push(bare(format!("  -> {sorry}"), state, "(sorry server)"));
         }
     }
@@ -246,7 +246,7 @@ fn state_cell(state: &str) -> Cell {
     let tone = match state {
         "up" | "served" => Tone::Good,
         "unreachable" | "down" | "unassigned" | "unserved" => Tone::Bad,
-        "unknown" | "standby" => Tone::Plain,
+        "unknown" | "unused" => Tone::Plain,
         _ => Tone::Warning,
     };
     (tone, state.to_owned())

@@ -1,4 +1,4 @@
-//! `wait`: returns once the cluster is ready, so that a script can go on to the next host.
+//! `wait`: returns once every member is up and every instance is served.
 
 use std::time::{Duration, Instant};
 
