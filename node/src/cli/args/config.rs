@@ -21,7 +21,8 @@ pub(crate) struct Apply {
     /// Accept a file without instances, which removes every VIP.
     #[arg(long)]
     pub(crate) allow_empty: bool,
-    /// Refuse the file if a served VIP would have no holder. On a terminal, the default is to ask.
+    /// Let the directors try the file first, and refuse it if a served VIP or pool that it still
+    /// lists would go down. On a terminal, the default is to ask.
     #[arg(long)]
     pub(crate) keep_serving: bool,
     /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
