@@ -81,6 +81,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         let found = survivors::ask(&directory.identity(), &survey.state, &others).await?;
         print_summary(directory.settings(), &survey, &others);
         found.notes.iter().for_each(|note| out::note(note));
+        warn_if_unconfirmed(found.newer.as_ref().unwrap_or(&survey.state));
         warn_if_address_missing(&listen, &survey.state);
         confirm(&others, &survey.state)?;
         let made = rebuild(data_dir, &directory, &survey, found.newer.as_ref(), listen)?;
@@ -156,6 +157,16 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
                  wipe its data directory."
             ));
         }
+    }
+}
+
+fn warn_if_unconfirmed(state: &State) {
+    if let Some(unconfirmed) = &state.unconfirmed {
+        out::note(&format!(
+            "Revision {} waited for confirmation, and will stay. To undo it afterwards, run \
+             `leasehold rollback {}`.",
+            state.revision, unconfirmed.previous
+        ));
     }
 }
 

@@ -233,7 +233,7 @@ impl Daemon {
         operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
         operators.spawn(reload::on_sighup(control.clone()));
         if control.view.is_director {
-            operators.spawn(confirm::revert_when_due(self.raft.clone()));
+            operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));
         }
         let Some(file) = self.cluster_file.clone() else { return };
         let (settings, report) = (self.settings.clone(), self.report.clone());

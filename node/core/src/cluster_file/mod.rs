@@ -47,40 +47,50 @@ pub enum Comparison {
     /// Both have changed.
     Diverged,
     NeverMatched,
+    /// The file is untouched, but the history is too short to show whether it has ever matched.
+    Unknown,
 }
 
 /// What the file held when it last matched the cluster. It is stored in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastMatch {
     contents: Option<Contents>,
-    /// The revision that had the configuration of `contents`.
+    /// The revision with which the file began to match.
     revision: Revision,
+    /// Until the first match: a file that may have matched a revision that the history has dropped.
+    first_seen: Option<Contents>,
 }
 
 impl LastMatch {
     /// The record for a file that a member sees for the first time, as after an upgrade or a
-    /// reinstallation. The file counts as untouched if the history has it, or may have dropped it.
+    /// reinstallation.
     #[must_use]
     pub fn assume(file: &Contents, state: &State) -> Self {
-        let dropped = Some(state.dropped()).filter(|dropped| dropped.0 > 0);
-        match file.find_in(state).or(dropped).filter(|revision| *revision < state.revision) {
-            Some(revision) => Self { contents: Some(file.clone()), revision },
-            None => Self::default(),
-        }
+        let may_be_dropped = state.dropped().0 > 0 && file.find_in(state).is_none();
+        Self { first_seen: may_be_dropped.then(|| file.clone()), ..Self::default() }
     }
 
     /// Also records a match.
     pub fn compare(&mut self, file: &Contents, state: &State, running: Settings) -> Comparison {
         if file.matches(state, running) {
             let matched = self.contents.get_or_insert_default();
-            matched.settings = file.settings;
+            (matched.settings, self.first_seen) = (file.settings, None);
             // A file that is half written must not erase the record.
-            if file.config.is_some() || state.revision.0 == 0 {
-                (matched.config, self.revision) = (Some(state.config.clone()), state.revision);
+            if file.config.is_some() && file.config != matched.config {
+                (matched.config, self.revision) = (file.config.clone(), state.revision);
             }
             return Comparison::Matches;
         }
-        let Some(matched) = &self.contents else { return Comparison::NeverMatched };
+        // The file may have matched while this member was down.
+        if self.contents.is_none()
+            && let Some(revision) = file.find_in(state).filter(|found| *found < state.revision)
+        {
+            *self = Self { contents: Some(file.clone()), revision, first_seen: None };
+        }
+        let Some(matched) = &self.contents else {
+            let is_untouched = self.first_seen.as_ref() == Some(file);
+            return if is_untouched { Comparison::Unknown } else { Comparison::NeverMatched };
+        };
         let matched = Contents {
             config: file.config.as_ref().and(matched.config.clone()),
             settings: matched.settings.limited_to(file.settings),
@@ -89,7 +99,7 @@ impl LastMatch {
         let was_undone = |applied| self.revision < applied && applied < state.revision;
         if matched == *file {
             Comparison::Outdated
-        } else if matched.config.is_none() && file.config.is_some() {
+        } else if matched.config.is_none() && file.config.is_some() && state.revision.0 > 0 {
             Comparison::NeverMatched
         } else if !matched.matches(state, running) || file.find_in(state).is_some_and(was_undone) {
             Comparison::Diverged

@@ -63,6 +63,7 @@ fn a_late_reload_does_not_repeat_an_edit_that_was_rolled_back() {
     host.compare(&file(1));
     host.apply(2);
     host.apply(1);
+    assert_eq!(host.compare(&file(1)), Matches);
     assert_eq!([2, 3].map(|version| host.compare(&file(version))), [Diverged, Edited]);
 }
 
@@ -76,7 +77,11 @@ fn an_edit_can_be_undone_in_the_file() {
 fn a_file_without_a_record_is_judged_by_the_history() {
     assert_eq!(Host::after([1, 2]).compare(&file(1)), Outdated);
     assert_eq!(Host::after([1, 2]).compare(&file(3)), NeverMatched);
-    assert_eq!(Host::after(1..REVISIONS_KEPT + 9).compare(&file(1)), Outdated);
+    assert_eq!(Host::after(1..REVISIONS_KEPT + 9).compare(&file(1)), Comparison::Unknown);
+    let mut was_down = Host::after([]);
+    was_down.compare(&file(1));
+    (1..3).for_each(|version| was_down.apply(version));
+    assert_eq!(was_down.compare(&file(1)), Outdated);
     assert_eq!(Host::after([1]).compare(&with_quorum(1, QuorumSetting::Fixed)), NeverMatched);
 }
 

@@ -3,9 +3,10 @@
 //! The state has no clock: directors count the time, and propose [`Command::Revert`]. Of that entry
 //! and [`Command::Confirm`], only the first in the log has an effect.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_model::{Config, Overrides, Revision, pairs};
+use leasehold_model::{Config, NodeId, Overrides, Revision, pairs};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Note, Outcome, State};
@@ -14,7 +15,7 @@ use super::{Command, Note, Outcome, State};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unconfirmed {
     pub within_ms: u64,
-    /// By the leader's wall clock; for display only.
+    /// By the leader's wall clock.
     pub until_unix_ms: u64,
     pub previous: Revision,
     pub config: Arc<Config>,
@@ -23,6 +24,8 @@ pub struct Unconfirmed {
     /// The overrides of the real servers that the change removed.
     #[serde(with = "pairs")]
     overrides: Arc<Overrides>,
+    /// The pins of the instances that the change removed.
+    pins: BTreeMap<String, NodeId>,
 }
 
 impl State {
@@ -51,11 +54,17 @@ impl State {
             config: self.config.clone(),
             bytes: self.current_revision().origin.map_or(0, |origin| origin.note.bytes),
             overrides: self.overrides.clone(),
+            pins: self
+                .groups
+                .iter()
+                .filter_map(|(name, group)| Some((name.clone(), *self.pins.get(group)?)))
+                .collect(),
         };
         let outcome = self.change(index, at, change);
         if self.revision != unconfirmed.previous {
             Arc::make_mut(&mut unconfirmed.overrides)
                 .retain(|name, _| !self.overrides.contains_key(name));
+            unconfirmed.pins.retain(|name, _| !self.groups.contains_key(name));
             self.unconfirmed = Some(unconfirmed);
         }
         outcome
@@ -84,6 +93,12 @@ impl State {
         };
         Arc::make_mut(&mut self.overrides).extend(Overrides::clone(&before.overrides));
         let note = Note { bytes: before.bytes, ..note.clone() };
-        self.apply_config(index, at, &before.config, Some(&note), None)
+        let outcome = self.apply_config(index, at, &before.config, Some(&note), None);
+        for (name, node) in before.pins {
+            if let Some(&group) = self.groups.get(&name) {
+                self.change(index, at, &Command::Pin { group, node });
+            }
+        }
+        outcome
     }
 }

@@ -41,6 +41,7 @@ pub(crate) struct ClusterChange {
     /// The file whose timing and quorum are applied too.
     pub(super) file: Option<Arc<ClusterFile>>,
     pub(super) if_revision: Option<Revision>,
+    pub(super) if_settings: Settings,
     pub(super) author: String,
     pub(super) message: String,
     pub(super) allow_empty: bool,
@@ -115,9 +116,11 @@ impl ControlService {
     }
 
     async fn prepare_proposal(&self, change: &ClusterChange) -> Result<Proposal, Status> {
-        let ClusterChange { preflight, confirm_within_ms, .. } = *change;
+        let ClusterChange { preflight, if_settings, confirm_within_ms, .. } = *change;
         let state = self.state();
-        validate::is_confirmed(&state)?;
+        if !change.dry_run {
+            validate::is_confirmed(&state)?;
+        }
         let config = Config::clone(change.config.as_ref().unwrap_or(&state.config));
         if let Some(why) = self.validate_in_cluster(&config).await {
             return Err(Status::failed_precondition(why));
@@ -136,7 +139,7 @@ impl ControlService {
             author: change.author.clone(),
             message: change.message.clone(),
             preflight,
-            additions: Additions { settings, confirm_within_ms },
+            additions: Additions { settings, if_settings, confirm_within_ms },
         })
     }
 }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
+use leasehold_node_core::cluster_file::Settings;
 use leasehold_node_core::plan;
 use leasehold_proto::control::ApplyResponse;
 use leasehold_raft::state::{Command, Note, Outcome, State, is_small};
@@ -37,6 +38,8 @@ pub(super) struct Proposal {
 pub(super) struct Additions {
     /// The commands that change the timing and the quorum.
     pub(super) settings: Vec<Command>,
+    /// What those commands expect to replace.
+    pub(super) if_settings: Settings,
     pub(super) confirm_within_ms: Option<u64>,
 }
 
@@ -63,7 +66,7 @@ impl ControlService {
     /// Commits a small configuration whole. For a large configuration, commits only the
     /// differences.
     pub(super) async fn commit(&self, proposal: Proposal) -> Attempt {
-        if is_small(&proposal.config) {
+        if is_small(&proposal.config) && proposal.additions.settings.is_empty() {
             return self.commit_whole(proposal).await;
         }
         let Some(lock) = self.lock_config().await else { return Ok(None) };
@@ -96,6 +99,11 @@ impl ControlService {
         let ConfigLock { base, exclusive } = lock;
         let Proposal { config, if_revision, author, message, additions, .. } = proposal;
         validate::is_confirmed(&base)?;
+        if !additions.if_settings.differing_from(self.settings()).is_empty() {
+            return Err(Status::aborted(
+                "the timing or the quorum was changed meanwhile; try again",
+            ));
+        }
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
             return Err(conflict(expected, base.revision, base.current_revision().origin));
         }

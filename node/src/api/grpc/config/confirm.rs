@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::Revision;
 use leasehold_proto::control::{ConfirmRequest, Done};
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, Note, Outcome, State};
 use tokio::time::timeout;
@@ -56,9 +57,14 @@ fn waiting(state: &State) -> Option<(Revision, Duration)> {
 }
 
 /// Runs on every director, so that the rollback survives the leader. Each counts on its monotonic clock
-/// from when it learnt of the change, so none is early.
-pub(crate) async fn revert_when_due(raft: RaftNode) -> Option<()> {
+/// from when it learnt of the change, so none is early. Only after a restart it must trust the wall clock.
+pub(crate) async fn revert_when_due(raft: RaftNode, incarnation: u64) -> Option<()> {
     let mut states = raft.state();
+    let at_start =
+        states.wait_for(|state| state.has_start(raft.node(), incarnation)).await.ok()?.clone();
+    let mut inherited =
+        at_start.unconfirmed.as_ref().map(|found| (at_start.revision, found.until_unix_ms));
+    drop(at_start);
     loop {
         let (revision, within) =
             waiting(&*states.wait_for(|state| state.unconfirmed.is_some()).await.ok()?)?;
@@ -66,7 +72,10 @@ pub(crate) async fn revert_when_due(raft: RaftNode) -> Option<()> {
         let shown = humantime::format_duration(within);
         let message = format!("rollback: revision {revision} was not confirmed within {shown}");
         let note = Note { author: "the cluster".to_owned(), message, bytes: 0 };
-        let mut pause = within;
+        let mut pause = match inherited.take().filter(|(found, _)| *found == revision) {
+            Some((_, until)) => within.min(Duration::from_millis(until.saturating_sub(unix_ms()))),
+            None => within,
+        };
         while timeout(pause, states.wait_for(|state| has_ended(state))).await.is_err() {
             let proposed = raft.propose(Command::Revert { revision, note: note.clone() }).await;
             if proposed.is_ok_and(|proposed| matches!(proposed.outcome, Outcome::Applied { .. })) {

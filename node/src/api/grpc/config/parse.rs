@@ -35,10 +35,15 @@ impl ControlService {
         if config.is_none() && file.is_none() {
             return Err(Status::invalid_argument("the request has no configuration; send toml"));
         }
+        let if_settings = request.if_settings.as_deref().map(serde_json::from_str);
         Ok(ClusterChange {
             config: config.map(Arc::new),
             file: file.map(Arc::new),
             if_revision: request.if_revision.map(Revision),
+            if_settings: if_settings
+                .transpose()
+                .map_err(|why| invalid(&[format!("if_settings: {why}")]))?
+                .unwrap_or_default(),
             author: request.author,
             message: request.message,
             allow_empty: request.allow_empty,
@@ -56,6 +61,7 @@ impl ClusterChange {
         ApplyRequest {
             cluster_section: self.file.iter().map(|file| file.section.trim()).collect(),
             if_revision: self.if_revision.map(|revision| revision.0),
+            if_settings: serde_json::to_string(&self.if_settings).ok(),
             author: self.author.clone(),
             message: self.message.clone(),
             allow_empty: self.allow_empty,

@@ -63,3 +63,13 @@ fn a_transaction_applies_all_or_nothing() {
         assert_eq!([log.state.dynamic_quorum, log.state.revision != current], [is_applied; 2]);
     }
 }
+
+#[test]
+fn a_removed_instance_returns_with_its_pin() {
+    let (mut log, _) = log();
+    log.apply(Command::Pin { group: MAIL, node: A });
+    let revision = log.apply_unconfirmed();
+    assert!(log.state.pins.is_empty());
+    log.revert(revision);
+    assert!(log.state.pins.values().eq([&A]));
+}

@@ -11,6 +11,7 @@ use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::reload::EITHER_WAY;
 use super::{LocalFile, Reading};
@@ -36,6 +37,11 @@ pub(crate) async fn run(
     let version =
         |state: &State| (state.revision, state.retimed, state.auto_quorum, state.dynamic_quorum);
     let mut states = control.raft.state();
+    if control.view.is_director && local.path.exists() && control.state().revision == Revision(0) {
+        // `wait` must not return before the first configuration.
+        let why = "the cluster file is not applied yet; wait for this member to start";
+        report.send(Fact::ClusterFile(Some(why.to_owned())));
+    }
     states.wait_for(|state| control.has_started(state)).await.ok()?;
     loop {
         let seen = version(&control.state());
@@ -84,7 +90,16 @@ impl ControlService {
                 author: "the cluster file".to_owned(),
                 ..ClusterChange::default()
             };
-            let applied = self.apply_change(&change).await.map_err(|status| {
+            let mut applied = self.apply_change(&change).await;
+            // A timing that needs a missing member must not keep the VIPs down.
+            let is_refused = |status: &Status| status.code() == tonic::Code::FailedPrecondition;
+            if applied.as_ref().is_err_and(is_refused)
+                && change.config.is_some()
+                && Instant::now() >= apply_by
+            {
+                applied = self.apply_change(&ClusterChange { file: None, ..change }).await;
+            }
+            let applied = applied.map_err(|status| {
                 anyhow!("the first configuration was refused: {}", status.message())
             })?;
             applied.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -116,7 +131,7 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
     Some(match &reading.compared {
         Ok((_, Comparison::Matches)) => return None,
         Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),
-        Ok((_, Comparison::Outdated)) => condition(format!(
+        Ok((_, Comparison::Outdated | Comparison::Unknown)) => condition(format!(
             "{path} is older than what runs; before you edit it, run `leasehold export \
              --to-cluster-file` there"
         ))
@@ -130,8 +145,10 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
 
 /// A witness's file is never applied, so a difference is no fault.
 fn witness_difference(reading: &Reading) -> Option<Condition> {
-    let is_untouched =
-        matches!(reading.compared, Ok((_, Comparison::Matches | Comparison::Outdated)));
+    let is_untouched = matches!(
+        reading.compared,
+        Ok((_, Comparison::Matches | Comparison::Outdated | Comparison::Unknown))
+    );
     let why = "the cluster file of this witness differs from what runs; make changes on a \
                director, and keep only the members in this file";
     (!is_untouched && !is_first(reading))

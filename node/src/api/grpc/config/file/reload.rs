@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::Revision;
-use leasehold_node_core::cluster_file::{Comparison, Contents};
+use leasehold_node_core::cluster_file::{Comparison, Contents, Settings};
 use leasehold_node_core::plan;
 use leasehold_proto::control::ApplyResponse;
 use tokio::signal::unix::{SignalKind, signal};
@@ -91,8 +91,8 @@ impl ControlService {
                 let why = format!("the cluster was changed since {path} last matched it");
                 return Err(self.refuse_with_difference(&why, &contents));
             }
-            Comparison::NeverMatched => {
-                let why = format!("{path} has never matched the cluster");
+            Comparison::NeverMatched | Comparison::Unknown => {
+                let why = format!("this member has never seen {path} match the cluster");
                 return Err(self.refuse_with_difference(&why, &contents));
             }
             Comparison::Edited => {
@@ -105,6 +105,7 @@ impl ControlService {
                 }
                 let change = ClusterChange {
                     config: contents.config,
+                    if_settings: Settings::of(&state, self.raft.timing()).limited_to(file.settings),
                     file: Some(file),
                     if_revision: Some(revision),
                     author: author.to_owned(),
