@@ -377,6 +377,7 @@ impl Tracker {
         for (name, verdict) in &verdicts {
             let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
             match (before, &verdict.fault) {
+                (Some((Code::NeverHolds, _)), None) | (_, Some((Code::NeverHolds, _))) => {}
                 (None, Some((Code::RoleStandby, why))) => {
                     tracing::info!(instance = %name, "standby: {why}")
                 }
@@ -386,7 +387,8 @@ impl Tracker {
             }
         }
         self.verdicts.clone_from(&verdicts);
-        let is_complete = self.facts.are_complete(&self.tracked) && !self.scripts.is_any_rising();
+        let is_complete =
+            self.facts.are_complete(&self.tracked) && !self.scripts.is_any_undecided();
         let (revision, awaited) = (self.revision, self.awaited);
         report.send(Fact::Scripts(self.scripts.results()));
         report.send(Fact::Tracking { verdicts, revision, is_complete, awaited });

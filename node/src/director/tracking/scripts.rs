@@ -32,6 +32,8 @@ struct Running {
     /// The script counts as failed only because of `init_fail`: no run has failed, but fewer than
     /// `rise` runs have succeeded.
     is_rising: bool,
+    /// False while the results are still those of the job that this job replaced.
+    has_run: bool,
     /// The reason why the script was last marked as failed.
     why: String,
     /// Why the last run could not be started at all.
@@ -99,6 +101,7 @@ impl Scripts {
                 streak,
                 steadiness,
                 is_rising,
+                has_run: false,
                 why,
                 unusable,
                 _alive: alive,
@@ -117,6 +120,7 @@ impl Scripts {
         if running.task != task {
             return;
         }
+        running.has_run = true;
         if let Ended::Unusable(_) = ended {
             if running.unusable.replace(ended.to_string()) != running.unusable {
                 tracing::error!(script = %name, "the script {ended}");
@@ -141,9 +145,11 @@ impl Scripts {
         running.is_rising &= good && running.streak.is_healthy() == Some(false);
     }
 
-    /// Whether any script with `init_fail` has neither failed nor reached `rise` successes yet.
-    pub(super) fn is_any_rising(&self) -> bool {
-        self.running.values().any(|running| running.is_rising && running.unusable.is_none())
+    /// Whether any script has yet to run with its current settings, or has `init_fail` and has neither
+    /// failed nor reached `rise` successes.
+    pub(super) fn is_any_undecided(&self) -> bool {
+        let mut all = self.running.values();
+        all.any(|running| !running.has_run || (running.is_rising && running.unusable.is_none()))
     }
 
     pub(super) fn results(&self) -> BTreeMap<String, ScriptResult> {
