@@ -197,7 +197,7 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         }
     };
     let message = args.message.clone();
-    let request = RollbackRequest {
+    let mut request = RollbackRequest {
         revision,
         if_revision,
         dry_run,
@@ -217,6 +217,7 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             send(RollbackRequest { dry_run: true, preflight: true, ..request.clone() })
     {
         keep_serving::warn_and_ask(planned.get_ref())?;
+        request.if_revision = Some(planned.get_ref().revision);
     }
     let answer = send(request)?.into_inner();
     print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)

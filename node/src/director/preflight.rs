@@ -82,7 +82,7 @@ fn bind_failures(
     };
     let mut failures = obstacles(config, &machine);
     // Placement itself checks the interfaces of the other instances.
-    for (key, instance) in config.instances.iter().filter(|(_, own)| own.dont_track_primary) {
+    for (key, instance) in config.instances_at(name).filter(|(_, own)| own.dont_track_primary) {
         let mut interfaces = instance.vips().map(|vip| instance.interface_of(vip, name));
         if let Some(missing) = interfaces.find(|interface| !links.contains_key(*interface)) {
             failures.insert(key.clone(), format!("interface {missing} is missing"));

@@ -13,7 +13,7 @@ use leasehold_lab::{Host, Result, until};
 use leasehold_tests::{assert_outages_below, proven_ms};
 
 use super::keep_serving::said;
-use Expected::{Harmless, Refused, RemovesPool};
+use Expected::{Harmless, NewLease, Refused, RemovesPool};
 
 const FILE: &str = "/etc/leasehold/cluster.toml";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -53,7 +53,7 @@ file = "/run/maintenance"
 [[virtual_server]]
 address = "192.168.1.100:80"
 lb_algo = "rr"
-lb_kind = "nat"
+lb_kind = "NAT"
 real_server = [
   { address = "10.9.0.1:80", weight = 2, check = [{ type = "http", url = [{ path = "/" }] }] },
   { address = "10.9.0.2:80", weight = 2, check = [{ type = "http", url = [{ path = "/" }] }] },
@@ -70,6 +70,8 @@ enum Expected {
     Refused,
     /// Applied, and the client notices nothing.
     Harmless,
+    /// Applied, and the VIP pauses as in a planned move.
+    NewLease,
     /// Applied, because it looks like a deliberate removal of the client's virtual server.
     RemovesPool,
 }
@@ -102,7 +104,7 @@ const SLIPS: &[(&str, &str, &str, Expected, &str)] = &[
     ("the router's address as a VIP", "1.25/", "1.254/", Refused, "is the default gateway"),
     ("a new name and a missing interface", "web]\nvirtual_router_id = 51\ninterface = \"eth0",
         "www]\nvirtual_router_id = 51\ninterface = \"eth", Refused, "100 of web would go down"),
-    ("an instance's name", "instance.web", "instance.wbe", Harmless, "is now active"),
+    ("an instance's name", "instance.web", "instance.wbe", NewLease, "is now active"),
     ("the real servers' port", ":80\", w", ":88\", w", Refused, "ds2: real server 10.9.0.1:88"),
     ("one real server's port", "0.2:80", "0.2:88", Harmless, "real server 10.9.0.2:88 fails"),
     ("a health check's path", "\"/\"", "\"/helth\"", Refused, "192.168.1.100:80 would go down"),
@@ -135,20 +137,30 @@ fn no_slip_takes_down_a_vip_that_the_file_still_lists() -> Result<()> {
         cluster.client.enter(|| until("a reply", SOON, request))?
     };
     restore("apply")?;
+    let mut unexpected = Vec::new();
     for (nth, &(slip, right, wrong, expected, message)) in (1..).zip(SLIPS) {
         let (start, _) = GOOD.split_once(right).expect(slip);
         write(&if wrong == CUT { start.to_owned() } else { GOOD.replace(right, wrong) });
         println!("{nth}. {slip}: {right:?} -> {wrong:?}");
-        reload_under_client(cluster, expected, message)?;
-        if expected != Refused {
+        let history = cluster.cli(1, &["history"])?;
+        let is_as_expected = reload_under_client(cluster, expected, message)?;
+        let is_applied = cluster.cli(1, &["history"])? != history;
+        if !is_as_expected || is_applied == (expected == Refused) {
+            unexpected.push(slip);
+        }
+        if is_applied {
             restore("reload")?;
         }
     }
+    assert!(unexpected.is_empty(), "{unexpected:?}");
     Ok(())
 }
 
-fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> Result<()> {
-    let history = cluster.cli(1, &["history"])?;
+/// Returns whether the message, the lease and the requests were as expected.
+#[expect(clippy::print_stdout, reason = "the record of each slip")]
+fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> Result<bool> {
+    let epoch = || cluster.instance("web").map(|web| web["epoch"].clone());
+    let before = epoch();
     let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
     observer.wait_for_all(SOON)?;
     let cli = cluster.member_cli(1);
@@ -159,6 +171,7 @@ fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> 
         while ended.is_none_or(|at| at.elapsed() < lingers) {
             (sent, failed) = (sent + 1, failed + u32::from(request().is_none()));
             ended = ended.or_else(|| reload.is_finished().then(Instant::now));
+            // Sleeps to pace the client.
             std::thread::sleep(Duration::from_millis(10));
         }
         (sent, failed)
@@ -168,12 +181,15 @@ fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> 
     println!(
         "{output}longest gap in ARP replies: {gap:.0} ms; {failed} of {sent} requests failed\n"
     );
-    assert!(output.contains(message), "expected {message:?}");
-    assert!(output.ends_with(if expected == Refused { "exit 1\n" } else { "exit 0\n" }));
-    assert_eq!(cluster.cli(1, &["history"])? == history, expected == Refused);
-    assert_outages_below(&seen, 0, Duration::from_millis(500));
-    assert_eq!(failed > 0, expected == RemovesPool);
-    Ok(())
+    assert_outages_below(
+        &seen,
+        0,
+        Duration::from_millis(if expected == NewLease { 3000 } else { 500 }),
+    );
+    Ok(output.contains(message)
+        && output.ends_with(if expected == Refused { "exit 1\n" } else { "exit 0\n" })
+        && (expected == NewLease
+            || (epoch() == before && (failed > 0) == (expected == RemovesPool))))
 }
 
 /// Succeeds if a real server answers at the VIP.

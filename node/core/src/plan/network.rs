@@ -27,6 +27,7 @@ impl HostNetwork {
     pub fn cut_off(&self, before: &Config, after: &Config) -> BTreeMap<IpAddr, String> {
         let (old, new) = (self.vips(before), self.vips(after));
         let routes = self.new_routes(before, after);
+        let off_link = self.lost_default_routes(before, after);
         let why = |(interface, vip): (&str, &Vip)| {
             let was = *old.get(&vip.address)?;
             let is_taken = |router: &&IpAddr| {
@@ -36,6 +37,7 @@ impl HostNetwork {
             };
             let taken = self.routers.iter().find(is_taken);
             (taken.map(|router| format!("the new VIP {router} is the default gateway")))
+                .or_else(|| off_link.get(&Family::of(vip.address)).cloned())
                 .or_else(|| self.leaves_network(was, (interface, vip)))
                 .or_else(|| routes.iter().find_map(|route| self.diverts(route, interface, vip)))
         };
@@ -69,6 +71,25 @@ impl HostNetwork {
             Some((links.find(|link| self.network_of(link, via).is_some())?.clone(), via))
         };
         self.new_routes(before, after).into_iter().filter_map(place).collect()
+    }
+
+    /// The default routes whose replacement the kernel would refuse, because its gateway is on no link.
+    fn lost_default_routes(&self, before: &Config, after: &Config) -> BTreeMap<Family, String> {
+        let (old, new) = (self.routes(before), self.routes(after));
+        let of_vips =
+            self.vips(after).into_values().map(|(_, vip)| Network::of(vip.address, vip.prefix));
+        let of_routes = new.iter().filter(|route| route.via.is_none()).filter_map(|route| route.to);
+        let on_link: BTreeSet<_> =
+            self.links.values().flatten().copied().chain(of_vips).chain(of_routes).collect();
+        let is_default = |route: &&KernelRoute| route.to.is_none() && route.table == MAIN_TABLE;
+        let lost = |route: &KernelRoute| {
+            let mut replaced = old.difference(&new).filter(is_default);
+            replaced.find(|old| old.family == route.family && old.via != route.via)?;
+            let via = route.via.filter(|_| !route.onlink)?;
+            let why = format!("the new default gateway {via} is on no link");
+            (!on_link.iter().any(|network| network.contains(via))).then_some((route.family, why))
+        };
+        new.difference(&old).filter(is_default).filter_map(lost).collect()
     }
 
     fn leaves_network(&self, (from, old): (&str, &Vip), (to, new): (&str, &Vip)) -> Option<String> {
@@ -115,7 +136,7 @@ impl HostNetwork {
     }
 
     fn vips<'a>(&self, config: &'a Config) -> BTreeMap<IpAddr, (&'a str, &'a Vip)> {
-        let all = config.instances.values().flat_map(|instance| {
+        let all = config.instances_at(&self.director).flat_map(|(_, instance)| {
             instance
                 .vips()
                 .map(|vip| (vip.address, (instance.interface_of(vip, &self.director), vip)))
@@ -124,10 +145,11 @@ impl HostNetwork {
     }
 
     fn new_routes(&self, before: &Config, after: &Config) -> BTreeSet<KernelRoute> {
-        let [old, new]: [BTreeSet<_>; 2] = [before, after].map(|config| {
-            let all = config.instances.values();
-            all.flat_map(|instance| Routing::of(instance, &self.director).routes).collect()
-        });
-        &new - &old
+        &self.routes(after) - &self.routes(before)
+    }
+
+    fn routes(&self, config: &Config) -> BTreeSet<KernelRoute> {
+        let all = config.instances_at(&self.director);
+        all.flat_map(|(_, instance)| Routing::of(instance, &self.director).routes).collect()
     }
 }

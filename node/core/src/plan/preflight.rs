@@ -66,7 +66,13 @@ impl Transition<'_> {
         served.retain(|name, _| unchanged.get(*name).is_some_and(Result::is_ok));
         let holders = (self.cluster_after)
             .with_reports(|director, report| self.predict(all, director, report), holders);
-        let cut_off = |vip, to: &_| self.failure(all, to, |found| found.cut_off.get(&vip));
+        let (old, new) = (self.before.vip_index(), self.after.vip_index());
+        let cut_off = |vip, to: &_| {
+            self.failure(all, to, |found| found.cut_off.get(&vip)).or_else(|| {
+                let (old, new) = (old.of(vip)?, new.of(vip)?);
+                self.moves_to_failed(all, (old, served.get(old)?), (new, to))
+            })
+        };
         let removed = self.removed_servers(&served).map(|servers| (servers, Fate::Removed));
         let servers = self.lost_pools(all, &served, &holders).into_iter().chain(removed);
         let mut judgement = Judgement { warnings: self.warnings(all), ..Judgement::default() };
@@ -97,11 +103,16 @@ impl Transition<'_> {
                 conditions.any(|condition| {
                     let code = condition.code;
                     (Code::TRACKING_FAULTS.contains(&code) || code == Code::BindFailed)
-                        && code != Code::NeverHolds
                         && self.is_new(*node, Some(name), condition)
                 })
             };
-            if !all.is_empty() && all.iter().all(fails) {
+            let mut others = all
+                .iter()
+                .filter(|(_, found)| {
+                    found.report.conditions.find(Some(name), Code::NeverHolds).is_none()
+                })
+                .peekable();
+            if others.peek().is_some() && others.all(fails) {
                 report.conditions.add(
                     name,
                     Code::TrackingFault,
@@ -110,6 +121,24 @@ impl Transition<'_> {
             }
         }
         report
+    }
+
+    /// A check that breaks everywhere no longer keeps a VIP off a director whose service is dead.
+    /// Each side has the name of the instance, and its holders.
+    fn moves_to_failed(
+        &self,
+        all: &AllFindings,
+        (old, from): (&str, &BTreeSet<NodeId>),
+        (new, to): (&str, &BTreeSet<NodeId>),
+    ) -> Option<String> {
+        let directors = self.cluster_before.directors;
+        let now = |node: &NodeId| failed_check(Director::find(directors, *node)?.report?, old);
+        let then = |node: &NodeId| failed_check(&all.get(node)?.report, new);
+        let broken = from.iter().filter(|node| now(node).is_none()).find_map(then)?;
+        to.difference(from).find_map(|node| {
+            let (name, dead) = (Director::name_of(directors, *node), then(node).and(now(node))?);
+            Some(format!("{broken}, so it would move to {name}, where {dead}"))
+        })
     }
 
     fn is_new(&self, node: NodeId, instance: Option<&str>, condition: &Condition) -> bool {
@@ -186,6 +215,13 @@ impl Transition<'_> {
         let line = |(why, names)| format!("warning: {}: {why}", Vec::from_iter(names).join(", "));
         lines.into_iter().map(line).collect()
     }
+}
+
+fn failed_check<'a>(report: &'a Eligibility, instance: &str) -> Option<&'a str> {
+    let codes =
+        [Code::ScriptFailed, Code::TrackingFault, Code::TrackingWarning, Code::ScriptCannotStart];
+    let found = codes.into_iter().find_map(|code| report.conditions.find(Some(instance), code));
+    found.map(|condition| condition.reason.as_str())
 }
 
 /// Whether `node` found something. If it did not try the change: whether all the others did.

@@ -56,6 +56,24 @@ fn a_director_that_did_not_try_is_presumed_to_be_like_the_others() {
 }
 
 #[test]
+fn a_check_that_breaks_everywhere_must_not_move_a_vip_to_a_dead_service() {
+    let (dead, mut broken) = (failing("web").report, passing());
+    broken.report.conditions.add("web", Code::ScriptCannotStart, "a typo");
+    let after = WEB.to_owned() + "[instance.web.director.ds2]\npriority = 200\n";
+    let lost = |found: &Findings| {
+        change(&Site::new(), &after, |change| {
+            let mut directors = change.cluster_before.directors.to_vec();
+            directors[1].report = Some(&dead);
+            let cluster_before = ClusterView { directors: &directors, ..change.cluster_before };
+            let all = [1, 2].map(|node| (NodeId(node), found.clone())).into();
+            Transition { cluster_before, ..*change }.judge(&all).outages
+        })
+    };
+    assert!(lost(&broken)[0].ends_with("(a typo, so it would move to ds2, where no)"));
+    assert!(lost(&passing()).is_empty());
+}
+
+#[test]
 fn what_is_down_already_blocks_nothing() {
     let fails = &failing("web");
     let site = Site { up: fails.report.clone(), drained: false };
@@ -116,6 +134,15 @@ fn only_changes_that_leave_no_way_to_the_clients_cut_a_vip_off() {
         let setting = format!("virtual_routes = [\"{route}\"]");
         assert_eq!(cuts(&host, "priority = 100", &setting), is_bad, "{route}");
     }
+    let via =
+        |gateway| {
+            read(&WEB.replace(
+                "priority = 100",
+                &format!("virtual_routes = [\"default via {gateway}\"]"),
+            ))
+        };
+    assert!(!host.cut_off(&via("192.0.2.254"), &via("192.2.0.254")).is_empty());
+    assert!(host.cut_off(&via("192.0.2.254"), &via("192.0.2.253")).is_empty());
     assert!(cuts(&host, "eth0", "eth1") && !cuts(&host, "eth0", "dummy0"));
     assert!(!cuts(&host, "/24", "/32"));
     host.links.insert("eth0".to_owned(), Vec::new());

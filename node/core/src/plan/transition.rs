@@ -12,6 +12,8 @@ use crate::tracking::predict_report;
 
 /// How many removed virtual servers are named.
 const SERVERS_NAMED: usize = 16;
+/// How many VIPs are named in front of the reason why they go down.
+const DOWN_NAMED: usize = 4;
 
 /// A change of the configuration, with the cluster on both sides of it.
 #[derive(Clone, Copy, Debug)]
@@ -99,7 +101,11 @@ impl<'a> Transition<'a> {
                     grouped.entry(fate).or_default().push(vip.to_string());
                 }
             }
-            for (fate, vips) in grouped {
+            for (fate, mut vips) in grouped {
+                if matches!(fate, Fate::Down(_)) && vips.len() > DOWN_NAMED {
+                    let more = vips.drain(DOWN_NAMED..).count();
+                    vips.push(format!("and {more} more"));
+                }
                 all.push((format!("{} of {name}", vips.join(", ")), fate));
             }
         }

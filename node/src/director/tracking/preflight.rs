@@ -102,9 +102,9 @@ async fn script(config: &Config, name: &str, director: &str, is_new: bool) -> It
     let script = &config.scripts[name];
     let result = scripts::run_once(&scripts::job(script, config, director)).await;
     match &result.ended {
-        Ended::Exited(0) if is_new && script.init_fail && script.rise > 1 => {
-            ItemState::Failed(format!("counts as failed for {} runs (init_fail)", script.rise))
-        }
+        Ended::Exited(0) if is_new && script.init_fail => ItemState::Failed(
+            "passes, but starts as failed; set init_fail in a later change".to_owned(),
+        ),
         Ended::Exited(0) => ItemState::Healthy,
         Ended::Unusable(_) => ItemState::Unusable(result.ended.to_string()),
         Ended::Exited(_) | Ended::Signalled(_) | Ended::TimedOut | Ended::NotStarted(_) => {

@@ -134,14 +134,7 @@ async fn off_runtime<T: Send + 'static>(
 
 /// The message that refuses a change because of `outages`.
 pub(crate) fn refusal(outages: &[String]) -> String {
-    let shorten = |line: &String| {
-        if line.len() <= REFUSAL_LINE_BYTES {
-            return line.clone();
-        }
-        let [head, tail] = [REFUSAL_LINE_BYTES / 2, line.len() - REFUSAL_LINE_BYTES / 2]
-            .map(|at| line.floor_char_boundary(at));
-        format!("{} ... {}", &line[..head], &line[tail..])
-    };
+    let shorten = |line: &String| line[..line.floor_char_boundary(REFUSAL_LINE_BYTES)].to_owned();
     let mut lines: Vec<_> = outages.iter().take(REFUSAL_LINES).map(shorten).collect();
     if outages.len() > REFUSAL_LINES {
         lines.push(format!("and {} more", outages.len() - REFUSAL_LINES));

@@ -26,6 +26,15 @@ const INLINE_BYTES: usize = 8 * 1024;
 /// How long a director waits to receive the revision that the changes refer to.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 
+/// Why a change may go on without a director's findings.
+#[derive(Debug, thiserror::Error)]
+enum Excused {
+    #[error("it is unreachable")]
+    Unreachable,
+    #[error("it runs an older version")]
+    Older,
+}
+
 impl ControlService {
     /// Fails if this node or the caller of a change is a witness. The role check does not stop a
     /// witness whose certificate is from an earlier version.
@@ -61,13 +70,20 @@ impl ControlService {
             });
         }
         for (node, found) in join_all(calls).await {
-            let failed = |why| format!("{} did not try the change: {why:#}", state.name_of(node));
-            match found.map_err(failed) {
-                Ok(found) => drop(all.insert(node, found)),
-                // Without any findings, every change would pass.
-                Err(why) if node == self.view.node => return Err(Status::failed_precondition(why)),
-                Err(why) => warnings.push(format!("warning: {why}")),
+            let error = match found {
+                Ok(found) => {
+                    all.insert(node, found);
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let why = format!("{} did not try the change: {error:#}", state.name_of(node));
+            // Without these findings, a bad change could pass.
+            let is_needed = node == self.view.node || !state.held_by(node).is_empty();
+            if is_needed && !error.is::<Excused>() {
+                return Err(Status::failed_precondition(format!("{why}; nothing was changed")));
             }
+            warnings.push(format!("warning: {why}"));
         }
         Ok((all, warnings))
     }
@@ -79,9 +95,9 @@ impl ControlService {
         base: Revision,
         changes: &[u8],
     ) -> anyhow::Result<Findings> {
-        self.view.governor.reports().get(node).context("it is unreachable")?;
+        self.view.governor.reports().get(node).ok_or(Excused::Unreachable)?;
         let describe = |status: Status| match status.code() == Code::Unimplemented {
-            true => anyhow!("it runs an older version"),
+            true => Excused::Older.into(),
             false => anyhow!("{}", status.message()),
         };
         let mut client = self.peers.connect(node, address).await?;
