@@ -34,7 +34,7 @@ const SUBSTRING_MIN: usize = 6;
 /// What comes before a script's output, a quoted setting or a credential. The rest is hidden.
 static BEFORE_SECRET: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
-        r#"(?i) as user \S+: |\w = ["'\[{]|\d \| |not closed in |-----BEGIN |bearer |"#,
+        r#"(?i) as user \S+: |\w = ["'\[{]|\d \| |error: "|not closed in |-----BEGIN |bearer |"#,
         r"(auth_pass|script_environment|password|authorization|cookie)[=:] ?|(token|secret|key)=",
     ))
 });
@@ -136,10 +136,16 @@ impl Redactor {
         match key {
             "script_environment" => match text.split_once('=') {
                 Some((name, value)) => format!("{name}={}", self.hide(value)),
-                None => text.to_owned(),
+                None if text.chars().all(|c| c.is_alphanumeric() || c == '_') => text.to_owned(),
+                None => self.hide(text),
             },
             "webhook" => {
-                self.add_secret(&public_part(text));
+                // Some services put the token into the host's name.
+                let origin = public_part(text);
+                let host = origin.split(['/', ':']).nth(3).unwrap_or_default();
+                if host.contains('.') && host.contains(char::is_alphabetic) {
+                    self.add_secret(host);
+                }
                 self.hide(text)
             }
             "url" | "url_at" | "path" => self.shorten(text, &public_part(text)),

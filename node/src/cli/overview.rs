@@ -19,7 +19,7 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value, shows_all: bool) {
         shorten(&status["instances"], limit, |_| 1, |instance| instance["unserved"].is_string());
     instances(sheet, &shown, cluster);
     note_hidden(sheet, hidden, "instances");
-    adverts(sheet, &shown);
+    adverts(sheet, &shown, status);
     sheet.gap();
     nodes(sheet, status);
     let rows = |server: &Value| 1 + each(&server["real_servers"]).count();
@@ -167,11 +167,16 @@ fn priorities(instance: &Value) -> String {
 }
 
 /// Lists problems with the VRRP adverts that this node receives and sends.
-fn adverts(sheet: &mut Sheet, instances: &[&Value]) {
+fn adverts(sheet: &mut Sheet, instances: &[&Value], status: &Value) {
     for instance in instances {
         let (name, vrrp) = (str_or_dash(&instance["name"]), &instance["vrrp"]);
-        let unsent =
-            vrrp["unsent"].as_str().map(|why| format!("adverts are not being sent: {why}"));
+        let is_explained = each(&status["health"]["conditions"]).any(|condition| {
+            condition["code"] == "interface_down"
+                && each(&condition["members"]).any(|member| *member == status["node"]["name"])
+                && each(&condition["instances"]).any(|affected| affected == name)
+        });
+        let unsent = vrrp["unsent"].as_str().filter(|_| !is_explained);
+        let unsent = unsent.map(|why| format!("adverts are not being sent: {why}"));
         let dropped = vrrp["dropped"].as_object().into_iter().flatten();
         let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
         for text in unsent.into_iter().chain(dropped) {

@@ -41,3 +41,13 @@ fn a_pinned_and_paused_instance_has_a_standby_without_its_interface() -> Result<
     }
     browser.kill_tree()
 }
+
+#[test]
+fn unreachable_members_and_their_addresses_are_in_the_same_order() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    for name in ["west", "east"] {
+        cluster.admit(name, "director", "relaxed")?;
+    }
+    let line = "east, west: unreachable at 192.168.1.3:7400, 192.168.1.2:7400";
+    cluster.eventually_prints(0, &["status"], line).map(drop)
+}

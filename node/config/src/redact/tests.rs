@@ -7,7 +7,7 @@ const FILE: &str = r#"
 cluster = { directors.ds1 = "192.0.2.1", secret = "S3cluster" }
 [global.alerts]
 webhook = ["http://S3host.example/S3webhook"]
-script_environment = ["HOME", "PGPASSWORD=S3 p@ss"]
+script_environment = ["HOME", "KEY: S3colon", "PGPASSWORD=S3 p@ss"]
 smtp_server = "ops:S3mail@example.org"
 [script.chk]
 script = "/bin/curl -H 'X-Api: S3header' haproxy"
@@ -48,7 +48,8 @@ fn a_message_loses_known_values_and_what_may_be_unknown_secrets() {
     for (text, shown) in [
         ("haproxy on eth0 of 192.0.2.1:7400", "haproxy on eth0 of 192.0.2.1:7400"),
         ("from S3ab to S3 p@ss, and S3header", "from (hidden) to (hidden), and (hidden)"),
-        ("webhook http://S3host.example: refused", "webhook (hidden): refused"),
+        ("http://S3host.example: S3host.example:80", "http://(hidden): (hidden):80"),
+        ("c.toml:2:1: error: \"S3new\" is no name", "c.toml:2:1: error: \"(hidden)"),
         ("exited with 1 as user ops: S3new", "exited with 1 as user ops: (hidden)"),
         ("see https://a:S3new@h/S3new, or /up?S3new", "see https://h, or /up"),
         ("joined with lh1.00ff.00ff.00ff", "joined with (hidden)"),
