@@ -3,7 +3,7 @@
 //! The input is the status document, because every version writes it. So the answer is available in
 //! the middle of an upgrade, whichever version leads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Code, Role, Severity};
 use serde::Deserialize;
@@ -77,6 +77,22 @@ struct Instance {
     holders: Option<BTreeSet<String>>,
     next: Option<String>,
     no_next: Option<String>,
+    #[serde(default)]
+    priorities: BTreeMap<String, Priority>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Priority {
+    configured: Option<u8>,
+    effective: Option<u8>,
+}
+
+impl Instance {
+    /// What tracking is known to subtract from the director's priority.
+    fn penalty(&self, director: &str) -> u8 {
+        let of = |priority: &Priority| priority.configured?.checked_sub(priority.effective?);
+        self.priorities.get(director).and_then(of).unwrap_or(0)
+    }
 }
 
 /// A reason not to stop the member.
@@ -185,24 +201,31 @@ impl Status {
     }
 
     fn instance_without(&self, instance: &Instance, node: &str) -> Option<Objection> {
-        let Instance { name, holder, holders, next, no_next } = instance;
+        let Instance { name, holder, holders, next, no_next, .. } = instance;
         if holders.iter().flatten().chain(holder).all(|holder| holder != node) {
             return None;
         }
+        // The status then does not name the successor, so it can be any eligible director.
         let lacks_only_vote = no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
-        let would_serve = |member: &&Member| match holders {
+        let is_barred = |member: &str| {
+            self.conditions_for(member, name).any(|found| found.severity >= Severity::Ineligible)
+        };
+        let successors = self.nodes.iter().filter(|member| match holders {
             _ if member.name == node || member.role != Role::Director => false,
             Some(holders) => holders.contains(&member.name),
-            None => lacks_only_vote || next.as_ref() == Some(&member.name),
+            None if lacks_only_vote => !is_barred(&member.name),
+            None => next.as_ref() == Some(&member.name),
+        });
+        let faults: Vec<_> =
+            successors.map(|member| self.successor_fault(member, instance, node)).collect();
+        let objection = if faults.is_empty() {
+            let why = no_next.as_deref().filter(|why| !why.is_empty());
+            Objection::firm(why.unwrap_or("no other director would serve it"))
+        } else if holders.is_some() && faults.contains(&None) {
+            return None;
+        } else {
+            faults.into_iter().flatten().next()?
         };
-        let successors = self.nodes.iter().filter(would_serve);
-        // One successor without a fault is enough.
-        let faults: Vec<_> = successors
-            .map(|member| self.successor_fault(member, name, node))
-            .collect::<Option<_>>()?;
-        let why = no_next.as_deref().filter(|why| !why.is_empty());
-        let nobody = Objection::firm(why.unwrap_or("no other director would serve it"));
-        let objection = faults.into_iter().next().unwrap_or(nobody);
         Some(objection.with_consequence(&format!("{name} would go down")))
     }
 
@@ -210,14 +233,11 @@ impl Status {
     fn successor_fault(
         &self,
         successor: &Member,
-        instance: &str,
+        instance: &Instance,
         holder: &str,
     ) -> Option<Objection> {
-        let applies = |found: &&ListedCondition| {
-            found.instances.is_empty() || found.instances.contains(instance)
-        };
         let is_on_holder_too = |found: &ListedCondition| {
-            let mut own = self.conditions_of(holder).filter(applies);
+            let mut own = self.conditions_for(holder, &instance.name);
             own.any(|own| {
                 (own.code, own.severity, &own.reason) == (found.code, found.severity, &found.reason)
             })
@@ -227,9 +247,13 @@ impl Status {
             found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
         };
         let name = &successor.name;
-        let conditions = || self.conditions_of(name).filter(applies);
+        let conditions = || self.conditions_for(name, &instance.name);
         if let Some(fault) = conditions().find(counts) {
             return Some(Objection::firm(format!("{name}: {}; {}", fault.reason, fault.remedy)));
+        }
+        // A tracked file, or a check with `reverse`, lowers the priority without a condition.
+        if instance.penalty(name) > instance.penalty(holder) {
+            return Some(Objection::firm(format!("a tracked item lowers the priority of {name}")));
         }
         let is_checking = successor.checking == Some(true)
             || conditions().any(|found| PENDING.contains(&found.code));
@@ -240,6 +264,15 @@ impl Status {
     fn member_fault(&self, member: &str, codes: &[Code]) -> Option<&ListedCondition> {
         self.conditions_of(member)
             .find(|found| codes.contains(&found.code) && found.severity != Severity::Probation)
+    }
+
+    fn conditions_for(
+        &self,
+        member: &str,
+        instance: &str,
+    ) -> impl Iterator<Item = &ListedCondition> {
+        self.conditions_of(member)
+            .filter(move |found| found.instances.is_empty() || found.instances.contains(instance))
     }
 
     fn conditions_of(&self, member: &str) -> impl Iterator<Item = &ListedCondition> {

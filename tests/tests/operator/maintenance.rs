@@ -40,6 +40,9 @@ impl Site {
     /// ds1 has the higher priority, and the VIP.
     fn start(plan: Plan, tracking: &str) -> Result<Self> {
         let cluster = Cluster::start(&Plan { directors: 2, ..plan })?;
+        for node in cluster.nodes() {
+            node.host.ip("route add default dev eth0")?;
+        }
         let mut site = Self { proxies: [None, None], cluster, folder: Folder::readable() };
         std::fs::write(site.folder.join("haproxy.cfg"), HAPROXY).expect("a file");
         (0..2).try_for_each(|director| site.start_proxy(director))?;

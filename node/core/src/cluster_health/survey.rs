@@ -131,10 +131,16 @@ fn of_group(
         let holder = all.iter().find(|(other, _)| slot.holder == Some(other.node));
         holder.is_some_and(|(holder, _)| lacks_common_result(state, slot, holder, director))
     };
+    // Without a pause, the failed check would move the VIP to such a director.
+    let has_sound_rival = || {
+        let mut sound = all.iter().filter(|(_, rival)| !rival.has(Code::TrackingWarning));
+        sound.any(|(_, rival)| rival.fitness() > candidacy.fitness())
+    };
     let judge = |condition: &Condition| {
         let severity = match condition.code {
             _ if holds && refuses_clients(condition) => Severity::Down,
             Code::TrackingFault | Code::ScriptFailed if holds && slot.paused => Severity::Down,
+            Code::TrackingWarning if holds && slot.paused && has_sound_rival() => Severity::Down,
             code if PENDING.contains(&code) => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
             Code::RoleStandby => Severity::Notice,

@@ -124,3 +124,23 @@ fn a_shared_instance_needs_another_director_that_serves_already() {
     let status = status.with("ds1", Some("web"), Code::TrackingWarning, Severity::Warning);
     assert_eq!(status.stoppable(), "ds1 w");
 }
+
+#[test]
+fn a_priority_that_tracking_has_lowered_is_a_fault_of_the_successor() {
+    let mut status = healthy();
+    let lowered = Priority { configured: Some(100), effective: Some(1) };
+    status.instances[0].priorities.insert("ds2".to_owned(), lowered);
+    assert_eq!(status.stoppable(), "ds2 w");
+}
+
+#[test]
+fn an_unnamed_successor_can_be_any_eligible_director() {
+    let stoppable = |instance, code: Code| {
+        let mut status = healthy().without_next("the quorum needs ds1");
+        (status.cluster.quorum, status.nodes[2].role) = ("dynamic".to_owned(), Role::Director);
+        status.nodes[1..].iter_mut().for_each(|member| member.has_vote = false);
+        status.with("ds2", instance, code, code.severity()).stoppable()
+    };
+    assert_eq!(stoppable(Some("web"), Code::TrackingWarning), "ds2 w");
+    assert_eq!(stoppable(None, Code::Drained), "ds1 ds2 w");
+}

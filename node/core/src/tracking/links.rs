@@ -33,11 +33,17 @@ impl Verdict {
     }
 }
 
+fn runs_bfd(command: &str) -> bool {
+    let mut words = command.split_whitespace();
+    let program = words.next().and_then(|path| path.rsplit('/').next());
+    (program, words.next()) == (Some("leasehold"), Some("bfd"))
+}
+
 impl Evaluator<'_> {
     pub(super) fn links(&self, items: &[Item<'_>]) -> Links {
         let is_bfd = |name| {
             let script = self.config.scripts.get(name).map(|script| script.at(self.director));
-            script.is_some_and(|script| script.command.starts_with("leasehold bfd "))
+            script.is_some_and(|script| runs_bfd(&script.command))
         };
         let links = items
             .iter()

@@ -214,12 +214,13 @@ pub(super) enum Command {
     /// Check that the quorum and every VIP survive the stop of a member.
     ///
     /// Exits with 0 if they do, and with 1 and the reason if they do not or that is unknown. The
-    /// answer is for a clean stop or reboot of one member, now.
+    /// answer is for one clean stop, now, and does not cover real servers on that host.
     OkToStop(OkToStop),
     /// Keep the VIPs in place for a time, so that a service can be restarted.
     ///
     /// Priorities and the checks of services then move nothing. A holder's death, a lost interface,
-    /// `follow_role`, `move`, `drain` and a stop still move a VIP.
+    /// `follow_role`, `move`, `drain` and a stop still move a VIP. Run this on the host whose
+    /// service you restart.
     Pause(Pause),
     /// End a pause now.
     Resume(Output),

@@ -110,7 +110,7 @@ codes! {
     TrackingFault, "tracking_fault", Ineligible,
         "repair the tracked interface, endpoint, process, file or script";
     ScriptFailed, "script_failed", Ineligible,
-        "repair the service that the script checks, unless only one director is meant to pass";
+        "repair the service that the script checks, or set `follow_role` if it checks a role";
     RoleStandby, "role_standby", Ineligible,
         "nothing to do, if another director has the role";
     NeverHolds, "never_holds", Ineligible,

@@ -38,6 +38,7 @@ fn a_pause_overrides_the_checks_of_a_service_but_not_of_a_link() {
     for (tracking, command, holder, releases) in [
         (SCRIPT, "/bin/check", 1, false),
         ("track_script = { chk = -90 }", "/bin/check", 1, false),
+        (SCRIPT, "/usr/bin/leasehold bfd 10.0.0.9", 2, true),
         (SCRIPT, "leasehold bfd 10.0.0.9", 2, true),
         ("track_interface = { eth1 = 0 }\ntrack_script = { chk = 0 }", "/bin/check", 2, true),
         ("track_interface = { eth1 = -90 }", "/bin/check", 2, false),
@@ -55,6 +56,7 @@ fn a_pause_overrides_the_checks_of_a_service_but_not_of_a_link() {
             (Some(holder), releases),
             "{tracking}"
         );
+        assert_eq!(health(&mut world).verdict == HealthVerdict::Down, holder == 1, "{tracking}");
         commit(&mut world, Command::Pause(PauseChange::Resume));
         assert_eq!(settle(&mut world), Some(2), "{tracking}");
     }
