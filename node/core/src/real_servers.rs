@@ -71,6 +71,7 @@ pub fn disagreements(
         .collect();
     disputed.sort_unstable();
     disputed.dedup();
+    let never_served: Vec<_> = reports.iter().map(|own| config.never_served_by(own.name)).collect();
     let disagreement = |name: &&RealName| {
         let (server, _) = config.real_server(name)?;
         // With `ha_suspend` only the holder runs checks, so there is nothing to compare.
@@ -79,7 +80,8 @@ pub fn disagreements(
             return None;
         }
         let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
-        for report in reports {
+        let all = reports.iter().zip(&never_served);
+        for (report, _) in all.filter(|(_, never)| !never.contains(&server.key())) {
             match health_of(report.down.as_ref(), name) {
                 RealServerHealth::Up => up_for.push(report.name.to_owned()),
                 RealServerHealth::Down(why) => down_for.push(DownReport {
@@ -92,7 +94,7 @@ pub fn disagreements(
         }
         let (virtual_server, real_server) = (name.virtual_server(), name.address.to_string());
         let found = Disagreement { virtual_server, real_server, down_for, up_for };
-        (!found.up_for.is_empty()).then_some(found)
+        (!found.up_for.is_empty() && !found.down_for.is_empty()).then_some(found)
     };
     disputed.iter().filter_map(disagreement).collect()
 }

@@ -41,8 +41,10 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     }
     let health = view.health.borrow().clone();
     let loads = view.loads.borrow().clone();
-    let servers: Vec<_> =
-        state.config.virtual_servers.iter().map(|server| (server.name(), server)).collect();
+    let never_served = state.config.never_served_by(&view.name);
+    let servers =
+        state.config.virtual_servers.iter().filter(|server| !never_served.contains(&server.key()));
+    let servers: Vec<_> = servers.map(|server| (server.name(), server)).collect();
     out.gauges(
         "leasehold_virtual_server_quorum",
         "Whether enough real servers pass this node's checks.",

@@ -85,6 +85,7 @@ impl View {
         let health = self.health.borrow().clone();
         let reasons = self.reasons.borrow().clone();
         let loads = self.loads.borrow().clone();
+        let names = state.members.values().map(|member| member.name.as_str());
         let virtual_servers = virtual_servers::StatusInputs {
             config: &state.balanced_config(),
             overrides: &state.overrides,
@@ -92,6 +93,8 @@ impl View {
             reasons: &reasons,
             loads: &loads,
             reports: &witnesses,
+            name: &self.name,
+            never_served: names.map(|name| (name, state.config.never_served_by(name))).collect(),
         };
         let mut rest = self.membership(&presence, &witnesses, outlook);
         rest["instances"] = self.instances(&presence, &vrrp, outlook).into();

@@ -1,11 +1,13 @@
 //! The virtual servers of the status document.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use leasehold_dataplane::checker::RealServerState;
 use leasehold_dataplane::service::{Health, Key, Load};
 use leasehold_model::{
-    Config, Forward, Overrides, RealName, RealServer, Service, TunnelKind, VipIndex, VirtualServer,
+    Config, Forward, Overrides, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
+    VirtualServer,
 };
 use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, health_of};
 use serde::{Serialize, Serializer};
@@ -24,6 +26,17 @@ pub(super) struct StatusInputs<'a> {
     pub(super) loads: &'a Loads,
     /// Each director's health check results, as far as this node has them.
     pub(super) reports: &'a [DirectorReport<'a>],
+    /// This node's name.
+    pub(super) name: &'a str,
+    /// See [`Config::never_served_by`]; by member.
+    pub(super) never_served: BTreeMap<&'a str, BTreeSet<ServerKey>>,
+}
+
+impl StatusInputs<'_> {
+    /// The checks of a director that never serves `server` say nothing about it.
+    fn concerns(&self, director: &str, server: &VirtualServer) -> bool {
+        self.never_served.get(director).is_none_or(|never| !never.contains(&server.key()))
+    }
 }
 
 /// Serializes one virtual server at a time. A JSON tree of all servers would take ten times as much
@@ -35,6 +48,7 @@ impl Serialize for StatusInputs<'_> {
             self.config
                 .virtual_servers
                 .iter()
+                .filter(|server| self.concerns(self.name, server))
                 .map(|virtual_server| server(self, &homes, virtual_server)),
         )
     }
@@ -84,7 +98,7 @@ fn real_server(
     let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
     // With `ha_suspend`, only the holder runs the checks.
     let witnesses = if server.ha_suspend { &[] } else { facts.reports };
-    for witness in witnesses {
+    for witness in witnesses.iter().filter(|witness| facts.concerns(witness.name, server)) {
         match health_of(witness.down.as_ref(), &name) {
             RealServerHealth::Down(why) => {
                 down_for.push(json!({ "director": witness.name, "why": why }))
