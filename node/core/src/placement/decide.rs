@@ -386,6 +386,7 @@ impl Round<'_> {
     fn balance(&mut self) {
         let mut best: Option<(usize, usize, NodeId)> = None;
         let mut next: Option<BootNanos> = None;
+        let steady_at = self.loads_steady_at();
         for (index, slot) in self.board.slots.iter().enumerate() {
             let pinned = slot.pin.is_some_and(|pin| self.board.eligible(index, pin));
             let Some(holder) = slot.holder.filter(|_| !slot.over) else { continue };
@@ -405,6 +406,7 @@ impl Round<'_> {
                     continue;
                 }
                 let due = self.due(slot, node, preempt_delay(slot).max(BALANCE_AFTER));
+                let due = due.max(steady_at[&holder]);
                 if due > self.now {
                     next = Some(next.map_or(due, |next| next.min(due)));
                 } else if best.is_none_or(|(widest, ..)| gap > widest) {
@@ -420,6 +422,20 @@ impl Round<'_> {
         } else {
             self.wake_at(next);
         }
+    }
+
+    /// When each holder's load counts for balancing. A group that has just been repaired goes to the
+    /// first director that reports, and may move on in a moment.
+    fn loads_steady_at(&self) -> BTreeMap<NodeId, BootNanos> {
+        let mut steady_at: BTreeMap<_, BootNanos> = BTreeMap::new();
+        for slot in self.board.slots {
+            let Some(holder) = slot.holder else { continue };
+            let latest = steady_at.entry(holder).or_default();
+            if let Some(since) = self.placer.eligible_since(slot.group, holder) {
+                *latest = since.after(BALANCE_AFTER).max(*latest);
+            }
+        }
+        steady_at
     }
 
     /// When `node` will have been eligible for `delay`.

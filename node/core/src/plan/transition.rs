@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Config, Instance, NodeId, Tracking, VipIndex, VirtualServer};
+use leasehold_model::{Code, Config, Instance, NodeId, Tracking, VipIndex, VirtualServer};
 
 use super::moves::{ClusterView, Holders, holders};
 use crate::placement::Director;
@@ -45,7 +45,17 @@ impl<'a> Transition<'a> {
     #[must_use]
     pub fn effects(&self) -> Vec<String> {
         let holders = self.cluster_after.with_reports(
-            |director, report| predict_report(self.after, self.after, director.name, report),
+            |director, report| {
+                let mut report = predict_report(self.after, self.after, director.name, report);
+                // The directors are about to try a changed instance again, one after the other.
+                report.conditions.retain(|instance, found| {
+                    !matches!(found.code, Code::BindUntested | Code::BindFailed)
+                        || instance.is_none_or(|name| {
+                            self.before.instances.get(name) == self.after.instances.get(name)
+                        })
+                });
+                report
+            },
             holders,
         );
         let served = self.held();

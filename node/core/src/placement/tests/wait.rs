@@ -100,3 +100,17 @@ fn neither_an_operator_nor_a_holder_that_cannot_serve_waits() {
     world.report(1).interfaces_up.clear();
     assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
 }
+
+#[test]
+fn a_repaired_group_does_not_push_another_off_its_first_holder() {
+    let mut world = World::of(&[100, 100]);
+    world.held_by(2);
+    assert_eq!(world.decisions(), []);
+    world.wait(BALANCE_AFTER);
+    let repaired = world.add("repaired", &[150, 100]);
+    (repaired.holder, repaired.over) = (Some(NodeId(2)), false);
+    world.report(1).conditions.add("repaired", Code::BindFailed, "no such interface");
+    assert_eq!(world.decisions(), [], "ds1 may be about to report");
+    world.wait(BALANCE_AFTER);
+    assert_eq!(world.decisions(), handover(1, Cause::Balanced));
+}
