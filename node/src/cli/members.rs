@@ -101,6 +101,12 @@ pub(super) fn quorum(
     let Some(kind) = kind else {
         let status = show::fetch(target)?;
         let kind = status["cluster"]["quorum"].as_str().unwrap_or("fixed");
+        if status["cluster"]["quorum_auto"] == true
+            && !output.json
+            && out::terminal_rows().is_some()
+        {
+            return out::data(&format!("{kind}, by the setting auto"));
+        }
         return out::data(&if output.json {
             json!({ "quorum": kind, "auto": status["cluster"]["quorum_auto"] == true }).to_string()
         } else {

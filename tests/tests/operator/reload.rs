@@ -72,7 +72,11 @@ fn an_edit_makes_one_revision_and_a_stale_or_invalid_file_makes_none() -> Result
 
     edit(&cluster, 0, "1.101", "1.102");
     cluster.daemon(0)?.kill(Signal::SIGHUP)?;
-    cluster.eventually_prints(WITNESS, &["health"], &format!("ds2: {FILE} is older"))?;
+    cluster.eventually_prints(
+        WITNESS,
+        &["health"],
+        &format!("ds2: the cluster has changed since {FILE}"),
+    )?;
     assert!(cluster.cli(1, &["reload"])?.starts_with("nothing changed"));
     edit(&cluster, 1, "= 150", "= 160");
     assert_fails(

@@ -132,7 +132,7 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
         Ok((_, Comparison::Matches)) => return None,
         Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),
         Ok((_, Comparison::Outdated | Comparison::Unknown)) => condition(format!(
-            "{path} is older than what runs; before you edit it, run `leasehold export \
+            "the cluster has changed since {path} matched it; before you edit it, run `leasehold export \
              --to-cluster-file` there"
         ))
         .with_severity(Severity::Notice),
@@ -149,8 +149,8 @@ fn witness_difference(reading: &Reading) -> Option<Condition> {
         reading.compared,
         Ok((_, Comparison::Matches | Comparison::Outdated | Comparison::Unknown))
     );
-    let why = "the cluster file of this witness differs from what runs; make changes on a \
-               director, and keep only the members in this file";
+    let why = "the configuration in this witness's file is not used, and differs from what runs; \
+               remove it there, and make changes on a director";
     (!is_untouched && !is_first(reading))
         .then(|| Condition::new(Code::FileNotApplied, why).with_severity(Severity::Notice))
 }

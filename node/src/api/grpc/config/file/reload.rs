@@ -85,7 +85,7 @@ impl ControlService {
             }
             Comparison::Matches => format!("{path} equals revision {revision}"),
             Comparison::Outdated => {
-                format!("{path} was not edited, and is older than what runs; {EITHER_WAY}")
+                format!("{path} was not edited, but the cluster has changed; {EITHER_WAY}")
             }
             Comparison::Diverged => {
                 let why = format!("the cluster was changed since {path} last matched it");
