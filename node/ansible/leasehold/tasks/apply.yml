@@ -5,7 +5,8 @@
     leasehold_any_started: >-
       {{ ansible_play_hosts | map('extract', hostvars, ['leasehold_started', 'changed']) is any
          or ansible_play_hosts | map('extract', hostvars, 'leasehold_restarts') is any }}
-  ansible.builtin.command: leasehold wait --timeout {{ leasehold_wait_timeout if leasehold_any_started else '3s' }}
+  ansible.builtin.command: >-
+    leasehold wait --timeout {{ leasehold_wait_timeout if leasehold_any_started and not leasehold_refusals else '3s' }}
   register: leasehold_ready_before
   changed_when: false
   failed_when: false
@@ -33,10 +34,11 @@
       check_mode: false
       when: ansible_check_mode or ansible_diff_mode
 
+    # Like the difference of the file, the plan can contain passwords.
     - name: Show the plan
       ansible.builtin.debug:
         msg: "{{ leasehold_plan.stdout_lines + leasehold_plan.stderr_lines }}"
-      when: leasehold_plan is not skipped
+      when: ansible_diff_mode
 
     # Not `reload`, because the playbook overrides changes that were made by hand.
     - name: Apply the configuration
@@ -45,6 +47,11 @@
         stdin: "{{ leasehold_cluster_toml }}"
       register: leasehold_applied
       changed_when: leasehold_applied.rc == 0
+      when: not ansible_check_mode
+
+    - name: Show the warnings, and the VIPs that were moved or removed
+      ansible.builtin.debug:
+        msg: "{{ leasehold_applied.stdout | from_json }}"
       when: not ansible_check_mode
 
     # --keep-serving protects the VIPs that are served. This also catches a new VIP that nobody can serve.

@@ -30,7 +30,6 @@
     content: "{{ leasehold_witness_secret.stdout | default('') }}\n"
     dest: "{{ leasehold_etc }}/secret"
     mode: "0600"
-  register: leasehold_witness_secret_file
   no_log: true
   when: leasehold_is_witness
 
@@ -41,14 +40,13 @@
   failed_when: false
   no_log: true
 
-# This is all that a witness gets. A director gets the rest once the cluster has accepted it.
+# A witness gets only this list. A director keeps the text above it until the cluster has accepted a change.
 - name: List the members in the cluster file
+  vars:
+    leasehold_old_text: "{{ '' if leasehold_is_witness else leasehold_old_file.content | default('') | b64decode }}"
   ansible.builtin.copy:
-    content: "{{ leasehold_members_toml }}"
+    content: "{{ leasehold_old_text.rpartition('# Written by Ansible')[0] ~ leasehold_members_toml }}"
     dest: "{{ leasehold_etc }}/cluster.toml"
-    mode: "0644"
-    validate: sh -c 'leasehold check - <"$0"' %s
-  register: leasehold_members_file
-  when: >-
-    leasehold_is_witness or not (ansible_check_mode
-    or (leasehold_old_file.content | default('') | b64decode).endswith(leasehold_members_toml))
+    mode: "{{ '0644' if leasehold_is_witness else '0600' }}"
+    validate: sh -c 'sed -n "/^.cluster.directors/,\$p" "$0" | leasehold check -' %s
+  when: leasehold_is_witness or not ansible_check_mode

@@ -32,29 +32,51 @@
   register: leasehold_started
   when: leasehold_version.stdout != 'none' or not ansible_check_mode
 
-# A witness's unit reads its files only when it starts.
+# A witness's unit reads its files only when it starts, which is when the daemon creates its socket.
+- name: Look for files that the witness has not read
+  ansible.builtin.command: >-
+    find {{ leasehold_etc }}/secret {{ leasehold_etc }}/cluster.toml -newer {{ leasehold_data_dir }}/control.sock
+  register: leasehold_unread
+  changed_when: false
+  failed_when: false
+  when: leasehold_is_witness and leasehold_started is not changed
+
 - name: Decide whether the daemon must restart
   ansible.builtin.set_fact:
-    leasehold_restarts: >-
-      {{ leasehold_version.stdout == 'other'
-         or (leasehold_is_witness and leasehold_started.status.ActiveState | default('') == 'active'
-             and (leasehold_members_file is changed or leasehold_witness_secret_file is changed)) }}
+    leasehold_restarts: "{{ leasehold_version.stdout == 'other' or leasehold_unread.stdout | default('') != '' }}"
+
+# A refusal stops all restarts, but not the change of the configuration, which may be the repair.
+- name: Ask whether the cluster can spare each host that must restart
+  ansible.builtin.shell:
+    cmd: "{{ leasehold_wait_until_spare }}"
+    removes: "{{ leasehold_data_dir }}/node.json"
+  register: leasehold_spare
+  changed_when: false
+  failed_when: false
+  when: leasehold_restarts and not ansible_check_mode
 
 - name: Upgrade or restart one host at a time
   ansible.builtin.include_tasks: restart.yml
   loop: "{{ ansible_play_batch }}"
   loop_control:
     loop_var: leasehold_turn
-  when: hostvars[leasehold_turn].leasehold_restarts and not ansible_check_mode
+  when: hostvars[leasehold_turn].leasehold_restarts and not ansible_check_mode and not leasehold_refusals
 
 - name: Change the configuration
-  ansible.builtin.import_tasks: apply.yml
+  when: inventory_hostname == leasehold_first_director and leasehold_cluster_toml != leasehold_members_toml
   any_errors_fatal: true
-  when:
-    - inventory_hostname == leasehold_first_director
-    - leasehold_cluster_toml != leasehold_members_toml
-    # Only a running daemon of the right version can judge the change.
-    - not (ansible_check_mode and [leasehold_copied, leasehold_version, leasehold_started] | select('changed') | list)
+  vars:
+    leasehold_can_judge: >-
+      {{ not (ansible_check_mode and [leasehold_copied, leasehold_version, leasehold_started] | select('changed') | list) }}
+  block:
+    - name: Judge and apply the configuration
+      ansible.builtin.import_tasks: apply.yml
+      when: leasehold_can_judge
+
+    - name: Say what check mode leaves out
+      ansible.builtin.debug:
+        msg: The configuration was not checked, because the daemon of this package does not run yet.
+      when: not leasehold_can_judge
 
 # The configuration can contain passwords.
 - name: Write the directors' cluster file
@@ -63,6 +85,13 @@
     dest: "{{ leasehold_etc }}/cluster.toml"
     mode: "0600"
   when: not leasehold_is_witness
+
+- name: Report the restarts that were refused
+  ansible.builtin.fail:
+    msg: >-
+      {{ leasehold_refusals | join('; ') }}. No host was upgraded or restarted. Run the play again when
+      that is repaired, or accept an outage with leasehold_require_ok_to_stop=false.
+  when: leasehold_refusals | length > 0
 
 - name: Wait until the cluster is ready
   ansible.builtin.command: "{{ leasehold_wait }}"

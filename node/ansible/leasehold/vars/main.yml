@@ -23,6 +23,9 @@ leasehold_ok_to_stop: |
   else
       {{ leasehold_wait }}
   fi
+leasehold_refusals: >-
+  {{ ansible_play_hosts | map('extract', hostvars, 'leasehold_spare')
+     | selectattr('rc', 'defined') | selectattr('rc') | map(attribute='stderr') | list }}
 
 leasehold_format: "{{ 'rpm' if leasehold_package.endswith('.rpm') else 'deb' }}"
 leasehold_copy: /var/cache/leasehold.{{ leasehold_format }}
