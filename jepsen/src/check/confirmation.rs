@@ -4,7 +4,7 @@
 //! confirmed change has no rollback. An unconfirmed change is directly followed by its rollback, and
 //! not before its time is up. If the confirmation is in doubt, either is allowed.
 
-use super::{Call, Judged, Run, Violation, calls, ms};
+use super::{Call, Judged, Run, Violation, calls, ms, spans};
 use crate::history::{F, Kind, Nanos, Provisional, Read, Version};
 
 pub(super) fn judge(run: &Run) -> Judged {
@@ -30,13 +30,29 @@ pub(super) fn judge(run: &Run) -> Judged {
         return Judged::nothing("no change is known to have waited for confirmation");
     }
     let note = format!("{confirmed} confirmed, {unconfirmed} not confirmed, {in_doubt} in doubt");
-    Judged::by(violations, &doubts, vec![note])
+    let latest = calls.iter().filter_map(|call| lateness(call, &reads)).max();
+    let latest =
+        latest.map(|ns| format!("rollbacks were seen up to {} after their deadline", ms(ns)));
+    Judged::by(violations, &doubts, vec![note]).with_notes(latest)
 }
 
 /// When a read ended, and what it found.
 fn read(call: &Call<'_>) -> Option<(Nanos, Version)> {
     let F::Read(Read { found, .. }) = call.f() else { return None };
     Some((call.completed?.time_ns, (*found)?))
+}
+
+/// A director that has restarted counts the rest of the time on its wall clock.
+fn has_clock_jump(run: &Run, from_ns: Nanos, until_ns: Nanos) -> bool {
+    let mut jumps = spans(&run.history).into_iter().filter(|span| span.fault.kind == "clock-jump");
+    jumps.any(|jump| jump.possible.start <= until_ns && from_ns <= jump.possible.end)
+}
+
+/// How long after its deadline the rollback of an unconfirmed change was first read.
+fn lateness(call: &Call<'_>, reads: &[(Nanos, Version)]) -> Option<Nanos> {
+    let (F::Provisional(change), Kind::Fail) = (call.f(), call.kind()) else { return None };
+    let (seen_ns, _) = reads.iter().filter(|read| Some(read.1) == change.successor).min()?;
+    Some(seen_ns.saturating_sub(call.invoked.time_ns + change.within_ns))
 }
 
 fn violation(
@@ -57,7 +73,9 @@ fn violation(
         let waited_ns = seen_ns.saturating_sub(call.invoked.time_ns);
         return if call.kind() == Kind::Ok {
             Some(format!("was confirmed, but revision {revision} rolled it back"))
-        } else if waited_ns < within_ns - within_ns / 1_000_000 * run.setup.drift_ppm {
+        } else if waited_ns < within_ns - within_ns / 1_000_000 * run.setup.drift_ppm
+            && !has_clock_jump(run, call.invoked.time_ns, seen_ns)
+        {
             Some(format!("had {}, but was rolled back within {}", ms(within_ns), ms(waited_ns)))
         } else {
             other_change.map(|next| format!("was rolled back over revision {}", next.revision))

@@ -51,7 +51,8 @@ fn the_old_voter_of_a_recovered_pair_yields() {
 #[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
-    let report = assert_passes(&Settings { witness: true, ..settings(2, &kinds) });
+    // With this seed, both changes lose their leader, and no two acts overlap.
+    let report = assert_passes(&Settings { witness: true, seed: 37713, ..settings(2, &kinds) });
     let details = ["SIGHUP", "leader killed", "leader killed", "pause"];
     for (kind, detail) in kinds.into_iter().zip(details) {
         let mut done = report.faults.iter().filter(|fault| fault.outcome == Outcome::Installed);

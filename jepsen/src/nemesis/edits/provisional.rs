@@ -1,5 +1,5 @@
 //! Runs `apply --confirm-within`, often kills the leader, and then confirms the change or lets its
-//! time run out. The clients keep trying to write meanwhile.
+//! time run out. The clients keep trying to write meanwhile, or pause until after the deadline.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -12,6 +12,8 @@ use crate::history::{F, Provisional, Revision, Write};
 use crate::nemesis::{Injector, Site};
 use crate::workload::document::Change;
 use crate::workload::editor::Editor;
+
+const ROLLBACK_TAKES: Duration = Duration::from_secs(1);
 
 /// Its time limit allows for an election.
 pub(in crate::nemesis) fn confirmed(random: &mut Random, site: &Site) -> Box<dyn Injector> {
@@ -29,6 +31,9 @@ fn draw(confirms: bool, within: Duration, random: &mut Random, site: &Site) -> B
         director: random.below(site.directors),
         change: Change::Wander { to: Some(random.below(site.instances)) },
         leader_down_for: random.chance(70).then(|| random.between(site.ttl, site.ttl * 10)),
+        before_deadline: (confirms && random.chance(40))
+            .then(|| random.between(Duration::ZERO, site.ttl / 2)),
+        pauses_clients: random.chance(50),
     })
 }
 
@@ -39,12 +44,24 @@ struct Apply {
     director: usize,
     change: Change,
     leader_down_for: Option<Duration>,
+    /// If set, the confirmation races with the rollback, and may lose.
+    before_deadline: Option<Duration>,
+    /// A client's write after the confirmation could keep a wrong rollback from being committed.
+    pauses_clients: bool,
 }
 
 impl Apply {
-    fn confirm(&self, editor: &Editor, revision: Revision) -> Result<(), LabError> {
+    fn confirm(
+        &self,
+        editor: &Editor,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<(), LabError> {
+        if let Some(margin) = self.before_deadline {
+            sleep_until(deadline - margin);
+        }
         let words = ["confirm", &revision.to_string()];
-        until("the confirmation", self.within, || {
+        until("the confirmation", deadline.saturating_duration_since(Instant::now()), || {
             editor.directors.iter().find_map(|desk| desk.cli(&words).ok()).map(drop)
         })
     }
@@ -63,14 +80,17 @@ impl Edit for Apply {
         let option = ["--confirm-within", &format!("{}s", self.within.as_secs())];
         let applied = editor.apply(self.director, earlier.revision, &document, &option);
         let deadline = Instant::now() + self.within;
-        drop(paused);
+        let paused = self.pauses_clients.then_some(paused);
         let killed =
             self.leader_down_for.map(|down_for| nemesis.ask(Request::KillLeader { down_for }));
         let revision = applied.or_else(|error| {
             let next = editor.successor(earlier.revision)?;
             if next.value == value { Ok(next.revision) } else { Err(error) }
         })?;
-        let confirmed = self.confirms.then(|| self.confirm(editor, revision));
+        let confirmed = self.confirms.then(|| self.confirm(editor, revision, deadline));
+        if let Some(_paused) = paused {
+            sleep_until(deadline + ROLLBACK_TAKES);
+        }
         let successor = editor.successor(revision);
         change.successor = successor.as_ref().ok().copied();
         let (recorder, f) = (&editor.clients.recorder, F::Provisional(change));
@@ -81,8 +101,8 @@ impl Edit for Apply {
             None => recorder.fail(process, f, "not confirmed"),
         };
         // The clients would see a confirmed change being rolled back only at its deadline.
-        std::thread::sleep(deadline.saturating_duration_since(Instant::now()));
-        confirmed.transpose().and(successor)?;
+        sleep_until(deadline);
+        confirmed.filter(|_| self.before_deadline.is_none()).transpose().and(successor)?;
         ensure(killed != Some(false), "no leader was killed")
     }
 }
@@ -90,7 +110,14 @@ impl Edit for Apply {
 impl fmt::Display for Apply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "apply --confirm-within {:?} on director {}", self.within, self.director + 1)?;
+        if let Some(margin) = self.before_deadline {
+            write!(f, ", confirm {} ms before the deadline", margin.as_millis())?;
+        }
         self.leader_down_for
             .map_or(Ok(()), |time| write!(f, ", leader killed for {} ms", time.as_millis()))
     }
+}
+
+fn sleep_until(instant: Instant) {
+    std::thread::sleep(instant.saturating_duration_since(Instant::now()));
 }
