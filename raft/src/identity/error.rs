@@ -40,8 +40,8 @@ pub enum Error {
     )]
     Exposed { path: PathBuf, mode: u32 },
     #[error(
-        "the secret in {} has fewer than {min} characters; copy it again, or make a new secret \
-         with `leasehold secret rotate {}`", .path.display(), .path.display()
+        "the secret in {} has fewer than {min} characters; copy it again, or delete it and run \
+         `leasehold secret create {}`", .path.display(), .path.display()
     )]
     ShortSecret { path: PathBuf, min: usize },
     #[error(

@@ -48,16 +48,17 @@ impl SharedSecret {
         files::create_secret(path, &generate())
     }
 
-    /// Atomically replaces the directors' secret in `path`, even if it is too short or exposed.
+    /// Atomically replaces the directors' secret in `path`. The file keeps its owner and mode.
     pub fn rotate(path: &Path) -> Result<(), Error> {
-        let old = read_text(path)?;
-        if old.trim().starts_with(WITNESS_PREFIX) {
+        if !Self::read(path)?.has_key(Role::Director) {
             return Err(Error::WitnessSecret { path: path.to_owned() });
         }
         // A link stays a link.
         let target = path.canonicalize().map_err(Error::io("read", path))?;
         let name = target.file_name().unwrap_or_default().to_string_lossy();
-        files::write(target.parent().unwrap_or(&target), &name, generate().as_bytes())
+        let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions();
+        files::write(target.parent().unwrap_or(&target), &name, generate().as_bytes())?;
+        fs::set_permissions(path, mode).map_err(Error::io("set the permissions of", path))
     }
 
     pub fn read(path: &Path) -> Result<Self, Error> {

@@ -89,8 +89,13 @@ fn an_empty_host_names_each_next_step() -> Result<()> {
     says("secret rotate", "is a witness's secret");
     says(&format!("secret rotate {file}"), "may not be a secret");
     write(secret, "short\n");
-    says("secret create", &format!("`leasehold secret rotate {secret}`"));
-    says(&format!("secret rotate {secret}"), "the new secret");
+    says("secret create", &format!("delete it and run `leasehold secret create {secret}`"));
+    says("secret rotate", "fewer than 32 characters");
+    fs::remove_file(host.file(secret)).expect("a file");
+    says(&format!("secret create {secret}"), "copy it to every director");
+    host.run("chmod", &["640", secret])?;
+    says("secret rotate", "the new secret");
+    assert_eq!(host.run("stat", &["-c", "%a", secret])?.trim(), "640");
     says("doctor", "lists this host as ds1, a director");
 
     let _daemon = Program::new("ds1", &site.binary).arg("run").start(host)?;
