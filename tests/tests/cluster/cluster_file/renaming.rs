@@ -17,6 +17,7 @@ fn edit_files(site: &Site, old: &str, new: &str) {
 }
 
 fn leave_and_start(site: &mut Site, host: usize) -> Result<()> {
+    site.cli(host, &["ok-to-stop", "--wait"])?;
     site.cli(host, &["leave"])?;
     let daemon = site.daemons[host].take().expect("a daemon");
     assert!(daemon.wait(SOON)?.success());
@@ -34,12 +35,16 @@ fn a_host_leaves_without_an_error_and_joins_with_its_new_name_or_role() -> Resul
     site.wait_until_ready(0)?;
     let observer = site.lan.observe(&site.client, &[vip])?;
 
-    edit_files(&site, "ds1", "lb1");
+    let old_setting = "director.ds1.priority = 150\n";
+    edit_files(&site, "ds1 =", "lb1 =");
     site.assert_waits(1, "lists ds1 as lb1; to rename it");
+    edit_files(&site, old_setting, &format!("{old_setting}director.lb1.priority = 150\n"));
+    site.cli(1, &["reload"])?;
     leave_and_start(&mut site, 0)?;
+    observer.wait_for(vip, Some(site.lan.port(&site.hosts[0])?.mac), SOON)?;
+    edit_files(&site, old_setting, "");
     site.cli(1, &["reload"])?;
     site.assert_waits(1, "OK: 1 of 1 instances served");
-    observer.wait_for(vip, Some(site.lan.port(&site.hosts[0])?.mac), SOON)?;
 
     let entry = "ds2 = \"192.168.1.182\"\n";
     edit_files(&site, entry, "");

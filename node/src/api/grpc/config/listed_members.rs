@@ -30,27 +30,34 @@ pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<
 /// both for life, so the host must leave and join again.
 fn relisted(member: &Member, listed: &[ListedMember], state: &State) -> Option<String> {
     let Member { name, address, role, .. } = member;
-    let (difference, purpose, last_step) = match listed.iter().find(|host| host.name == *name) {
+    let leave = format!(
+        "copy the file to every host, and run `leasehold ok-to-stop` and `leasehold leave` on {name}"
+    );
+    let (difference, purpose, steps) = match listed.iter().find(|host| host.name == *name) {
         Some(host) if host.role == *role => return None,
         Some(ListedMember { role: new, .. }) => (
             format!("a {new}, but it is a {role}"),
             "change its role",
-            format!("set it up as a {new}"),
+            format!("{leave}, then set it up as a {new}"),
         ),
         None => {
             let mut new_hosts = listed.iter().filter(|host| state.node_named(&host.name).is_none());
             let new = new_hosts.find(|host| host.address == *address)?;
-            (new.name.clone(), "rename it", "let its daemon start again".to_owned())
+            // Without its own settings, the host could get a VIP that it must not hold.
+            let first = match role {
+                Role::Director => "reload with its settings under both names, ",
+                Role::Witness => "",
+            };
+            (
+                new.name.clone(),
+                "rename it",
+                format!("{first}{leave}, which joins at its next start"),
+            )
         }
     };
     let has_other_director =
         state.members.values().any(|other| other.role == Role::Director && other.name != *name);
-    let steps = match has_other_director {
-        true => {
-            format!("copy the file to every host, run `leasehold leave` on {name}, and {last_step}")
-        }
-        false => "add another director first".to_owned(),
-    };
+    let steps = if has_other_director { &steps } else { "add another director first" };
     Some(format!(
         "the cluster file lists {name} as {difference}; to {purpose}, {steps}; otherwise correct \
          the file"
