@@ -112,9 +112,16 @@ const MAX_MARKED_LINE: usize = 16 << 10;
 fn may_hold_secret(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
     // `key` and `value` are the two spellings of an `auth_hmac` key.
-    words.any(|word| ["auth_pass", "key", "value", "webhook"].contains(&word))
+    words.any(|word| ["auth_pass", "key", "value", "webhook", "script_environment"].contains(&word))
         // In a list of several lines, a webhook's URL stands without its setting's name.
         || line.contains("://")
+        // So does an entry of `script_environment`.
+        || line.split(['"', '\'']).skip(1).any(sets_variable)
+}
+
+fn sets_variable(text: &str) -> bool {
+    let rest = text.trim_start_matches(|c: char| c.is_alphanumeric() || "_-".contains(c));
+    rest != text && rest.starts_with('=')
 }
 
 impl Place {

@@ -11,6 +11,7 @@ use crate::document;
 /// A virtual server, a real server or an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
+    /// As it is typed in a shell.
     pub name: String,
     /// The settings as `KEY=VALUE` arguments for `add`.
     pub arguments: Vec<String>,
@@ -30,7 +31,7 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
             let all = part(&alone, "instance");
             let Some(Value::Table(all)) = all.map(|node| node.value) else { return Vec::new() };
             let listed = all.into_iter().map(|(name, node)| Listed {
-                name,
+                name: shell_word(&name),
                 arguments: words(&schema::INSTANCE, &node, &[]),
                 real_servers: Vec::new(),
             });
@@ -175,12 +176,15 @@ impl Listed {
     }
 }
 
-/// Quotes an argument for the shell.
+/// Quotes the key and the value of an argument for the shell.
 fn quoted(word: &str) -> String {
+    word.splitn(2, '=').map(shell_word).collect::<Vec<_>>().join("=")
+}
+
+fn shell_word(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:,=+@%".contains(c);
     if word.chars().all(plain) {
         return word.to_owned();
     }
-    let (key, value) = word.split_once('=').unwrap_or(("", word));
-    format!("{key}='{}'", value.replace('\'', "'\\''"))
+    format!("'{}'", word.replace('\'', "'\\''"))
 }

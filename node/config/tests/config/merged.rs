@@ -75,3 +75,12 @@ fn a_director_that_lacks_one_member_of_a_group_holds_none_and_the_import_says_so
         assert!(said.contains("ds2 never holds V2, because that moves together with V1"), "{said}");
     }
 }
+
+#[test]
+fn a_group_that_no_file_has_in_full_is_refused() {
+    let (config, said) = import(&[2, 3].map(|own| {
+        let group = format!("vrrp_sync_group G {{\ngroup {{ V1 V{own} }}\n}}\n");
+        instance(1, "") + &instance(own, "") + &group
+    }));
+    assert!(config.is_none() && said.contains("no file has all instances of G"), "{said}");
+}

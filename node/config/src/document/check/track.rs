@@ -75,7 +75,7 @@ impl Check {
                     format!(
                         "{director} never holds {other}, because that moves together with {name}"
                     ),
-                    &format!("to let {director} hold {other}, take {name} out of {group}"),
+                    &format!("to let {other} fail over to {director}, take {name} out of {group}"),
                 );
             }
         }

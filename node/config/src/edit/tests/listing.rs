@@ -47,9 +47,9 @@ fn listed_arguments_recreate_the_configuration() {
         for (nth, server) in list(&whole, Noun::VirtualServer).iter().enumerate() {
             count += recreate_server(&whole, nth, server);
         }
-        for instance in list(&whole, Noun::Instance) {
+        for (name, instance) in whole.instances.keys().zip(list(&whole, Noun::Instance)) {
             let mut without = whole.clone();
-            without.instances.remove(&instance.name);
+            without.instances.remove(name);
             let now = edited(&without, &line("instance add", &instance, &instance.name)).config;
             assert_eq!(now, whole, "{}", instance.to_text());
             count += 1;

@@ -74,6 +74,7 @@ pub(super) fn merge(
         merge.named(files, "process", |file| &file.processes, by_settings(process_settings));
     merge.config.files = merge.named(files, "file", |file| &file.files, by_settings(file_settings));
     merge.instances(files);
+    merge.refuse_unheld_groups(files);
     merge.timeouts(files);
     merge.sync_daemon(files);
     merge.config.groups =

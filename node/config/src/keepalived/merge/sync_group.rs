@@ -27,6 +27,21 @@ pub(super) fn add_absent_members(files: &mut Files<'_>) {
 }
 
 impl Merge<'_> {
+    /// Refuses a group of which every file lacks a member.
+    pub(super) fn refuse_unheld_groups(&mut self, files: &Files<'_>) {
+        let units = self.config.units().into_iter();
+        let unheld = units.filter(|unit| {
+            files.iter().all(|(node, _)| node.is_some_and(|node| unit.excludes(node)))
+        });
+        let mut unheld: BTreeSet<&str> = unheld.map(|unit| unit.name).collect();
+        let copies = files.iter().flat_map(|(_, file)| &file.sync_groups);
+        for copy in copies.filter(|copy| unheld.remove(copy.name.as_str())) {
+            let message =
+                format!("no file has all instances of {}, so no director could hold it", copy.name);
+            self.report.error(copy.at, message, "group only the instances that the nodes share");
+        }
+    }
+
     pub(super) fn sync_groups(&mut self, files: &Files<'_>) {
         let compare = by_settings(|lowered: &LoweredSyncGroup| sync_group_settings(&lowered.group));
         let mut copies: BTreeMap<&str, Vec<_>> = BTreeMap::new();
