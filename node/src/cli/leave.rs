@@ -175,7 +175,15 @@ fn remove(target: &Target, name: &str) -> anyhow::Result<()> {
         change: Change::Remove.into(),
         ..Default::default()
     };
-    target.changing("status").call(async |mut client| client.change_member(request).await).map(drop)
+    target.changing("status").call(async |mut client| {
+        match client.change_member(request.clone()).await {
+            // The drain can move the leadership, which aborts a removal that has just begun.
+            Err(status) if status.code() == tonic::Code::Aborted => {
+                client.change_member(request).await.map(drop)
+            }
+            answer => answer.map(drop),
+        }
+    })
 }
 
 /// Stops the daemon, and locks the data directory before a service manager can restart the daemon.

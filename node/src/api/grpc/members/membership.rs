@@ -166,6 +166,10 @@ impl ControlService {
         }
         self.raft.end_idle();
         match membership::quorum_error(&self.raft, since, node) {
+            // Only a leader gets replies.
+            Some(_) if !self.raft.leadership().borrow().is_leader => {
+                Err(Status::aborted("the leader changed meanwhile; try again"))
+            }
             Some(why) => Err(Status::failed_precondition(why)),
             None => Ok(()),
         }
