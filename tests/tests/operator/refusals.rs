@@ -399,7 +399,9 @@ fn interfaces(session: &mut Session) -> Result<()> {
         let json = this.cli(0, &["explain", "VI_1", "--json"]).ok()?;
         let text = this.cli(0, &["explain", "VI_1"]).ok()?;
         // The director may report its failure to bind after it has lost the lease.
-        (json.contains("no interface eth9") && !text.contains("holds it")).then_some(text)
+        // Its report on the removed virtual servers may come later too.
+        let is_stale = text.contains("holds it") || text.contains("real servers");
+        (json.contains("no interface eth9") && !is_stale).then_some(text)
     })?;
     let why = explained.lines().find(|line| line.contains("eth9")).expect("it was found above");
     write!(session.transcript, "# what explain says of it\n{}\n\n", why.trim())
