@@ -17,6 +17,6 @@ mod notify;
 mod refusals;
 mod reload;
 mod revisions;
-mod slips;
 mod signals;
+mod slips;
 mod status;
