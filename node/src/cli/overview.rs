@@ -83,8 +83,7 @@ fn leader(cluster: &Value) -> String {
 }
 
 pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
-    let mut rows =
-        vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION", ""])];
+    let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
     for node in each(&status["nodes"]) {
         let absent = &node["absent"];
         let state = match str_or_dash(&node["state"]) {
@@ -92,7 +91,13 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
             "silent" => "unreachable",
             state => state,
         };
-        let since = absent["since_unix_ms"].as_u64().map(|at| format!("since {}", time_of_day(at)));
+        let since =
+            absent["since_unix_ms"].as_u64().map(|at| format!("  since {}", time_of_day(at)));
+        let version = match (node["version"].as_str(), node["format"].as_u64()) {
+            (Some(version), _) => version,
+            (None, Some(format)) if format < u64::from(FORMAT) => "older",
+            (None, _) => "-",
+        };
         rows.push([
             plain(str_or_dash(&node["name"])),
             plain(node["id"].to_string()),
@@ -107,12 +112,8 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
                 false => state_cell(state),
             },
             plain(str_or_dash(&node["address"])),
-            plain(match (node["version"].as_str(), node["format"].as_u64()) {
-                (Some(version), _) => version,
-                (None, Some(format)) if format < u64::from(FORMAT) => "older",
-                (None, _) => "-",
-            }),
-            plain(since.unwrap_or_default()),
+            // One cell for both, so that the row fits the table's width.
+            plain(format!("{version}{}", since.unwrap_or_default())),
         ]);
     }
     sheet.table(&rows);
