@@ -21,16 +21,9 @@ impl ControlService {
         &self,
         request: ApplyRequest,
     ) -> Result<ClusterChange, Status> {
-        let (config, file) = match (request.config.is_empty(), request.toml.is_empty()) {
-            (true, _) => parse_toml(&request.toml, request.allow_empty)?,
-            (false, true) => {
-                (self.unpack_config(&request).await?, parse_section(&request.cluster_section)?)
-            }
-            (false, false) => {
-                return Err(Status::invalid_argument(
-                    "the request sets both toml and config; send only toml",
-                ));
-            }
+        let (config, file) = match toml_of(&request)? {
+            Some(toml) => parse_toml(toml, request.allow_empty)?,
+            None => (self.unpack_config(&request).await?, parse_section(&request.cluster_section)?),
         };
         if config.is_none() && file.is_none() {
             return Err(Status::invalid_argument("the request has no configuration; send toml"));
@@ -74,6 +67,17 @@ impl ClusterChange {
     }
 }
 
+/// The request's TOML, which may be empty. `None` if the request has `config` instead.
+fn toml_of(request: &ApplyRequest) -> Result<Option<&str>, Status> {
+    match (request.config.is_empty(), request.toml.is_empty()) {
+        (true, _) => Ok(Some(&request.toml)),
+        (false, true) => Ok(None),
+        (false, false) => {
+            Err(Status::invalid_argument("the request sets both toml and config; send only toml"))
+        }
+    }
+}
+
 /// An error has one line for each fault.
 fn parse_toml(
     toml: &str,
@@ -99,6 +103,19 @@ mod tests {
 
     fn parse(toml: &str) -> Result<Option<Config>, Status> {
         parse_toml(toml, false).map(|(config, _)| config)
+    }
+
+    #[test]
+    fn a_request_has_either_toml_or_config() {
+        let request = |config: &str, toml: &str| ApplyRequest {
+            config: config.into(),
+            toml: toml.into(),
+            ..ApplyRequest::default()
+        };
+        assert_eq!(toml_of(&request("", "")).unwrap(), Some(""));
+        assert_eq!(toml_of(&request("{}", "")).unwrap(), None);
+        let why = toml_of(&request("{}", "x = 1")).unwrap_err();
+        assert!(why.message().contains("sets both toml and config"));
     }
 
     #[test]
