@@ -325,9 +325,12 @@ impl Tracker {
 
     /// The instances that `node` holds, without those that a pause keeps here despite their checks.
     fn releasable<'a>(&self, state: &'a State, node: NodeId) -> Vec<HeldInstance<'a>> {
+        let mut held = state.held_by(node);
+        if state.pause.is_none() {
+            return held;
+        }
         let paused = state.units().filter(|(unit, ..)| state.is_paused(&unit.members));
         let paused: BTreeSet<GroupId> = paused.map(|(_, group, _)| group).collect();
-        let mut held = state.held_by(node);
         held.retain(|lease| {
             !paused.contains(&lease.group)
                 || self.verdicts.get(lease.name).is_some_and(Verdict::overrides_pause)
