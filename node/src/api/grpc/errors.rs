@@ -2,7 +2,7 @@
 
 use leasehold_model::{NodeId, Revision};
 use leasehold_raft::node::ProposeError;
-use leasehold_raft::state::{Origin, Outcome, State};
+use leasehold_raft::state::{Command, Origin, Outcome, State};
 use tonic::Status;
 
 use crate::support::utc::utc;
@@ -26,6 +26,11 @@ pub(crate) fn check_proposal(
         Err(error) if error.is_definite() => Err(not_made(error)),
         Err(error) => Err(Status::deadline_exceeded(error.to_string())),
     }
+}
+
+/// Refuses `command` if a member runs a version that cannot read it.
+pub(super) fn check_supported(state: &State, command: &Command) -> Result<(), Status> {
+    state.unsupported_reason(command).map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
 }
 
 /// The error for a change that certainly did not take effect, and may be retried.

@@ -22,7 +22,7 @@ use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
 use super::{confirm, validate};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::not_made;
+use crate::api::grpc::errors::{check_supported, not_made};
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::member::cluster_file::ClusterFile;
 
@@ -81,8 +81,7 @@ impl ControlService {
 
     /// A leader of an earlier version would ignore the options that it does not know.
     pub(super) fn require_upgraded_cluster(&self) -> Result<(), Status> {
-        let why = self.state().unsupported_reason(&Command::Transaction(Vec::new()));
-        why.map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
+        check_supported(&self.state(), &Command::Transaction(Vec::new()))
     }
 
     async fn try_apply(&self, change: &ClusterChange) -> Attempt {

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::forwarding::upload::json;
+use crate::api::grpc::forwarding::upload::{json, rebuild};
 use crate::director::preflight::{self, Current};
 
 /// Larger changes are sent as a chunked upload.
@@ -128,12 +128,8 @@ impl ControlService {
             .map_err(|error| Status::invalid_argument(format!("cannot parse it: {error}")))?;
         let mut states = self.raft.state();
         drop(timeout(CAUGHT_UP_WITHIN, states.wait_for(|state| state.revision.0 >= base)).await);
-        let config = match Revision(base) {
-            Revision(0) => Config::default().with(&changes),
-            base => self.state().find_revision(base).ok().and_then(|old| old.config.with(&changes)),
-        };
-        let config =
-            config.ok_or_else(|| Status::not_found(format!("it lacks revision {base}")))?;
+        let config = rebuild(&self.state(), Revision(base), &changes)
+            .ok_or_else(|| Status::not_found(format!("it lacks revision {base}")))?;
         let found = self.try_here(&config).await;
         let found = found.map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
         Ok(Response::new(PreflightResponse { findings: json(&found)? }))

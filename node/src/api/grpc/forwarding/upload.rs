@@ -81,13 +81,18 @@ impl ControlService {
         };
         let json = self.raft.collect(upload_id).await?;
         let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
-        let config = match base {
-            Revision(0) => Config::default().with(&changes),
-            _ => self.state().find_revision(base).ok().and_then(|base| base.config.with(&changes)),
-        };
-        config.map(Some).ok_or_else(|| {
+        rebuild(&self.state(), base, &changes).map(Some).ok_or_else(|| {
             Status::not_found(format!("revision {base} is not in the leader's history"))
         })
+    }
+}
+
+/// The configuration of revision `base` with `changes`. `None` if the history lacks that revision, or
+/// the changes do not apply to it.
+pub(crate) fn rebuild(state: &State, base: Revision, changes: &[Change]) -> Option<Config> {
+    match base {
+        Revision(0) => Config::default().with(changes),
+        _ => state.find_revision(base).ok()?.config.with(changes),
     }
 }
 

@@ -6,6 +6,7 @@ use tonic::{Response, Status};
 
 use super::silence::check_period;
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
 
 impl ControlService {
@@ -21,9 +22,7 @@ impl ControlService {
             duration_ms => PauseChange::Begin { duration_ms, author: author.to_owned(), message },
         });
         let before = self.state();
-        if let Some(why) = before.unsupported_reason(&command) {
-            return Err(Status::failed_precondition(why));
-        }
+        check_supported(&before, &command)?;
         let index = self.propose_for(author, command).await?.index;
         // The operator's next step stops a service here, so this director must know of the pause.
         let applied = |state: &State| (state.applied >= index).then(|| describe(state));

@@ -7,7 +7,7 @@ use leasehold_raft::state::{Command, State};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::{check_proposal, find_node, no_instance};
+use crate::api::grpc::errors::{check_proposal, check_supported, find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
 
 /// How often a move sets its pin, which a grant may [overtake](PinOutcome::Overtaken).
@@ -71,9 +71,7 @@ impl ControlService {
         let state = self.state();
         let group = movable(&state, &instance)?;
         let command = Command::Unpin { group };
-        if let Some(why) = state.unsupported_reason(&command) {
-            return Err(Status::failed_precondition(why));
-        }
+        check_supported(&state, &command)?;
         self.propose_for(&author, command).await?;
         self.wait_for_vote(&format!("{instance} is unpinned")).await?;
         let message = format!("{instance} is unpinned; priorities decide which director holds it");

@@ -6,6 +6,7 @@ use leasehold_raft::state::{Command, MESSAGE_MAX, Silence};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
 
 /// A silence or a pause lasts at most a week, so that it ends even if it is forgotten.
@@ -22,9 +23,7 @@ impl ControlService {
         let until_unix_ms = unix_ms() + seconds * 1000;
         let silence = Silence { until_unix_ms, author: author.to_owned(), message };
         let command = Command::Silence((seconds > 0).then_some(silence));
-        if let Some(why) = self.state().unsupported_reason(&command) {
-            return Err(Status::failed_precondition(why));
-        }
+        check_supported(&self.state(), &command)?;
         let changed = seconds > 0 || self.state().silence_at(unix_ms()).is_some();
         self.propose_for(author, command).await?;
         Ok(done_if(

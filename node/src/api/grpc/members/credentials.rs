@@ -11,7 +11,7 @@ use leasehold_raft::state::{self, CREDENTIALS, Command, CredentialChange, token_
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done, done_if};
-use crate::api::grpc::errors::check_proposal;
+use crate::api::grpc::errors::{check_proposal, check_supported};
 use crate::api::grpc::wait::COMPLETION_TIMEOUT;
 
 /// The longest lifetime of a join token: a week.
@@ -132,9 +132,7 @@ impl ControlService {
     ) -> Result<(), Status> {
         let command = Command::Credentials(change);
         // An earlier version's leader could not even parse the command.
-        if let Some(why) = self.state().unsupported_reason(&command) {
-            return Err(Status::failed_precondition(why));
-        }
+        check_supported(&self.state(), &command)?;
         let (index, mut state) =
             (self.propose_for(author, command).await?.index, self.raft.state());
         drop(

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::errors::check_supported;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
 /// A timing that the members can run with, and the command that sets it.
@@ -28,9 +29,7 @@ impl ControlService {
         let (choice, current) =
             (asked.map_or(TimingSource::Auto, |_| TimingSource::Manual), self.timing());
         let change = self.retime(asked.unwrap_or(current), choice);
-        if let Some(why) = self.state().unsupported_reason(&change) {
-            return Err(Status::failed_precondition(why));
-        }
+        check_supported(&self.state(), &change)?;
         let survey = self.measure_all().await;
         let timing = asked.unwrap_or_else(|| Timing::profile(survey.recommended()));
         if let Some(why) = survey.refusal(&current, &timing) {

@@ -26,7 +26,6 @@ pub(crate) struct LocalFile {
     report_now: Notify,
 }
 
-#[derive(Default)]
 struct Cache {
     parsed: Option<Parsed>,
     last_match: Option<LastMatch>,
