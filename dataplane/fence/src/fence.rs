@@ -1,5 +1,6 @@
 //! The life cycle of a fence: load or adopt it, attach it to the interfaces, keep it attached.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -227,6 +228,13 @@ impl Fence {
     /// # Errors
     /// If the kernel refuses. An absent fence is not an error.
     pub fn remove(pin_dir: &Path) -> Result<(), FenceError> {
+        // The kernel detaches an unpinned link only some time later. Without VIPs, the program lets
+        // everything pass meanwhile.
+        if let Ok(mut gate) = Gate::adopt(pin_dir)
+            && attach::is_attached(&pin_dir.join(layout::DIRECTORY))?
+        {
+            gate.set_vips(&BTreeMap::new())?;
+        }
         for directory in pins::entries(pin_dir)? {
             attach::detach_layout(&directory)?;
         }

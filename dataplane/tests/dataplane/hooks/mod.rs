@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aya::maps::{HashMap, MapData};
+use aya::programs::links::PinnedLink;
 use leasehold_fence::{Fence, FenceError, Gate, Hook, boot_now_ns};
 use leasehold_model::zone_of;
 
@@ -80,7 +81,8 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
 fn all_of_this_holds_on_linux_6_1() {
     let program = std::env::current_exe().unwrap().display().to_string();
     // The Linux 6.1 test kernel has no tcx links to pin, and no NAT in nftables.
-    let skipped = "--skip linux_6_1 --skip a_link_whose_pin --skip what_the_director_translates";
+    let skipped = "--skip linux_6_1 --skip a_link_whose_pin --skip its_links_are_still_attached \
+                   --skip what_the_director_translates";
     let script = format!("modprobe tun && exec \"$0\" hooks:: {skipped}");
     let job = leasehold_lab::vm::Job::new(["sh", "-c", &script, &program]);
     let ended = job.run().unwrap();
@@ -141,6 +143,23 @@ fn a_link_whose_pin_is_gone_is_attached_again() {
     let (_, attached_to) = attach_all(&bed, fence);
     assert_eq!(attached_to, ["eth0"]);
     assert!(!client.probe(VIP.into(), PATIENCE));
+}
+
+#[test]
+fn a_removed_fence_blocks_nothing_while_its_links_are_still_attached() {
+    let bed = Bed::new();
+    bed.bind(VIP.into());
+    drop(fence(&bed, Hook::Tcx));
+    let client = bed.client();
+    assert!(!client.probe(VIP.into(), PATIENCE));
+    // An open link stays attached, as an unpinned link does until the kernel frees it.
+    let pins = std::fs::read_dir(bed.pin_dir.join("layout1/links")).unwrap();
+    let links: Vec<_> =
+        pins.map(|pin| PinnedLink::from_pin(pin.unwrap().path()).unwrap()).collect();
+    assert!(!links.is_empty());
+    let pin_dir = bed.pin_dir.clone();
+    bed.on_director(move || Fence::remove(&pin_dir)).unwrap();
+    assert!(client.reaches(VIP.into()));
 }
 
 #[test]
