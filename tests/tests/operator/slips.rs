@@ -13,7 +13,7 @@ use leasehold_lab::{Host, Result, until};
 use leasehold_tests::{assert_outages_below, proven_ms};
 
 use super::keep_serving::said;
-use Expected::{Harmless, NewLease, Refused, RemovesPool};
+use Expected::{Harmless, Refused, RemovesPool};
 
 const FILE: &str = "/etc/leasehold/cluster.toml";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -70,8 +70,6 @@ enum Expected {
     Refused,
     /// Applied, and the client notices nothing.
     Harmless,
-    /// Applied, and the VIP pauses as in a planned move.
-    NewLease,
     /// Applied, because it looks like a deliberate removal of the client's virtual server.
     RemovesPool,
 }
@@ -104,7 +102,7 @@ const SLIPS: &[(&str, &str, &str, Expected, &str)] = &[
     ("the router's address as a VIP", "1.25/", "1.254/", Refused, "is the default gateway"),
     ("a new name and a missing interface", "web]\nvirtual_router_id = 51\ninterface = \"eth0",
         "www]\nvirtual_router_id = 51\ninterface = \"eth", Refused, "100 of web would go down"),
-    ("an instance's name", "instance.web", "instance.wbe", NewLease, "is now active"),
+    ("an instance's name", "instance.web", "instance.wbe", Harmless, "is now active"),
     ("the real servers' port", ":80\", w", ":88\", w", Refused, "ds2: real server 10.9.0.1:88"),
     ("one real server's port", "0.2:80", "0.2:88", Harmless, "real server 10.9.0.2:88 fails"),
     ("a health check's path", "\"/\"", "\"/helth\"", Refused, "192.168.1.100:80 would go down"),
@@ -159,7 +157,9 @@ fn no_slip_takes_down_a_vip_that_the_file_still_lists() -> Result<()> {
 /// Returns whether the message, the lease and the requests were as expected.
 #[expect(clippy::print_stdout, reason = "the record of each slip")]
 fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> Result<bool> {
-    let epoch = || cluster.instance("web").map(|web| web["epoch"].clone());
+    let epoch = || {
+        cluster.instance("web").or_else(|| cluster.instance("wbe")).map(|web| web["epoch"].clone())
+    };
     let before = epoch();
     let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
     observer.wait_for_all(SOON)?;
@@ -181,15 +181,11 @@ fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> 
     println!(
         "{output}longest gap in ARP replies: {gap:.0} ms; {failed} of {sent} requests failed\n"
     );
-    assert_outages_below(
-        &seen,
-        0,
-        Duration::from_millis(if expected == NewLease { 3000 } else { 500 }),
-    );
+    assert_outages_below(&seen, 0, Duration::from_millis(500));
     Ok(output.contains(message)
         && output.ends_with(if expected == Refused { "exit 1\n" } else { "exit 0\n" })
-        && (expected == NewLease
-            || (epoch() == before && (failed > 0) == (expected == RemovesPool))))
+        && epoch() == before
+        && (failed > 0) == (expected == RemovesPool))
 }
 
 /// Succeeds if a real server answers at the VIP.

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role, Zoned};
+use leasehold_model::{
+    Config, Epoch, GroupId, Instance, NodeId, Override, RealName, Revision, Role, Zoned,
+};
 
 use super::shares::{self, Shares};
 use super::{
@@ -181,13 +183,16 @@ impl State {
     }
 
     /// Assigns a group to every unshared instance in `next`. A group keeps its number and its
-    /// holder if at least one instance stays in the group.
+    /// holder if at least one instance stays in the group, even under a new name.
     fn groups_of(&mut self, next: &Config) -> BTreeMap<String, GroupId> {
         let mut groups = BTreeMap::new();
         let mut taken = BTreeSet::new();
+        let vacated = self.vacated_groups(next);
         for unit in next.units().into_iter().filter(|unit| !unit.members[0].1.shared) {
             let had = unit.members.iter().filter_map(|(name, _)| self.groups.get(*name));
-            let group = had.copied().find(|group| !taken.contains(group)).unwrap_or_else(|| {
+            let vips = unit.members.iter().flat_map(|(_, instance)| zoned_vips(instance));
+            let mut candidates = had.chain(vips.filter_map(|vip| vacated.get(&vip))).copied();
+            let group = candidates.find(|group| !taken.contains(group)).unwrap_or_else(|| {
                 self.next_group += 1;
                 GroupId(self.next_group)
             });
@@ -195,6 +200,20 @@ impl State {
             groups.extend(unit.members.iter().map(|(name, _)| ((*name).to_owned(), group)));
         }
         groups
+    }
+
+    /// The groups that have no instance of the same name in `next`, by each of their VIPs. Empty in a
+    /// log without a lineage, which earlier releases must apply with the same result.
+    fn vacated_groups(&self, next: &Config) -> BTreeMap<Zoned, GroupId> {
+        if self.lineage.is_none() {
+            return BTreeMap::new();
+        }
+        let kept: BTreeSet<_> =
+            next.instances.keys().filter_map(|name| self.groups.get(name)).collect();
+        let vacated = self.instances().filter(|(_, group, ..)| !kept.contains(group));
+        vacated
+            .flat_map(|(_, group, instance, _)| zoned_vips(instance).map(move |vip| (vip, group)))
+            .collect()
     }
 
     /// Marks as retiring every address that `next` takes out of a held group. The holder may answer
@@ -216,7 +235,7 @@ impl State {
             let Some(&Lease { holder: Some(holder), epoch, .. }) = self.leases.get(&group) else {
                 continue;
             };
-            for vip in instance.vips().map(|vip| instance.zoned(vip)) {
+            for vip in zoned_vips(instance) {
                 if !stays.contains(&(group, vip)) {
                     let shared = instance.shared;
                     self.retiring.push(Retiring { vip, group, epoch, holder, index, shared });
@@ -396,4 +415,8 @@ impl State {
 fn set<T>(field: &mut T, value: T) -> Outcome {
     *field = value;
     Outcome::Done
+}
+
+fn zoned_vips(instance: &Instance) -> impl Iterator<Item = Zoned> {
+    instance.vips().map(|vip| instance.zoned(vip))
 }

@@ -106,3 +106,14 @@ fn a_witness_can_neither_yield_nor_touch_a_key() {
     log.apply(Command::CaughtUp { node: b, key: None });
     assert_eq!(log.state.lineage.unwrap().caught_up[&b].as_deref(), Some("key"));
 }
+
+#[test]
+fn a_renamed_instance_keeps_its_lease_only_in_a_log_with_a_lineage() {
+    for ((mut log, _), keeps) in [(with_lineage(), true), (log(), false)] {
+        let epoch = log.grant(WEB, A);
+        log.configure(&[("www", &["192.0.2.1"]), ("www2", &["192.0.2.2"])]);
+        assert_eq!(log.holder(log.state.groups["www"]) == (Some(A), epoch), keeps);
+        assert_eq!(log.holder(log.state.groups["www2"]).0, None);
+        assert_eq!(log.state.retiring.len(), if keeps { 1 } else { 2 });
+    }
+}
