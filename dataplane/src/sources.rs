@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_dataplane_core::plan::{SourceChoice, SourceTable};
 use leasehold_model::Source;
@@ -15,11 +15,15 @@ use tokio::sync::watch;
 /// The source table. The thread that binds VIPs writes it, and each connect reads it. All clones
 /// share one table.
 #[derive(Clone, Debug, Default)]
-pub struct Sources(watch::Sender<Arc<SourceTable>>);
+pub struct Sources {
+    table: watch::Sender<Arc<SourceTable>>,
+    /// Kept between route lookups, because a new socket costs more than the lookup.
+    lookup_socket: Arc<Mutex<Option<Socket>>>,
+}
 
 impl Sources {
     pub fn set(&self, table: SourceTable) {
-        self.0.send_replace(Arc::new(table));
+        self.table.send_replace(Arc::new(table));
     }
 
     /// Connects to a peer, never from a VIP.
@@ -67,20 +71,33 @@ impl Sources {
     }
 
     fn choose(&self, source: &Source, to: SocketAddr) -> SourceChoice {
-        let table = self.0.borrow().clone();
+        let table = self.table.borrow().clone();
         if to.is_ipv6() || !table.has_vips() {
             return SourceChoice::Kernel;
         }
         // If there is no route, leave it to the actual connect call to report the error.
-        picked(source, to).map_or(SourceChoice::Kernel, |picked| table.choose(picked, to.ip()))
+        self.picked(source, to).map_or(SourceChoice::Kernel, |picked| table.choose(picked, to.ip()))
+    }
+
+    /// The source address that the kernel picks for the IPv4 address `to`.
+    fn picked(&self, source: &Source, to: SocketAddr) -> Option<IpAddr> {
+        let open = || routed(source, to, Type::DGRAM, None).ok();
+        if source.fwmark.is_some() || source.bind_if.is_some() {
+            return look_up_source(&open()?, to);
+        }
+        let kept = || self.lookup_socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let socket = kept().take().or_else(open)?;
+        let picked = look_up_source(&socket, to);
+        // Disconnecting frees the port, and makes the kernel pick an address anew.
+        *kept() = rustix::net::connect_unspec(&socket).is_ok().then_some(socket);
+        picked
     }
 }
 
-/// The source address that the kernel picks for `to`. Connecting a datagram socket sends nothing.
-fn picked(source: &Source, to: SocketAddr) -> Option<IpAddr> {
-    let probe = routed(source, to, Type::DGRAM, None).ok()?;
-    probe.connect(&to.into()).ok()?;
-    Some(probe.local_addr().ok()?.as_socket()?.ip())
+/// Connecting a datagram socket sends nothing.
+fn look_up_source(socket: &Socket, to: SocketAddr) -> Option<IpAddr> {
+    socket.connect(&to.into()).ok()?;
+    Some(socket.local_addr().ok()?.as_socket()?.ip())
 }
 
 /// A non-blocking socket with the firewall mark and the interface that `source` names.

@@ -73,7 +73,7 @@ pub struct Prober {
 
 #[derive(Debug)]
 enum Protocol {
-    Tcp,
+    Tcp(tcp::Handshake),
     Http(Box<http::Pages>),
     Smtp(smtp::Hosts),
     Dns(dns::Lookup),
@@ -93,7 +93,7 @@ impl Prober {
     ) -> Result<Self, LocalCheck<'a>> {
         let address = check.connect.unwrap_or(real);
         let protocol = match &check.kind {
-            CheckKind::Tcp => Protocol::Tcp,
+            CheckKind::Tcp => Protocol::Tcp(tcp::Handshake::default()),
             CheckKind::Http(kind) => {
                 Protocol::Http(Box::new(http::Pages::new(kind, address, virtualhost)))
             }
@@ -128,7 +128,7 @@ impl Prober {
     pub async fn probe(&self) -> Result<(), CheckError> {
         // Boxed, so that a TCP check does not need the memory for the other protocols' buffers.
         match &self.protocol {
-            Protocol::Tcp => tcp::probe(&self.target).await,
+            Protocol::Tcp(handshake) => handshake.probe(&self.target).await,
             Protocol::Http(pages) => Box::pin(pages.probe(&self.target)).await,
             Protocol::Smtp(hosts) => Box::pin(hosts.probe(&self.target)).await,
             Protocol::Dns(lookup) => Box::pin(lookup.probe(&self.target)).await,

@@ -1,9 +1,11 @@
 //! `TCP_CHECK`: connects, and sends no data.
 
 use std::io;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use socket2::{SockRef, Type};
+use socket2::Type;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -14,24 +16,43 @@ use super::{CheckError, Target};
 /// verdict.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
-pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
-    let stream = connect(target).await?;
-    // With a fixed source port, close by RST so that the port is free for the next probe.
-    if target.source.bind_port.is_none() {
-        // The connect succeeded: how the server closes does not affect the verdict.
-        let _ = timeout(CLOSE_TIMEOUT, close(stream)).await;
-    }
-    Ok(())
+/// After a server has closed without a banner, this many probes do not wait for a banner.
+const QUICK_CLOSES: u8 = 15;
+
+/// A check that closes its connections with FIN. Many servers log every reset, and some eventually
+/// block the sender.
+#[derive(Debug, Default)]
+pub(super) struct Handshake {
+    quick_closes_left: AtomicU8,
 }
 
-/// Closes the connection with FIN. Many servers log every reset, and some eventually block the
-/// sender. Any banner is read first, since unread data would make the kernel send a reset anyway.
-async fn close(mut stream: TcpStream) -> io::Result<()> {
-    SockRef::from(&stream).set_linger(None)?;
+impl Handshake {
+    pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
+        // With a fixed source port, close by RST so that the port is free for the next probe.
+        if target.source.bind_port.is_some() {
+            return connect(target).await.map(drop);
+        }
+        // A failure leaves this at 0, since another program may be listening afterwards.
+        let left = self.quick_closes_left.swap(0, Relaxed);
+        let stream = connect_from(open(target)?, target).await?;
+        if left > 0 {
+            self.quick_closes_left.store(left - 1, Relaxed);
+        } else if let Ok(Ok(0)) = timeout(CLOSE_TIMEOUT, close(stream)).await {
+            self.quick_closes_left.store(QUICK_CLOSES, Relaxed);
+        }
+        // The connect succeeded: how the server closes does not affect the verdict.
+        Ok(())
+    }
+}
+
+/// Reads any banner, since unread data would make the kernel send a reset. Returns its length.
+async fn close(mut stream: TcpStream) -> io::Result<usize> {
     stream.shutdown().await?;
-    let mut banner = [0; 512];
-    while stream.read(&mut banner).await? > 0 {}
-    Ok(())
+    let (mut banner, mut length) = ([0; 512], 0);
+    while let read @ 1.. = stream.read(&mut banner).await? {
+        length += read;
+    }
+    Ok(length)
 }
 
 /// Connects to the target within the timeout.
@@ -39,10 +60,17 @@ async fn close(mut stream: TcpStream) -> io::Result<()> {
 /// Dropping the stream sends RST, so no state lingers here (`TIME_WAIT`) or on the server
 /// (`FIN_WAIT2`), however many checks there are.
 pub(super) async fn connect(target: &Target) -> Result<TcpStream, CheckError> {
-    let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
-    let socket = socket.map_err(|error| target.unknown(error))?;
-    let socket = TcpSocket::from_std_stream(socket.into());
+    let socket = open(target)?;
     socket.set_zero_linger().map_err(|error| target.unknown(error))?;
+    connect_from(socket, target).await
+}
+
+fn open(target: &Target) -> Result<TcpSocket, CheckError> {
+    let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
+    Ok(TcpSocket::from_std_stream(socket.map_err(|error| target.unknown(error))?.into()))
+}
+
+async fn connect_from(socket: TcpSocket, target: &Target) -> Result<TcpStream, CheckError> {
     let step = async { socket.connect(target.address).await.map_err(|error| target.failed(error)) };
     target.within(step).await
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_dataplane::checker::{Checker, Effect};
 use leasehold_dataplane::fence::boot_now;
@@ -19,6 +20,9 @@ use crate::support::wake;
 /// instead of piling up.
 const STARTS_PER_TURN: usize = 16;
 
+/// Probes that are due within this time after a turn start together. A wake-up costs more than a probe.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Identifies a check in the scheduler, and is never reused.
 pub(super) type Number = u64;
 
@@ -26,6 +30,7 @@ pub(super) struct Scheduler {
     checks: BTreeMap<Number, Box<Scheduled>>,
     added: Number,
     due: BTreeSet<(BootNanos, Number)>,
+    last_turn: BootNanos,
     probes: JoinSet<(Number, Method, Outcome)>,
     file_numbers: watch::Receiver<Numbers>,
     sockets: Arc<Semaphore>,
@@ -50,6 +55,7 @@ impl Scheduler {
             checks: BTreeMap::new(),
             added: 0,
             due: BTreeSet::new(),
+            last_turn: BootNanos::default(),
             probes: JoinSet::new(),
             file_numbers,
             sockets: Arc::new(Semaphore::new(sockets)),
@@ -98,6 +104,7 @@ impl Scheduler {
     /// Probes until a check has its first result or a different one. Cancelling this loses nothing.
     pub(super) async fn next_change(&mut self) -> (&Scheduled, Outcome) {
         loop {
+            let next_turn = self.next_turn();
             // Results come first: a file check that is then still probing has not read its number yet.
             tokio::select! {
                 biased;
@@ -111,8 +118,9 @@ impl Scheduler {
                     }
                 }
                 Ok(()) = self.file_numbers.changed() => self.start_file_checks(),
-                () = wait_until(self.due.first().map(|(at, _)| *at)) => {
-                    let due = self.due.range(..(boot_now(), Number::MAX)).take(STARTS_PER_TURN);
+                () = wait_until(next_turn) => {
+                    self.last_turn = boot_now();
+                    let due = self.due.range(..(self.last_turn, Number::MAX)).take(STARTS_PER_TURN);
                     for (_, number) in Vec::from_iter(due.copied()) {
                         self.start(number);
                     }
@@ -120,6 +128,12 @@ impl Scheduler {
                 }
             }
         }
+    }
+
+    fn next_turn(&self) -> Option<BootNanos> {
+        let (due, _) = *self.due.first()?;
+        let is_left_over = due <= self.last_turn;
+        Some(if is_left_over { due } else { due.max(self.last_turn.after(BATCH_INTERVAL)) })
     }
 
     fn start_file_checks(&mut self) {
