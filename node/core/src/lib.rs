@@ -21,6 +21,7 @@ pub mod other_clusters;
 pub mod placement;
 pub mod plan;
 pub mod real_servers;
+pub mod renames;
 pub mod renewals;
 pub mod report;
 pub mod timers;

@@ -141,6 +141,17 @@ impl Notifier {
         }
     }
 
+    /// Handles a new name of an instance whose lease stays open here. Scripts then see only MASTER for
+    /// that name, because FAULT or BACKUP could stop the service behind the VIP.
+    pub fn handle_rename(&mut self, old: String, new: String) {
+        if !self.notified.contains_key(&(Kind::Instance, new.clone()))
+            && let Some(notified) = self.notified.remove(&(Kind::Instance, old))
+        {
+            let notified = LastNotified { state: Some(StableState::Backup), ..notified };
+            self.notified.insert((Kind::Instance, new), notified);
+        }
+    }
+
     /// Handles an advert from outside the cluster whose priority is lower than this director's.
     pub fn handle_lower_advert(&mut self, instance: &str) {
         let key = (Kind::Instance, instance.to_owned());

@@ -72,6 +72,16 @@ fn an_instance_held_from_the_start_is_backup_first() {
 }
 
 #[test]
+fn a_renamed_master_is_only_notified_as_master() {
+    let mut world = begun();
+    world.web().held = held(7);
+    world.poll();
+    world.web().members[0].name = "www".to_owned();
+    world.notifier.handle_rename("web".to_owned(), "www".to_owned());
+    assert_eq!(world.poll(), ["INSTANCE \"www\" MASTER 100 7"]);
+}
+
+#[test]
 fn no_state_is_notified_twice() {
     let mut world = begun();
     assert_eq!(world.poll(), [""; 0]);

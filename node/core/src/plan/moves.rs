@@ -7,6 +7,7 @@ use leasehold_model::{BootNanos, Cause, Code, Config, Eligibility, GroupId, Node
 
 use super::{Move, Subject};
 use crate::placement::{Comparison, Decision, Director, Placer, Slot, describe_bar};
+use crate::renames::renames;
 
 /// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
 /// one instance per round and can reach this limit.
@@ -93,6 +94,13 @@ pub(super) fn predicted_moves(
     let name = |node: NodeId| Director::name_of(cluster.directors, node);
     let was_shared =
         |name: &str| before.instances.get(name).is_some_and(|instance| instance.shared);
+    // The old name of each instance that keeps its lease under a new name.
+    let keeps_lease = |(_, new): &(String, String)| {
+        !before.instances.contains_key(new)
+            && homes.get(new.as_str()).is_some_and(|(slot, _)| slot.holder.is_some())
+    };
+    let renamed = renames(&before.instances, after).into_iter().filter(keeps_lease);
+    let old_names: BTreeMap<_, _> = renamed.map(|(old, new)| (new, old)).collect();
     let mut all = Vec::new();
     for instance in after.instances.keys() {
         let Some((slot, lease)) = homes.get(instance.as_str()) else { continue };
@@ -100,7 +108,7 @@ pub(super) fn predicted_moves(
             all.extend(shared(cluster, &settled, instance, was_shared(instance)));
             continue;
         }
-        let from = cluster.held.get(instance).copied();
+        let from = cluster.held.get(old_names.get(instance).unwrap_or(instance)).copied();
         let is_new = !before.instances.contains_key(instance);
         if from == lease.holder && !(is_new && from.is_none()) {
             continue;
@@ -109,7 +117,8 @@ pub(super) fn predicted_moves(
         let (from, to) = (from.map(name), lease.holder.map(name));
         all.push(Move { subject: Subject::Instance, name: instance.clone(), from, to, why });
     }
-    for instance in before.instances.keys().filter(|name| !after.instances.contains_key(*name)) {
+    let stays: BTreeSet<_> = after.instances.keys().chain(old_names.values()).collect();
+    for instance in before.instances.keys().filter(|name| !stays.contains(name)) {
         let from = cluster.held.get(instance).copied().map(name);
         let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARED_HOLDERS.to_owned()))
         else {

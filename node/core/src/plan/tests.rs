@@ -229,6 +229,17 @@ fn added_and_removed_instances_are_listed_as_moves() {
 }
 
 #[test]
+fn a_rename_that_keeps_the_lease_is_no_move() {
+    let (before, after) = (read(WEB), read(&WEB.replace("instance.web", "instance.www")));
+    let (site, holder) = (Site::new(), |name: &str| [(name.to_owned(), NodeId(1))].into());
+    let (slots, held) = (slots(&after, &holder("www"), &[("www", 1)]), holder("web"));
+    let directors = site.directors();
+    let cluster =
+        ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
+    assert!(moves::predicted_moves(&before, &after, &cluster).0.is_empty());
+}
+
+#[test]
 fn an_instance_without_an_eligible_director_is_listed_with_the_reasons() {
     let (site, before) = (Site::new(), read(WEB));
     let after = read(&WEB.replace("eth0", "eth9"));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Config, Instance};
 
+use crate::renames::{carry_over, renames};
 use crate::timers::{BIND_RETRY, HOLDER_RETRY};
 
 #[derive(Debug, Default)]
@@ -109,6 +110,10 @@ impl BindProbes {
     /// Forgets instances that left the configuration, and schedules an immediate probe for changed
     /// instances.
     pub fn handle_config(&mut self, config: &Config, now: BootNanos) {
+        let failed = self.failures.iter();
+        let failed = failed.filter_map(|(name, failure)| Some((name, failure.instance.as_ref()?)));
+        let renames = renames(failed, config);
+        carry_over(&mut self.failures, renames);
         self.failures.retain(|name, _| config.instances.contains_key(name));
         self.unprobed.retain(|name, _| config.instances.contains_key(name));
         for (name, failure) in &mut self.failures {
@@ -193,6 +198,21 @@ mod tests {
 
     fn reports_failure(probes: &BindProbes) -> bool {
         probes.list().next().is_some()
+    }
+
+    #[test]
+    fn a_renamed_instance_keeps_its_failure() {
+        let named = |name: &str| {
+            let text = format!(
+                "[instance.{name}]\nvirtual_router_id = 1\ninterface = 'eth0'\n\
+                 virtual_ipaddress = ['192.0.2.1/24']"
+            );
+            leasehold_node_config::document::parse_toml("a.toml", &text).0.unwrap()
+        };
+        let (now, mut probes) = (BootNanos(1), BindProbes::default());
+        probes.handle_probe("web", &named("web"), refused(), now);
+        probes.handle_config(&named("www"), now);
+        assert_eq!(Vec::from_iter(probes.list().map(|(name, _)| name)), ["www"]);
     }
 
     #[test]

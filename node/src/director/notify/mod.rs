@@ -27,6 +27,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
+use leasehold_node_core::renames::renames;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::unix_ms;
@@ -245,6 +246,11 @@ impl NotifyThread {
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)
         };
+        for (old, new) in renames(&before.instances, &state.config) {
+            if held(&new).is_some() {
+                self.notifier.handle_rename(old, new);
+            }
+        }
         let facts = Facts::gather(&state.config, &self.inputs.name, &report, held);
         self.notifier.handle_facts(&facts);
         while let Some(transition) = self.notifier.poll_transition() {

@@ -23,6 +23,7 @@ use leasehold_model::{
     BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
 use leasehold_node_core::plan::changes_tracking;
+use leasehold_node_core::renames::{carry_over, renames};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
     Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
@@ -176,6 +177,7 @@ impl Tracker {
             return;
         }
         let before = std::mem::replace(&mut self.config, config.clone());
+        carry_over(&mut self.verdicts, renames(&before.instances, config));
         let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
         if self.groups != groups
             || changes_tracking(&before, config)

@@ -60,11 +60,15 @@ impl State {
                 .filter_map(|(name, group)| Some((name.clone(), *self.pins.get(group)?)))
                 .collect(),
         };
+        let groups = self.groups.clone();
         let outcome = self.change(index, at, change);
         if self.revision != unconfirmed.previous {
             Arc::make_mut(&mut unconfirmed.overrides)
                 .retain(|name, _| !self.overrides.contains_key(name));
-            unconfirmed.pins.retain(|name, _| !self.groups.contains_key(name));
+            // A renamed instance keeps its group, and so its pin.
+            unconfirmed.pins.retain(|name, _| {
+                !self.groups.contains_key(name) && !self.leases.contains_key(&groups[name])
+            });
             self.unconfirmed = Some(unconfirmed);
         }
         outcome

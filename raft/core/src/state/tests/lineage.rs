@@ -1,7 +1,7 @@
 //! Tests of the comparison of histories.
 
 use super::*;
-use crate::state::{Comparison, DIGESTS_KEPT, LINEAGE, Position, Winner};
+use crate::state::{Comparison, DIGESTS_KEPT, LINEAGE, Note, Position, Winner};
 
 fn start(log: &mut Log, node: NodeId, incarnation: u64) {
     log.apply(Command::Started { node, incarnation, format: FORMAT });
@@ -116,4 +116,16 @@ fn a_renamed_instance_keeps_its_lease_only_in_a_log_with_a_lineage() {
         assert_eq!(log.holder(log.state.groups["www2"]).0, None);
         assert_eq!(log.state.retiring.len(), if keeps { 1 } else { 2 });
     }
+}
+
+#[test]
+fn the_rollback_of_a_rename_keeps_a_later_pin() {
+    let (mut log, b) = with_lineage();
+    log.apply(Command::Pin { group: WEB, node: A });
+    let renamed = config(&[("www", &["192.0.2.1"])]);
+    let change = Box::new(Command::apply_whole(renamed, None, Note::default()));
+    log.apply(Command::Unconfirmed { change, within_ms: 1000 });
+    log.apply(Command::Pin { group: WEB, node: b });
+    log.revert(log.state.revision);
+    assert_eq!(log.state.pins[&WEB], b);
 }
