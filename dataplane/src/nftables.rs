@@ -1,5 +1,5 @@
-//! Load balancing by NAT for kernels without IPVS. It runs the `nft` program, and replaces one
-//! table as a whole.
+//! Load balancing by NAT for kernels without IPVS. It runs the `nft` program, and keeps the
+//! services in one table.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{
-    Key, Loads, Service, Table, refused, ruleset, split_counters, unservable,
+    Key, Loads, Service, Table, refused, ruleset, ruleset_change, split_counters, unservable,
 };
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
@@ -160,23 +160,28 @@ impl Nftables {
         }
     }
 
-    /// Replaces the kernel's table with `table`, unless they are already equal.
+    /// Makes the kernel's table equal to `table`.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
         // At a takeover there is nothing to compare or to count, and no time to lose.
         let is_takeover =
             !table.is_empty() && self.applied.as_ref().is_none_or(|(is, _)| is.is_empty());
+        let mut change = None;
         if !is_takeover {
             let actual = self.read()?;
-            let is_done = match &self.applied {
-                Some((is, listed)) => is == table && *listed == actual,
-                None => actual.is_empty(),
-            };
-            if is_done {
-                return Ok(());
+            match &self.applied {
+                None if actual.is_empty() => return Ok(()),
+                Some((is, listed)) if *listed == actual && is == table => return Ok(()),
+                Some((is, listed)) if *listed == actual => {
+                    change = ruleset_change(TABLE, is, table)
+                }
+                None | Some(_) => {}
             }
         }
-        nft(&["-f", "-"], &ruleset(TABLE, table))?;
-        self.counted.clear();
+        // Older kernels refuse to delete a chain in the transaction that drops the last map to it.
+        if change.is_none_or(|change| nft(&["-f", "-"], &change).is_err()) {
+            nft(&["-f", "-"], &ruleset(TABLE, table))?;
+            self.counted.clear();
+        }
         self.conntrack.handle_table(table.clone());
         // List the table now, before another program can change it.
         self.applied = Some((table.clone(), self.read()?));
@@ -186,10 +191,11 @@ impl Nftables {
     /// Adds up the counters, and returns the kernel's table without them.
     fn read(&mut self) -> Result<String, NftError> {
         let (text, counters) = split_counters(&list(TABLE)?);
-        for (server, count) in counters {
-            let before = self.counted.insert(server, count).unwrap_or(0);
-            *self.connections.entry(server).or_default() += count.saturating_sub(before);
+        for (server, count) in &counters {
+            let before = self.counted.get(server).copied().unwrap_or(0);
+            *self.connections.entry(*server).or_default() += count.saturating_sub(before);
         }
+        self.counted = counters;
         Ok(text)
     }
 }

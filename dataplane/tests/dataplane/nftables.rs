@@ -1,5 +1,6 @@
 //! Loads every form of the ruleset into the real kernel.
 
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::io::Write;
 use std::net::{SocketAddr, UdpSocket};
@@ -8,11 +9,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{Drains, Health, Table, desired, ruleset};
+use leasehold_dataplane::service::{Drains, Health, PacketRules, Table, desired, ruleset};
 use leasehold_dataplane::{Balancer, DesiredServices, Failures};
 use leasehold_model::{
-    Config, Dataplane, GroupId, Instance, Overrides, Persistence, Protocol, RealServer, Scheduler,
-    Scope, Service, Vip, VirtualServer,
+    Config, Dataplane, GroupId, Instance, Overrides, Persistence, PortRange, Protocol, RealServer,
+    Scheduler, Scope, Service, Vip, VirtualServer,
 };
 use nix::sched::{CloneFlags, unshare};
 
@@ -110,6 +111,72 @@ fn nft(arguments: &[&str]) -> String {
     let output = Command::new("nft").args(arguments).output().expect("nft");
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+fn more_services_need_no_more_rules_for_source_nat() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    let rules = [0, 500].map(|count| {
+        let more = (1000..1000 + count)
+            .map(|port| server(&format!("10.0.0.1:{port}"), Protocol::Tcp, &[("10.1.0.1:80", 1)]));
+        let servers = more.chain(all()).map(|server| VirtualServer { source_nat: true, ..server });
+        let config = Config { virtual_servers: servers.collect(), ..Config::default() };
+        nft(&[&format!("table inet t{count} {{\n{}}}", PacketRules::of(&config).chains())]);
+        nft(&[&format!("list table inet t{count}")]).matches("masquerade").count()
+    });
+    assert_eq!(rules, [6, 6]);
+}
+
+#[test]
+fn more_port_lists_need_no_more_rules() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    for count in [1, 200] {
+        let with_ports = |nth| VirtualServer {
+            extra_ports: vec![443.into(), PortRange { first: 8000, last: 8099 }],
+            ..server(&format!("10.0.1.{nth}:80"), Protocol::Tcp, &[("10.1.0.1:80", 1)])
+        };
+        let servers: Vec<_> = (1..=count).map(with_ports).collect();
+        let config = Config { virtual_servers: servers.clone().into(), ..Config::default() };
+        nft(&[&format!("table inet marks{count} {{\n{}}}", PacketRules::of(&config).chains())]);
+        nft(&[&ruleset("t", &table(servers))]);
+        for chain in [&format!("marks{count} mark-input"), "t services"] {
+            let listed = nft(&[&format!("list chain inet {chain}")]);
+            assert_eq!(listed.matches("map {").count(), 2, "{listed}");
+            assert_eq!(listed.matches("10.0.1.").count(), 3 * count, "{listed}");
+        }
+    }
+}
+
+#[test]
+fn a_change_leaves_the_rules_of_other_services_in_place() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    let mut balancer = Balancer::open(Dataplane::Nftables).expect("nft");
+    let chains = |name| {
+        let listed = nft(&["list", "table", "inet", name]);
+        let chains = listed.split("chain ").skip(1);
+        BTreeSet::from_iter(
+            chains.map(|chain| chain.trim_end_matches(['}', '\n', '\t']).to_owned()),
+        )
+    };
+    let other = || nft(&["--handle", "list chain inet leasehold s-u_10.0.0.1_53"]);
+    put(&mut balancer, &table(all()));
+    let before = other();
+    let changes: [fn(&mut Vec<VirtualServer>); 5] = [
+        |all| all[0].real_servers[0].weight = 7,
+        |all| drop(all[0].real_servers.pop()),
+        |all| all[2].real_servers[0].weight = 1,
+        |all| drop(all.remove(5)),
+        |all| all.push(server("10.0.0.1:22", Protocol::Tcp, &[("10.1.0.9:22", 1)])),
+    ];
+    let mut servers = all();
+    for change in changes {
+        change(&mut servers);
+        let table = table(servers.clone());
+        assert_eq!(put(&mut balancer, &table), Failures::new());
+        nft(&[&ruleset("whole", &table)]);
+        assert_eq!(chains("leasehold"), chains("whole"));
+        assert_eq!(other(), before);
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod drain;
 mod flow;
 mod nft;
 mod packet_rules;
+mod port_lookups;
 mod returning;
 mod sync;
 
@@ -27,7 +28,7 @@ pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
 pub use drain::{Drains, Load, Loads, Traffic};
 pub use flow::Flow;
-pub use nft::{Unservable, refused, ruleset, split_counters, unservable};
+pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
 pub use packet_rules::PacketRules;
 pub use returning::{Returning, returning};
 pub use sync::{Sync, sync};

@@ -6,11 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-use leasehold_model::{Family, Forward, PortSet, Protocol};
+use leasehold_model::{Family, Forward, PortSet};
 
+use super::port_lookups::PortLookups;
 use super::{Key, Server, Service, Settings, Table};
+
+/// The chain that finds a packet's service.
+const SERVICES: &str = "services";
 
 /// A fixed hash seed, so that every director maps a client to the same real server.
 const SEED: &str = "0x1ea5e401";
@@ -103,51 +107,79 @@ const UNTRIED: &str = "this service was not tried, because too many other servic
 /// nftables cannot serve are omitted. If no service remains, the transaction removes the table.
 #[must_use]
 pub fn ruleset(name: &str, table: &Table) -> String {
-    let served = || table.iter().filter(|(key, service)| unservable(key, service).is_none());
-    let mut text = format!("add table inet {name}\ndelete table inet {name}\n");
-    if served().next().is_none() {
+    let text = format!("add table inet {name}\ndelete table inet {name}\n");
+    let chains = chains(table);
+    if chains.is_empty() {
         return text;
     }
-    let mut verdict_maps = VerdictMaps::default();
-    let (mut chains, mut port_sets) = (String::new(), String::new());
-    for (index, (key, service)) in served().enumerate() {
+    // The output hook is for connections that this machine itself opens.
+    let hooks = ["prerouting", "output"].map(|hook| {
+        format!("chain {hook} {{\ntype nat hook {hook} priority -100\ngoto {SERVICES}\n}}\n")
+    });
+    let chains = chains.iter().map(|(chain, rules)| format!("chain {chain} {{\n{rules}}}\n"));
+    format!("{text}table inet {name} {{\n{}}}\n", String::from_iter(chains.chain(hooks)))
+}
+
+/// One transaction that turns the [`ruleset`] of `before` into that of `after`. It touches only the
+/// chains that differ, so the others keep their counters and their turn in the round robin. `None` if
+/// the table has to be created or removed.
+#[must_use]
+pub fn ruleset_change(name: &str, before: &Table, after: &Table) -> Option<String> {
+    let (before, after) = (chains(before), chains(after));
+    if before.is_empty() || after.is_empty() {
+        return None;
+    }
+    let (mut text, mut deletions) = (String::new(), String::new());
+    for (chain, _) in before.iter().filter(|(chain, rules)| after.get(*chain) != Some(rules)) {
+        line(&mut text, &format!("flush chain inet {name} {chain}"));
+        if !after.contains_key(chain) {
+            line(&mut deletions, &format!("delete chain inet {name} {chain}"));
+        }
+    }
+    line(&mut text, &format!("table inet {name} {{"));
+    for (chain, rules) in after.iter().filter(|(chain, rules)| before.get(*chain) != Some(rules)) {
+        line(&mut text, &format!("chain {chain} {{\n{rules}}}"));
+    }
+    Some(format!("{text}}}\n{deletions}"))
+}
+
+/// The rules of each chain. [`SERVICES`] leads to a service's chain, and that to a real server's.
+fn chains(table: &Table) -> BTreeMap<String, String> {
+    let (mut chains, mut lookups) = (BTreeMap::new(), PortLookups::default());
+    for (key, service) in table.iter().filter(|(key, service)| unservable(key, service).is_none()) {
+        chains.entry(SERVICES.to_owned()).or_default();
         let open: Vec<&Server> =
             service.servers.iter().filter(|server| server.weight > 0).collect();
         // Without a map entry, this machine itself refuses the connection.
         if open.is_empty() {
             continue;
         }
+        let verdict = format!("goto {}", chain_name(key));
         if let Key::Address { protocol, address, port } = *key {
-            verdict_maps.add(protocol, address, port, index);
+            lookups.insert(&PortSet::of_service(protocol, address, port), &verdict);
         } else if let Some(ports) = &service.port_set {
-            line(&mut port_sets, &format!("\t\t{} goto s{index}", matching(ports)));
+            lookups.insert(ports, &verdict);
         }
-        for (nth, server) in open.iter().enumerate() {
-            let to = translation(*key, server.address);
-            line(&mut chains, &format!("\tchain s{index}-{nth} {{\n\t\t{to}\n\t}}"));
+        for server in &open {
+            let rule = translation(*key, server.address);
+            chains.insert(server_chain_name(key, server), format!("{rule}\n"));
         }
-        let choice = choice(&service.settings, key.family(), index, &open);
-        line(&mut chains, &format!("\tchain s{index} {{\n\t\t{choice}\n\t}}"));
+        chains.insert(chain_name(key), format!("{}\n", choice(&service.settings, key, &open)));
     }
-    line(&mut text, &format!("table inet {name} {{"));
-    text.push_str(&chains);
-    text.push_str(&verdict_maps.maps());
-    for (chain, hook) in [
-        ("prerouting", "type nat hook prerouting priority dstnat; policy accept;"),
-        // For connections that this machine itself opens.
-        ("output", "type nat hook output priority -100; policy accept;"),
-    ] {
-        line(&mut text, &format!("\tchain {chain} {{\n\t\t{hook}\n{port_sets}{LOOKUPS}\t}}"));
+    if let Some(rules) = chains.get_mut(SERVICES) {
+        lookups.rules("", "vmap").for_each(|rule| line(rules, &rule));
     }
-    line(&mut text, "}");
-    text
+    chains
 }
 
-/// One lookup per map, however many services there are.
-const LOOKUPS: &str = "\t\tmeta l4proto . ip daddr . th dport vmap @v4\n\
-                       \t\tmeta l4proto . ip daddr vmap @v4-all\n\
-                       \t\tmeta l4proto . ip6 daddr . th dport vmap @v6\n\
-                       \t\tmeta l4proto . ip6 daddr vmap @v6-all\n";
+/// A name that `nft` accepts, and that does not depend on the other services.
+fn chain_name(of: impl fmt::Display) -> String {
+    format!("s{of}").replace([' ', ':', '[', ']', '%'], "_")
+}
+
+fn server_chain_name(key: &Key, server: &Server) -> String {
+    chain_name(format_args!("{key}/{}", server.address))
+}
 
 fn line(text: &mut String, line: &str) {
     // Writing to a string can't fail.
@@ -165,15 +197,6 @@ pub(super) fn header(family: Family) -> &'static str {
 pub(super) fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
     let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     format!("{{ {} }}", items.join(", "))
-}
-
-pub(super) fn matching(PortSet { address, protocols, ports }: &PortSet) -> String {
-    let protocols = set(protocols.iter().map(|protocol| protocol.name()));
-    format!(
-        "{} daddr {address} meta l4proto {protocols} th dport {}",
-        header(Family::of(*address)),
-        set(ports)
-    )
 }
 
 /// The rule of a real server. Its comment is for [`split_counters`].
@@ -219,13 +242,13 @@ pub fn split_counters(listed: &str) -> (String, BTreeMap<(Key, SocketAddr), u64>
 
 /// The statement that picks a real server for a connection. `open` are the servers with a weight
 /// above 0.
-fn choice(settings: &Settings, family: Family, index: usize, open: &[&Server]) -> String {
+fn choice(settings: &Settings, key: &Key, open: &[&Server]) -> String {
     let weighted = settings.scheduler != "rr";
     let weights = reduced(open, weighted);
     let sum: u32 = weights.iter().sum();
     let hashed = settings.scheduler == "sh" || settings.persistence.is_some();
     let number = if hashed {
-        format!("jhash {} saddr mod {sum} seed {SEED}", header(family))
+        format!("jhash {} saddr mod {sum} seed {SEED}", header(key.family()))
     } else if sum <= MAX_INTERLEAVED {
         format!("numgen inc mod {sum}")
     } else {
@@ -233,9 +256,10 @@ fn choice(settings: &Settings, family: Family, index: usize, open: &[&Server]) -
     };
     let elements =
         if hashed || sum > MAX_INTERLEAVED { ranges(&weights) } else { interleaved(&weights) };
-    let to = |(numbers, nth): (String, usize)| format!("{numbers} : goto s{index}-{nth}");
-    let elements: Vec<String> = elements.into_iter().map(to).collect();
-    format!("{number} vmap {{ {} }}", elements.join(", "))
+    let to = |(numbers, nth): (String, usize)| {
+        format!("{numbers} : goto {}", server_chain_name(key, open[nth]))
+    };
+    format!("{number} vmap {}", set(elements.into_iter().map(to)))
 }
 
 /// The weights divided by their greatest common divisor; all 1 unless `weighted`.
@@ -280,46 +304,6 @@ fn interleaved(weights: &[u32]) -> Vec<(String, usize)> {
         all.push((number.to_string(), nth));
     }
     all
-}
-
-/// The elements of the verdict maps. They map a protocol, address and port to a service's chain.
-#[derive(Default)]
-struct VerdictMaps {
-    v4: Vec<String>,
-    v4_all: Vec<String>,
-    v6: Vec<String>,
-    v6_all: Vec<String>,
-}
-
-impl VerdictMaps {
-    fn add(&mut self, protocol: Protocol, address: IpAddr, port: u16, index: usize) {
-        let protocol = protocol.name();
-        let (list, element) = match (address, port) {
-            (IpAddr::V4(ip), 0) => (&mut self.v4_all, format!("{protocol} . {ip}")),
-            (IpAddr::V4(ip), port) => (&mut self.v4, format!("{protocol} . {ip} . {port}")),
-            (IpAddr::V6(ip), 0) => (&mut self.v6_all, format!("{protocol} . {ip}")),
-            (IpAddr::V6(ip), port) => (&mut self.v6, format!("{protocol} . {ip} . {port}")),
-        };
-        list.push(format!("{element} : goto s{index}"));
-    }
-
-    fn maps(&self) -> String {
-        let maps = [
-            ("v4", "inet_proto . ipv4_addr . inet_service", &self.v4),
-            ("v4-all", "inet_proto . ipv4_addr", &self.v4_all),
-            ("v6", "inet_proto . ipv6_addr . inet_service", &self.v6),
-            ("v6-all", "inet_proto . ipv6_addr", &self.v6_all),
-        ];
-        let mut text = String::new();
-        for (name, kind, elements) in maps {
-            line(&mut text, &format!("\tmap {name} {{\n\t\ttype {kind} : verdict"));
-            if !elements.is_empty() {
-                line(&mut text, &format!("\t\telements = {{ {} }}", elements.join(", ")));
-            }
-            line(&mut text, "\t}");
-        }
-        text
-    }
 }
 
 impl fmt::Display for Unservable {

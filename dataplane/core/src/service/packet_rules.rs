@@ -3,17 +3,19 @@
 //! They depend on neither leases nor health, and are harmless without a service. So every director has
 //! them all the time, and a takeover does not wait for `nft`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{Config, Family, Forward, PortSet, ServiceMatch, VirtualServer};
 
-use super::nft::{header, matching, set};
+use super::nft::{header, set};
+use super::port_lookups::PortLookups;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PacketRules {
     marks: Vec<(PortSet, u32)>,
-    source_nat: Vec<String>,
+    /// By what a rule looks up: the elements of its set. Services share these rules.
+    source_nat: BTreeMap<String, BTreeSet<String>>,
     /// The instances that can't be served without these rules.
     pub instances: BTreeSet<String>,
 }
@@ -31,10 +33,15 @@ impl PacketRules {
             for (at, instance) in vips.get_or_insert_with(|| config.vip_index()).of_server(server) {
                 rules.instances.extend(instance.map(str::to_owned));
                 let Some(first) = targets.first() else { continue };
-                let action =
-                    format!("{} daddr {} masquerade", header(Family::of(*first)), set(&targets));
-                let matches = connection_matches(server, at).into_iter();
-                rules.source_nat.extend(matches.map(|packets| format!("{packets} {action}")));
+                let ip = header(Family::of(*first));
+                for (key, value) in connection_matches(server, at) {
+                    let elements = targets.iter().map(|target| format!("{value} . {target}"));
+                    rules
+                        .source_nat
+                        .entry(format!("{key} . {ip} daddr"))
+                        .or_default()
+                        .extend(elements);
+                }
             }
         }
         rules
@@ -55,10 +62,9 @@ impl PacketRules {
         if !self.marks.is_empty() {
             // IPVS reads the mark at priority 99 of input and -98 of output. The mark is set just
             // before and cleared after, because other programs give its bits their own meanings.
-            let mark = |(ports, mark): &(PortSet, u32)| {
-                format!("{} meta mark set {mark}", matching(ports))
-            };
-            let rules: Vec<_> = self.marks.iter().map(mark).collect();
+            let mut lookups = PortLookups::default();
+            self.marks.iter().for_each(|(ports, mark)| lookups.insert(ports, &mark.to_string()));
+            let rules: Vec<_> = lookups.rules("meta mark set", "map").collect();
             let clear = format!(
                 "meta mark {} meta mark set 0",
                 set(self.marks.iter().map(|(_, mark)| mark))
@@ -72,7 +78,9 @@ impl PacketRules {
             text += &chain("clear-mark", "filter hook output priority -97", &[clear]);
         }
         if self.has_source_nat() {
-            text += &chain("source-nat", "nat hook postrouting priority 99", &self.source_nat);
+            let rule = |(key, elements)| format!("{key} {} masquerade", set(elements));
+            let rules: Vec<_> = self.source_nat.iter().map(rule).collect();
+            text += &chain("source-nat", "nat hook postrouting priority 99", &rules);
         }
         text
     }
@@ -88,23 +96,31 @@ fn source_nat_targets(server: &VirtualServer) -> BTreeSet<IpAddr> {
         .collect()
 }
 
-/// The expressions that match a service's packets after their destination was translated.
-fn connection_matches(server: &VirtualServer, at: ServiceMatch) -> Vec<String> {
+/// The expressions that match a service's packets after their destination was translated, each with
+/// its value. Only a range of ports needs an expression of its own.
+fn connection_matches(server: &VirtualServer, at: ServiceMatch) -> Vec<(String, String)> {
     let PortSet { address, protocols, ports } = match at {
-        ServiceMatch::Fwmark { mark, .. } => return vec![format!("meta mark {mark}")],
+        ServiceMatch::Fwmark { mark, .. } => {
+            return vec![("meta mark".to_owned(), mark.to_string())];
+        }
         ServiceMatch::Address { address, port } => {
             server.port_set().unwrap_or_else(|| PortSet::of_service(server.protocol, address, port))
         }
     };
-    let (ip, ports) = (header(Family::of(address)), set(ports));
+    let vip = format!("ct original {} daddr", header(Family::of(address)));
+    let mut matches = Vec::new();
     // `nft` knows the type of `proto-dst` only after a single protocol.
-    protocols
-        .iter()
-        .map(|protocol| protocol.name())
-        .map(|name| {
-            format!(
-                "ct original {ip} daddr {address} meta l4proto {name} ct original proto-dst {ports}"
-            )
-        })
-        .collect()
+    for protocol in protocols.iter().map(|protocol| format!("meta l4proto {}", protocol.name())) {
+        matches.extend(ports.iter().map(|range| {
+            if range.first == range.last {
+                (
+                    format!("{protocol} {vip} . ct original proto-dst"),
+                    format!("{address} . {range}"),
+                )
+            } else {
+                (format!("{protocol} ct original proto-dst {range} {vip}"), address.to_string())
+            }
+        }));
+    }
+    matches
 }

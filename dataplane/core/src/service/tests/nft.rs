@@ -15,17 +15,17 @@ fn nat(real: &[(&str, u16)]) -> Table {
     table(&config(vec![server]), &[1])
 }
 
-/// The index of the real server that each round-robin number selects, in order.
+/// The last digit of the real server that each round-robin number selects, in order.
 fn dealt(text: &str) -> Vec<String> {
     let choice = text.lines().find(|line| line.contains("numgen inc")).expect("a choice");
-    choice.split("goto s0-").skip(1).map(|rest| rest[..1].to_owned()).collect()
+    choice.split("/10.1.0.").skip(1).map(|rest| rest[..1].to_owned()).collect()
 }
 
 #[test]
 fn weighted_servers_are_interleaved_evenly() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 30), ("10.1.0.2:80", 10), ("10.1.0.3:80", 10)]));
     assert!(text.contains("numgen inc mod 5"), "{text}");
-    assert_eq!(dealt(&text).concat(), "01020");
+    assert_eq!(dealt(&text).concat(), "12131");
     let counts = dealt(&text).iter().fold(BTreeMap::new(), |mut counts, index| {
         *counts.entry(index.clone()).or_insert(0) += 1;
         counts
@@ -36,7 +36,8 @@ fn weighted_servers_are_interleaved_evenly() {
 #[test]
 fn large_weights_use_random_selection() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 1999), ("10.1.0.2:80", 1)]));
-    let choice = "numgen random mod 2000 vmap { 0-1998 : goto s0-0, 1999 : goto s0-1 }";
+    let choice = "numgen random mod 2000 vmap { 0-1998 : goto s-t_10.0.0.1_80/10.1.0.1_80, \
+                  1999 : goto s-t_10.0.0.1_80/10.1.0.2_80 }";
     assert!(text.contains(choice), "{text}");
 }
 
