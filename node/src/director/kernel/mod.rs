@@ -346,7 +346,7 @@ impl KernelThread {
             desired.bindings.iter().map(|binding| binding.group).collect();
         self.bound_groups.send_if_modified(|groups| {
             let before = groups.len();
-            groups.extend(wanted);
+            groups.extend(&wanted);
             groups.len() != before
         });
         self.refuse_shared_on_wire(&mut desired);
@@ -383,9 +383,7 @@ impl KernelThread {
                 // Remove groups only on success: after a failure, old addresses may still be bound.
                 self.bound_groups.send_if_modified(|groups| {
                     let before = groups.len();
-                    groups.retain(|group| {
-                        whole.bindings.iter().any(|binding| binding.group == *group)
-                    });
+                    groups.retain(|group| wanted.contains(group));
                     groups.len() != before
                 });
                 repairs::report_vip_repairs(&report, &before, &self.reporter);
