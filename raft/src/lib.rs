@@ -1,6 +1,6 @@
 //! Consensus: the pure protocol of `core`, wired to openraft, tonic and redb.
 
-pub use leasehold_raft_core::{lease, model, reachability, state};
+pub use leasehold_raft_core::{leadership, lease, model, state};
 
 mod ack;
 mod blocking;

@@ -3,15 +3,14 @@
 //! It commits entries, confirms leadership, reports when it last acknowledged a leader, and
 //! transfers leadership on request. It does not decide who may hold a lease.
 
-mod campaign;
 mod compact;
 mod election;
 mod engine;
 mod heartbeat;
 mod idle;
 mod leader_discovery;
-mod leader_transfer;
 mod members;
+mod policy;
 mod progress;
 mod propose;
 mod revise;
@@ -119,6 +118,7 @@ struct Inner {
     renewals: idle::RenewalStatus,
     last_round: heartbeat::LastRound,
     discovery: Arc<LeaderDiscovery>,
+    policy: policy::PolicyState,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
     signatures: Arc<Signatures>,
@@ -192,6 +192,7 @@ impl RaftNode {
             renewals: idle::RenewalStatus::default(),
             last_round: context.last_round.clone(),
             discovery: Arc::default(),
+            policy: policy::PolicyState::default(),
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
             signatures,
@@ -201,7 +202,7 @@ impl RaftNode {
         });
         let tasks = [
             tokio::spawn(context.follow_timing(Arc::downgrade(&inner), engines, returned)),
-            tokio::spawn(campaign::run(Arc::downgrade(&inner))),
+            tokio::spawn(policy::run(Arc::downgrade(&inner))),
             tokio::spawn(heartbeat::run(Arc::downgrade(&inner))),
             tokio::spawn(leader_discovery::run(Arc::downgrade(&inner))),
             tokio::spawn(witness::copy_snapshots(Arc::downgrade(&inner), copy_requests)),
@@ -239,10 +240,7 @@ impl RaftNode {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 return Err(StartError::Founded);
             }
-            Err(RaftError::APIError(InitializeError::NotInMembers(error))) => {
-                return Err(StartError::Start(error.to_string()));
-            }
-            Err(RaftError::Fatal(error)) => return Err(StartError::Start(error.to_string())),
+            Err(error) => return Err(StartError::Start(error.to_string())),
         }
         let mut leadership = self.leadership();
         let elected = leadership.wait_for(|leadership| leadership.is_leader);

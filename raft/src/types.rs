@@ -29,8 +29,8 @@ pub type Vote = <TypeConfig as RaftTypeConfig>::Vote;
 /// Identifies the leader in a log id, by its term.
 pub type CommittedLeaderId = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Peer>;
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Peer>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership<u64, Peer>>;
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership<u64, Peer>>;
 
 pub(crate) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<NodeId>> {
     let sets = membership.get_joint_config().iter();

@@ -22,7 +22,6 @@ const fn layer(rank: i8, name: &'static str) -> Layer {
 
 const LAYERS: &[Layer] = &[
     layer(-1, "leasehold-random"),
-    layer(0, "base2histogram"),
     layer(0, "leasehold-model"),
     layer(0, "leasehold-fence"),
     layer(0, "leasehold-ipvs"),

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use leasehold_model::GroupId;
 use leasehold_node_core::leader::{
-    Contact, Leader, LeaderCommand, Leases, Renewal, Reply, Settled,
+    Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled,
 };
 use leasehold_raft_core::state::Command;
 use site::{DS1, DS2, Site};

@@ -11,6 +11,7 @@ pub mod events;
 pub mod forks;
 pub mod gateways;
 pub mod hello;
+mod holdings;
 pub mod leader;
 pub mod listen_address;
 pub mod member;

@@ -1,6 +1,7 @@
 //! The task that feeds events to the [`Leader`] and executes its commands.
 
 mod handle;
+mod via_leader;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +9,13 @@ use std::sync::Arc;
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_node_core::events::EventRecorder;
 use leasehold_node_core::leader::{
-    Contact, Leader, LeaderCommand, Leases, Notice, Renewal, Reply, Reports, Settled,
+    Contact, Leader, LeaderCommand, Leases, MemberReport, Notice, Reply, Reports, Settled,
 };
 use leasehold_node_core::placement::Explanation;
 use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::lease::Timing;
-use leasehold_raft::lease::via_leader::{LastAcknowledged, takeover};
-use leasehold_raft::node::{Leadership, RaftNode};
+use leasehold_raft::leadership::Reason;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -23,8 +23,9 @@ use tokio::task::JoinSet;
 use crate::commit::commit;
 
 pub use handle::Handle;
+use via_leader::{Takeover, takeover_bound};
 
-/// The capacity of the request queue. Each member has at most a few renewals in flight.
+/// The capacity of the request queue. Each member has at most a few reports in flight.
 const QUEUE: usize = 1024;
 
 /// The capacity of the channel for journal events. When it is full, the oldest event is dropped.
@@ -33,7 +34,7 @@ const NEWS: usize = 256;
 enum Event {
     Leadership(Option<u64>),
     Liveness(Liveness),
-    Renew(NodeId, Renewal, oneshot::Sender<Reply>),
+    Report(NodeId, MemberReport, oneshot::Sender<Reply>),
     Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
     Died(NodeId, Leases),
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
@@ -42,15 +43,6 @@ enum Event {
     TakeoverBound(Option<Takeover>),
     /// The timer fired, or the state changed.
     Wake,
-}
-
-/// The voters' replies about the leaders before `term`.
-struct Takeover {
-    term: u64,
-    /// No earlier leader can have been confirmed after this instant.
-    latest: BootNanos,
-    /// The earliest instant at which a voter lost its leader. Used only for the journal.
-    earliest: BootNanos,
 }
 
 /// Starts the governor. It idles while this node does not lead.
@@ -69,7 +61,6 @@ pub fn spawn(raft: RaftNode, liveness: watch::Receiver<Liveness>) -> Handle {
         news: news.clone(),
         waiting: BTreeMap::new(),
         last_request: 0,
-        challenged_term: 0,
         tasks: JoinSet::new(),
     };
     tokio::spawn(governor.run(queue, liveness));
@@ -85,8 +76,6 @@ struct Governor {
     /// The reply channel of each pending request.
     waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
-    /// The last term whose leader this node has tried to replace.
-    challenged_term: u64,
     tasks: JoinSet<Event>,
 }
 
@@ -125,6 +114,7 @@ impl Governor {
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
+            self.raft.record_standings(self.leader.standings());
             self.publish_events();
             self.leader.handle_idle(boot_now());
         }
@@ -134,7 +124,6 @@ impl Governor {
         match event {
             Event::Liveness(liveness) => {
                 self.raft.record_liveness(liveness.clone());
-                self.replace_failed_leader(&liveness);
                 self.recorder.handle_liveness(liveness.clone());
                 self.leader.handle_liveness(liveness, now);
             }
@@ -146,7 +135,7 @@ impl Governor {
                 self.leader.handle_inherited(self.raft.status().last_log.unwrap_or(0));
                 self.leader.handle_leadership(term, now);
             }
-            Event::Renew(from, renewal, answer) => {
+            Event::Report(from, report, answer) => {
                 // Allow for two rare heartbeats, so that a leader notices its own isolation first.
                 let limit = self.raft.reply_limit() + self.raft.idle_interval() * 2;
                 let contact = Contact {
@@ -154,8 +143,8 @@ impl Governor {
                     votes: self.raft.members().voters.contains_key(&from),
                 };
                 let request = self.register_request(from, answer);
-                self.recorder.handle_report(from, &renewal.leases, now);
-                self.leader.handle_renew(request, from, renewal, contact, now);
+                self.recorder.handle_report(from, &report.leases, now);
+                self.leader.handle_report(request, from, report, contact, now);
             }
             Event::Release(from, leases, cause, answer) => {
                 let request = self.register_request(from, answer);
@@ -179,26 +168,6 @@ impl Governor {
         }
     }
 
-    /// Starts an election if the leader has failed, without waiting for Raft's timeout. The remaining
-    /// voters take turns in the order of their ids, which avoids a split vote.
-    fn replace_failed_leader(&mut self, liveness: &Liveness) {
-        let Leadership { leader, term, since, .. } = *self.raft.leadership().borrow();
-        // A leader that was elected after its last renewal is still starting.
-        let has_failed = leader.and_then(|node| liveness.failed.get(&node)) > Some(&since);
-        let voters = self.raft.members().voters.into_keys();
-        let remaining = voters.filter(|voter| !liveness.failed.contains_key(voter));
-        let turn = remaining.zip(0..).find(|(voter, _)| *voter == self.raft.node());
-        if let Some((_, turn)) = turn.filter(|_| has_failed && self.challenged_term < term) {
-            self.challenged_term = term;
-            let raft = self.raft.clone();
-            tokio::spawn(async move {
-                if raft.is_still_in(term, turn).await {
-                    stand_for_election(raft).await;
-                }
-            });
-        }
-    }
-
     fn publish_events(&mut self) {
         self.recorder.handle_idle(&self.published.borrow(), boot_now(), unix_ms());
         while let Some(news) = self.recorder.poll_news() {
@@ -216,7 +185,7 @@ impl Governor {
     fn answer(&mut self, request: u64, mut reply: Reply) {
         let Some((from, answer)) = self.waiting.remove(&request) else { return };
         if let Reply::Confirmed(good) = &reply {
-            if !self.raft.state().borrow().renews_with_voters() {
+            if self.leader.confirms_renewals() {
                 self.recorder.handle_confirmed(from, good, boot_now());
             } else if !self.raft.is_acknowledged() {
                 // Another node may lead by now, so the report does not count as delivered.
@@ -249,16 +218,7 @@ impl Governor {
                 let bound = takeover_bound(raft, timing);
                 self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
-            // Keep the leadership during joint consensus: this leader must finish the change.
-            LeaderCommand::Transfer { .. } if raft.members().voter_sets.len() > 1 => {}
-            LeaderCommand::Transfer { to } => {
-                transfer(raft, to, "the target node holds the fewest leases")
-            }
-            LeaderCommand::StepDown => {
-                if let Some(to) = raft.successor() {
-                    transfer(raft, to, "this node has stalled repeatedly");
-                }
-            }
+            LeaderCommand::StepDown => change_leader(raft, Reason::Stalls),
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
             LeaderCommand::Log(Notice::Lags { name, lag }) => {
                 lag.condition().inspect(|lag| tracing::warn!("{name}: {}", lag.reason));
@@ -270,41 +230,11 @@ impl Governor {
     }
 }
 
-/// Tries to replace a leader that has failed.
-pub(crate) async fn stand_for_election(raft: RaftNode) {
-    if let Err(error) = raft.stand_for_election().await {
-        tracing::info!(%error, "this node was not elected to replace the dead leader");
-    }
-}
-
-fn transfer(raft: RaftNode, to: NodeId, why: &'static str) {
-    tracing::info!(to = %raft.state().borrow().name_of(to), why, "transferring the leadership");
+/// Gives the leadership policy a reason, without waiting for the result.
+pub(crate) fn change_leader(raft: RaftNode, why: Reason) {
     tokio::spawn(async move {
-        if let Err(error) = raft.transfer_leadership(to).await {
-            tracing::info!(%error, "could not transfer the leadership");
+        if let Err(error) = raft.change_leader(why).await {
+            tracing::info!(%error, "could not change the leader");
         }
     });
-}
-
-async fn takeover_bound(raft: RaftNode, timing: Timing) -> Option<Takeover> {
-    let begun = boot_now();
-    loop {
-        let asked = raft.ask_last_acknowledged().await.ok()?;
-        let answers = asked.answers.iter().map(|reply| {
-            (reply.node, LastAcknowledged { ago: reply.ago, received_at: reply.received_at })
-        });
-        if let Some(latest) = takeover(&timing, &asked.voter_sets, &answers.collect()) {
-            let each = asked.answers.iter().map(|reply| reply.received_at.before(reply.ago));
-            return Some(Takeover {
-                term: asked.term,
-                latest,
-                earliest: each.fold(latest, Ord::min),
-            });
-        }
-        // Give up after one ttl. The replies only shorten the new leader's wait, which is over by
-        // then.
-        if boot_now().since(begun) > raft.timing().ttl {
-            return None;
-        }
-    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use leasehold_model::{BootNanos, Cause, Eligibility, GroupId};
-use leasehold_node_core::leader::{Leases, Renewal};
+use leasehold_node_core::leader::{Leases, MemberReport};
 use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::boot_now;
@@ -188,8 +188,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                 }
                 MemberCommand::Report { sent, leases, programmed } => {
                     let eligibility = Box::new(self.inputs.eligibility.borrow().clone());
-                    let renewal = Renewal { sent, leases, programmed, eligibility };
-                    let answer = to_leader.clone().renew(renewal);
+                    let report = MemberReport { sent, leases, programmed, eligibility };
+                    let answer = to_leader.clone().report(report);
                     self.reports.spawn_on(async move { (sent, answer.await) }, &to_leader.runtime);
                 }
                 MemberCommand::Release { leases, cause } => {

@@ -14,6 +14,7 @@ pub mod holding;
 pub mod membership;
 mod report;
 mod service;
+pub mod stop;
 mod to_leader;
 mod to_voters;
 mod wire;

@@ -13,6 +13,7 @@ use leasehold_node_core::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
 use leasehold_node_core::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
+use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::{Command, State};
@@ -101,7 +102,7 @@ fn wanted(raft: &RaftNode, state: &State, view: &MembershipView) -> BTreeMap<Nod
 
 /// With a dynamic quorum, announces that this daemon stops, and waits until the quorum does not need
 /// its vote.
-pub async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
+pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
     let (node, mut states) = (raft.node(), raft.state());
     let is_shared = {
         let state = states.borrow();
@@ -230,9 +231,7 @@ async fn take_step(raft: &RaftNode, step: Step, view: &MembershipView) -> bool {
         }
         // A leader cannot demote or remove itself, so it hands over to another voter.
         Err(MembershipError::Leads(_)) => {
-            if let Some(to) = raft.successor()
-                && let Err(error) = raft.transfer_leadership(to).await
-            {
+            if let Err(error) = raft.change_leader(Reason::LosesVote).await {
                 tracing::warn!(%error, "cannot hand over the leadership; this node stays a voter");
             }
             false

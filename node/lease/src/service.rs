@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, Renewal, Reply};
+use leasehold_node_core::leader::{Leases, MemberReport, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
@@ -11,6 +11,7 @@ use leasehold_proto::peer::{
     ProposeResponse, RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
+use leasehold_raft::leadership::Reason;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome, WITNESS_REFUSAL};
 use tonic::{Extensions, Request, Response, Status};
@@ -66,14 +67,14 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node may renew only its own leases"));
         }
-        self.raft.record_renewal(from, request.hears.iter().copied().map(NodeId).collect());
-        let renewal = Renewal {
+        self.raft.record_report(from, request.hears.iter().copied().map(NodeId).collect());
+        let report = MemberReport {
             sent: BootNanos(request.sent),
             leases: request.leases.iter().map(pair).collect(),
             programmed: request.programmed_index,
             eligibility: parse(&request.eligibility)?,
         };
-        let good = self.governor.renew(from, renewal).await;
+        let good = self.governor.report(from, report).await;
         let good = good.ok_or_else(|| Status::unavailable("this node is not the leader"))?;
         Ok(Response::new(RenewResponse { good: good.into_iter().map(lease_name).collect() }))
     }
@@ -146,9 +147,8 @@ impl Lease for LeaseService {
         }
         let member = self.raft.state().borrow().name_of(from);
         tracing::warn!(%member, leases = request.released.len(), "a guard reported a dead daemon");
-        if request.stand_for_election && !is_led_by_another(&self.raft.leadership().borrow(), from)
-        {
-            tokio::spawn(governor::stand_for_election(self.raft.clone()));
+        if request.stand_for_election {
+            governor::change_leader(self.raft.clone(), Reason::Died(from));
         }
         // Reply at once. The next daemon waits for its guard, and an election may need that daemon.
         let leases = request.released.iter().map(pair).collect();

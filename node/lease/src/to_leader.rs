@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, Renewal};
+use leasehold_node_core::leader::{Leases, MemberReport};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
-use leasehold_raft::clock::boot_now;
 use leasehold_raft::network::{Channels, Connections, Transport, tuned};
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command};
@@ -47,26 +46,25 @@ impl ToLeader {
         Self::new(self.governor.clone(), &self.raft, self.channels.clone())
     }
 
-    /// Sends a renewal. Returns the confirmed leases, or `None` if no leader replied in time.
-    pub(crate) async fn renew(self, renewal: Renewal) -> Option<Leases> {
-        let answer = tokio::time::timeout(self.limit(), self.send_renewal(renewal)).await;
+    /// Sends a report. Returns the confirmed leases, or `None` if no leader replied in time.
+    pub(crate) async fn report(self, report: MemberReport) -> Option<Leases> {
+        let answer = tokio::time::timeout(self.limit(), self.send_report(report)).await;
         if answer.is_err() {
-            // The connection may be hung. Drop it, so that the next renewal reconnects.
+            // The connection may be hung. Drop it, so that the next report reconnects.
             self.connections.forget(|_| true);
         }
         answer.ok()?
     }
 
-    async fn send_renewal(&self, renewal: Renewal) -> Option<Leases> {
+    async fn send_report(&self, report: MemberReport) -> Option<Leases> {
         let leader = self.leadership.borrow().clone();
         if leader.is_leader {
-            return self.governor.renew(self.node, renewal).await;
+            return self.governor.report(self.node, report).await;
         }
-        let Renewal { sent, leases, programmed, mut eligibility } = renewal;
+        let MemberReport { sent, leases, programmed, mut eligibility } = report;
         eligibility.silent_peers = self.raft.unreachable_peers();
         eligibility.avoids_leading = self.raft.avoids_leading();
-        let recent = self.raft.queries_reported_for();
-        let hears = self.raft.asked_for_leader(boot_now().before(recent));
+        let hears = self.raft.asked_for_leader();
         let request = RenewRequest {
             node: self.node.0,
             sent: sent.0,
@@ -100,7 +98,7 @@ impl ToLeader {
         Some(())
     }
 
-    /// The timeout of a call. A later reply is useless, because another renewal was sent meanwhile.
+    /// The timeout of a call. A later reply is useless, because another report was sent meanwhile.
     fn limit(&self) -> Duration {
         self.raft.timing().ttl
     }

@@ -74,7 +74,6 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
     tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
-    tokio::spawn(raft.clone().stay_reachable());
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));

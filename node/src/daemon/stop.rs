@@ -2,17 +2,13 @@
 //! gives up the vote and the leadership, and ends the threads.
 
 use std::process::Child;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use leasehold_model::NodeId;
-use leasehold_node_core::member::ANNOUNCED_WITHIN;
-use leasehold_node_core::report::Fact;
 use leasehold_node_lease::holding::Order;
-use leasehold_node_lease::{ReportSender, membership};
+use leasehold_node_lease::{ReportSender, membership, stop};
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Cause, State};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -23,9 +19,6 @@ use crate::member::address;
 use crate::member::events::Recorder;
 use crate::support::paths::pin_dir;
 use crate::support::thread::{Thread, die};
-
-/// How long a shutdown waits for the lease releases to commit. After that, the leases just expire.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(3);
 
 /// What systemd must allow a stop, besides the time to give up the vote.
 const REST_OF_STOP: Duration = Duration::from_secs(10);
@@ -98,7 +91,6 @@ fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
 async fn stop(running: Running) -> anyhow::Result<()> {
     let Running {
         address,
-        node,
         incarnation,
         raft,
         report,
@@ -111,32 +103,9 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         ..
     } = running;
     serving.stopping.send_replace(true);
-    report.send(Fact::Stopping);
-    let mut state = raft.state();
-    let held: Vec<_> = state.borrow().held_by(node).iter().map(|lease| lease.group).collect();
     let is_director = !threads.is_empty();
-    let keeps_connections = is_director && state.borrow().config.global.lvs_sync_daemon.is_some();
-    for group in held {
-        orders
-            .send(Order::Surrender(group, Cause::Stopped))
-            .await
-            .context("sending a command to the lease thread")?;
-    }
-    let free = state.wait_for(|state: &Arc<State>| state.held_by(node).is_empty());
-    if tokio::time::timeout(HANDOVER_WITHIN, free).await.is_err() {
-        tracing::warn!("could not hand over the leases in time; they will expire after their ttl");
-    } else if keeps_connections {
-        // Wait for the new holders to announce the VIPs. Wait even if this node held no lease,
-        // because a `drain` may have released its leases a moment ago.
-        tokio::time::sleep(ANNOUNCED_WITHIN).await;
-    }
-    membership::give_up_vote(&raft, incarnation).await;
-    if raft.leadership().borrow().is_leader
-        && let Some(to) = raft.successor()
-        && let Err(error) = raft.transfer_leadership(to).await
-    {
-        tracing::warn!(%error, "could not hand over the leadership");
-    }
+    let handed_over = stop::hand_over_all(&raft, incarnation, &report, &orders).await;
+    handed_over.context("sending a command to the lease thread")?;
     // The kernel thread ends when the lease thread drops its channels.
     orders.send(Order::Stop).await.context("sending a command to the lease thread")?;
     join(lease, "lease").await?;

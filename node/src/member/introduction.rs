@@ -64,8 +64,8 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             return;
         }
         let is_founder = settings.node == NodeId(1);
-        let command = if is_founder && now.lacks_default_quorum() {
-            Command::AutoQuorum
+        let command = if let Some(default) = now.next_default().filter(|_| is_founder) {
+            default
         } else if !now.cluster.is_empty() || !is_founder {
             Command::Started { node: settings.node, incarnation, format: FORMAT }
         } else {

@@ -25,6 +25,7 @@ mod report_format;
 mod route;
 mod secret;
 mod service_match;
+mod shared_map;
 mod sorted;
 mod time;
 mod track;
@@ -54,6 +55,7 @@ pub use port_set::{PortRange, PortSet};
 pub use route::{Network, Route, RouteKind, Rule};
 pub use secret::SecretUrl;
 pub use service_match::{ServiceMatch, VipIndex};
+pub use shared_map::SharedMap;
 pub use sorted::{Difference, Keyed, Sorted};
 pub use time::BootNanos;
 pub use track::{

@@ -63,6 +63,11 @@ impl<T: Keyed> Sorted<T> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().map(Arc::as_ref))
     }
 
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.normalize();
+        self.chunks.iter_mut().flat_map(|chunk| Arc::make_mut(chunk).iter_mut().map(Arc::make_mut))
+    }
+
     #[must_use]
     pub fn get(&self, key: &T::Key) -> Option<&T> {
         self.at(self.find(key)?).map(Arc::as_ref)

@@ -11,7 +11,7 @@ use leasehold_proto::peer::{Piece, RaftMessage};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -19,7 +19,7 @@ use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use tonic::{Code, Response, Status};
 
-use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
+use super::wire::{self, AppendReply, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
 use super::{ChunkedUpload, Lane, Peers, Signatures, Transport};
 use crate::blocking::blocking;
 use crate::rollback::RollbackCheck;
@@ -134,7 +134,7 @@ impl Client {
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
         limit: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendReply, RpcError> {
         let message = self.upload_if_large(RPCTypes::AppendEntries, wire::encode(rpc)).await?;
         let send = |mut peer: Service, message| async move { peer.append_entries(message).await };
         self.exchange((RPCTypes::AppendEntries, rpc.vote.leader_id.term), limit, message, send)
@@ -142,18 +142,14 @@ impl Client {
     }
 
     /// Warns if the peer lacks an entry that it had confirmed.
-    fn check_for_rollback(
-        &mut self,
-        rpc: &AppendEntriesRequest<TypeConfig>,
-        reply: &AppendEntriesResponse<TypeConfig>,
-    ) {
+    fn check_for_rollback(&mut self, rpc: &AppendEntriesRequest<TypeConfig>, reply: &AppendReply) {
         let previous = rpc.prev_log_id.map(|id| id.index);
         // A heartbeat names the last entry that the peer has confirmed to the leader.
         let was_confirmed = matches!(self.lane, Lane::Urgent) || previous <= self.stored;
-        if reply.is_success() {
+        if *reply == AppendReply::Success {
             self.stored = self.stored.max(rpc.entries.last().map(|last| last.log_id.index));
             self.stored = self.stored.max(previous);
-        } else if matches!(reply, AppendEntriesResponse::Conflict) && was_confirmed {
+        } else if *reply == AppendReply::Conflict && was_confirmed {
             self.stored = None;
             self.rollbacks.last_found.send_replace(self.name.clone());
             tracing::warn!(
@@ -184,7 +180,7 @@ impl Client {
         }
         let prev_log_id = Some(rpc.entries[earlier - 1].log_id);
         let question = AppendEntriesRequest { prev_log_id, entries: Vec::new(), ..*rpc };
-        if self.append(&question, limit).await?.is_success() {
+        if self.append(&question, limit).await? == AppendReply::Success {
             rpc.prev_log_id = prev_log_id;
             rpc.entries.drain(..earlier);
         }
@@ -277,7 +273,7 @@ impl Client {
             let why = Status::unavailable("this node lacks committed entries");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
-        Ok(self.message(wire::encode(rpc)))
+        Ok(self.message(wire::encode(&wire::VoteRequest::from(rpc.clone()))))
     }
 }
 
@@ -292,7 +288,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let limit = match self.lane {
             Lane::Log => option.hard_ttl().max(self.append_limit),
             Lane::Urgent | Lane::Snapshot | Lane::Lease => option.hard_ttl(),
@@ -300,7 +296,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let asked = rpc.entries.len();
         self.drop_known(&mut rpc, limit).await?;
         if asked > 0 && rpc.entries.is_empty() {
-            return Ok(AppendEntriesResponse::Success);
+            return Ok(Ok(rpc.last_log_id()));
         }
         for entry in rpc.entries.iter_mut().filter(|_| self.signatures.are_needed_by(self.target)) {
             if let Some(signed) = self.signatures.sign_entry(entry) {
@@ -309,7 +305,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         let reply = self.append(&rpc, limit).await?;
         self.check_for_rollback(&rpc, &reply);
-        Ok(reply)
+        let invalid = || NetworkError::new(&Status::internal("a conflict before the first entry"));
+        reply.result(&rpc).ok_or_else(|| RPCError::Network(invalid()))
     }
 
     async fn vote(

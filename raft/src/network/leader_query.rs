@@ -37,7 +37,10 @@ pub(crate) async fn query_leader(
 ) -> Option<LeaderReply> {
     let channel = peers.channel(peer, address, Lane::Urgent).ok()?;
     let question = VoteRequest::<TypeConfig>::new(VoteOf::<TypeConfig>::new(0, me.0), None);
-    let message = RaftMessage { payload: wire::encode(&question), ..RaftMessage::default() };
+    let message = RaftMessage {
+        payload: wire::encode(&wire::VoteRequest::from(question)),
+        ..RaftMessage::default()
+    };
     let message = peers.histories.request(peer, 0, message);
     let mut service = RaftClient::new(channel);
     let answer = match tokio::time::timeout(limit, service.pre_vote(message)).await.ok()? {

@@ -11,9 +11,7 @@ use leasehold_proto::peer::{
 };
 use openraft::Snapshot;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::VoteOf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,7 +20,7 @@ use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::wire::{self, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
+use super::wire::{self, AppendReply, MESSAGE_LIMIT, SNAPSHOT_LIMIT, SnapshotHead};
 use super::{Inbox, Signatures};
 use crate::TypeConfig;
 use crate::ack::Acks;
@@ -120,7 +118,7 @@ impl RaftHandler {
         }
     }
 
-    async fn may_vote(&self, rpc: &VoteRequest<TypeConfig>) -> Result<(), Status> {
+    async fn may_vote(&self, rpc: &wire::VoteRequest) -> Result<(), Status> {
         if !rpc.leadership_transfer && Instant::now() < self.engine().votes_from {
             return Err(Status::unavailable("this node has just started and does not vote yet"));
         }
@@ -223,32 +221,37 @@ impl RaftRpc for RaftHandler {
         }
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
         let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
+        let answer = AppendReply::of(&answer);
         match &answer {
-            AppendEntriesResponse::HigherVote(_) => ack.refused(),
+            AppendReply::HigherVote(_) => ack.refused(),
             // A conflict concerns only the log. The leader still counts the reply as an
             // acknowledgement.
-            AppendEntriesResponse::Success
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict => drop(ack),
+            AppendReply::Success | AppendReply::Conflict => drop(ack),
         }
         Ok(self.reply(&answer))
     }
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
+        let rpc: wire::VoteRequest = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
         if let Some(refusal) = self.histories.refusal(sender(&rpc.vote), request.get_ref(), false) {
             return Ok(Response::new(refusal));
         }
         self.may_vote(&rpc).await?;
-        Ok(self.reply(&self.engine().raft.vote(rpc).await.map_err(stopped)?))
+        let (raft, mut request) =
+            (&self.engine().raft, VoteRequest::new(rpc.vote, rpc.last_log_id));
+        if rpc.leadership_transfer {
+            let own = raft.with_raft_state(|state| *state.vote_ref()).await;
+            request.leadership_transfer_from = Some(own.map_err(stopped)?);
+        }
+        Ok(self.reply(&raft.vote(request).await.map_err(stopped)?))
     }
 
     async fn pre_vote(
         &self,
         request: Request<RaftMessage>,
     ) -> Result<Response<RaftMessage>, Status> {
-        let rpc: VoteRequest<TypeConfig> = self.read(request.get_ref())?;
+        let rpc: wire::VoteRequest = self.read(request.get_ref())?;
         self.check(request.extensions(), &rpc.vote)?;
         if let Some(refusal) = self.histories.refusal(sender(&rpc.vote), request.get_ref(), true) {
             return Ok(Response::new(refusal));
@@ -260,6 +263,7 @@ impl RaftRpc for RaftHandler {
             self.may_vote(&rpc).await?;
         }
         let raft = &self.engine().raft;
+        let rpc = VoteRequest::new(rpc.vote, rpc.last_log_id);
         let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
         reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
         let members = raft.server_metrics().borrow_watched().membership_config.clone();

@@ -1,4 +1,4 @@
-//! Tracks the current leader, and transfers leadership on request.
+//! Tracks the current leader, and has the calls by which [`policy`](super::policy) changes it.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -12,6 +12,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 
 use super::{Raft, RaftNode};
+use crate::Vote;
 use crate::clock::boot_now;
 use crate::types::voter_sets;
 
@@ -47,8 +48,6 @@ impl Leadership {
 pub enum ElectionError {
     #[error("this node is not the leader")]
     NotLeader,
-    #[error("node {0} is not a voter")]
-    NotVoter(NodeId),
     #[error("no leader was elected within {0:?}")]
     Undecided(Duration),
     #[error("this node cannot start an election: {0}")]
@@ -104,88 +103,46 @@ async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
 }
 
 impl RaftNode {
-    /// Starts an election immediately. As in a leadership transfer, the voters do not wait for
-    /// their election timeout. Used when the leader's guard reports that the leader's daemon is
-    /// dead. This node needs an up-to-date log to win. If this node loses, the caller may try
-    /// another node.
-    pub async fn stand_for_election(&self) -> Result<(), ElectionError> {
-        let raft = &self.engine().raft;
-        let me = self.node();
-        let vote = raft
-            .with_raft_state(|state| *state.vote_ref())
-            .await
-            .map_err(|_| ElectionError::Stopped)?;
-        let last = raft.data_metrics().borrow_watched().last_log;
-        if vote.committed && vote.leader_id.voted_for == me.0 {
+    /// This call queues behind a vote that is still being synced.
+    pub(super) async fn vote(&self) -> Result<Vote, ElectionError> {
+        let vote = self.engine().raft.with_raft_state(|state| *state.vote_ref()).await;
+        vote.map_err(|_| ElectionError::Stopped)
+    }
+
+    /// Starts an election, unless `term` is over. As in a transfer, the voters do not wait for their
+    /// election timeout.
+    pub(super) async fn begin_election(&self, term: u64) -> Result<(), ElectionError> {
+        let (raft, vote) = (&self.engine().raft, self.vote().await?);
+        if vote.leader_id.term > term {
             return Ok(());
         }
-        if !raft.voter_ids().any(|id| id == me.0) {
-            return Err(ElectionError::NotVoter(me));
-        }
-        raft.handle_transfer_leader(TransferLeaderRequest::new(vote, me.0, last))
+        let last = raft.data_metrics().borrow_watched().last_log;
+        raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.node().0, last))
             .await
             .map_err(|_| ElectionError::Stopped)?
-            .map_err(|refusal| ElectionError::Refused(refusal.to_string()))?;
-        let term = vote.leader_id.term;
-        self.elected(|leadership| leadership.term > term && leadership.leader.is_some()).await
+            .map_err(|refusal| ElectionError::Refused(refusal.to_string()))
     }
 
-    /// Waits as long as this many `elections` may take, and returns whether the term is still `term`.
-    pub async fn is_still_in(&self, term: u64, elections: u32) -> bool {
-        let engine = self.engine();
-        if elections > 0 {
-            let each = self.timing().election_max + self.settings().time_for_syncs(3);
-            tokio::time::sleep(each * elections).await;
-        }
-        // This call queues behind a vote that is still being synced.
-        engine.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await == Ok(term)
-    }
-
-    /// The best target for a leadership transfer: the voter that replied most recently, excluding
-    /// voters that are being demoted.
-    #[must_use]
-    pub fn successor(&self) -> Option<NodeId> {
-        let me = self.node();
-        let metrics = self.engine().raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let last_reply = |id: &NodeId| {
-            let all = metrics.heartbeat.as_ref()?;
-            all.get(&id.0)?.as_ref().map(|at| **at)
-        };
-        let state = self.inner.state.borrow();
-        let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
-        let others = self.members().voters.into_keys().filter(|id| *id != me && stays(id));
-        others.max_by_key(|id| {
-            let is_preferred = !state.leads_as_last_resort(*id);
-            (!self.is_silent(*id), !state.stopped.contains_key(id), is_preferred, last_reply(id))
-        })
-    }
-
-    /// Transfers leadership to `to` and waits for a new leader. From this call on, this node
-    /// confirms no leadership and accepts no proposal, even if the transfer fails.
-    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
-        let raft = &self.engine().raft;
-        let before = self.inner.leadership.borrow().clone();
-        if !before.is_leader {
+    /// From this call on, this node confirms no leadership and accepts no proposal, even if the
+    /// transfer fails.
+    pub(super) async fn begin_transfer(&self, to: NodeId) -> Result<(), ElectionError> {
+        if !self.inner.leadership.borrow().is_leader {
             return Err(ElectionError::NotLeader);
         }
-        if to == self.node() {
-            return Ok(());
-        }
-        if !raft.voter_ids().any(|id| id == to.0) {
-            return Err(ElectionError::NotVoter(to));
-        }
-        raft.trigger().transfer_leader(to.0).await.map_err(|_| ElectionError::Stopped)?;
-        self.elected(|leadership| leadership.term > before.term && leadership.leader.is_some())
-            .await
+        self.engine().raft.trigger().transfer_leader(to.0).await.map_err(|_| ElectionError::Stopped)
     }
 
-    async fn elected(&self, wanted: impl Fn(&Leadership) -> bool) -> Result<(), ElectionError> {
+    /// Waits for the leader of a later term than `term`.
+    pub(super) async fn elected_after(
+        &self,
+        term: u64,
+        limit: Duration,
+    ) -> Result<(), ElectionError> {
         let settings = self.settings();
-        let limit =
-            settings.election_limit() + settings.time_for_syncs(3).min(settings.store_limit());
+        let limit = limit.min(settings.election_limit() * 2 + settings.store_limit());
         let mut leadership = self.leadership();
-        match tokio::time::timeout(limit, leadership.wait_for(|current| wanted(current))).await {
+        let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+        match tokio::time::timeout(limit, elected).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ElectionError::Stopped),
             Err(_) => Err(ElectionError::Undecided(limit)),

@@ -29,6 +29,7 @@ pub(crate) struct Engine {
     pub(crate) peers: Arc<Peers>,
     pub(crate) log_requests: mpsc::Sender<LogRequest>,
     pub(super) confirmer: Confirmer,
+    pub(super) stalled: watch::Receiver<Option<progress::Stall>>,
     /// The vote that was on disk when this engine started.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
     /// Set when this engine is stopped in order to start another. Such a stop is not a failure.
@@ -76,6 +77,11 @@ impl EngineContext {
             Some(vote) if vote.committed => Instant::now() + timing.election_max,
             Some(_) | None => Instant::now(),
         };
+        // openraft would wait for the old leader for its whole election timeout, which lasts seconds.
+        // No lease depends on that leader, so `votes_from` is enough.
+        if settings.is_patient {
+            self.log.forget_leader();
+        }
         let peers = Peers::new(
             Arc::clone(&self.channels),
             self.settings.subscribe(),
@@ -98,7 +104,7 @@ impl EngineContext {
         let round = Round {
             raft: raft.clone(),
             acks: Arc::clone(&self.acks),
-            stalled,
+            stalled: stalled.clone(),
             settings: self.settings.subscribe(),
             last: self.last_round.clone(),
         };
@@ -121,6 +127,7 @@ impl EngineContext {
             peers,
             log_requests,
             confirmer,
+            stalled,
             vote_at_start,
             is_replaced,
             tasks,

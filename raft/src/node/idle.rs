@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::BootNanos;
 use leasehold_raft_core::lease::{IDLE_INTERVAL, Liveness};
 use tokio::sync::watch;
 
@@ -66,11 +66,6 @@ impl RaftNode {
         let may_be_idle =
             liveness.has_quorum && leader.is_some_and(|node| !liveness.failed.contains_key(&node));
         self.settings().election_limit() + IDLE_INTERVAL * u32::from(may_be_idle)
-    }
-
-    /// Whether the renewals of `node` have stopped.
-    pub(super) fn is_silent(&self, node: NodeId) -> bool {
-        self.inner.renewals.liveness.borrow().silent.contains(&node)
     }
 
     /// Makes heartbeats frequent for [`IDLE_INTERVAL`], so that [`reaches`](Self::reaches) is exact.

@@ -36,13 +36,8 @@ pub(crate) struct LeaderDiscovery {
     /// When each member last asked this node who leads. A member asks when it gets no heartbeats,
     /// or cannot reach its leader.
     queries: Mutex<BTreeMap<NodeId, BootNanos>>,
-    /// Each member's last renewal: its arrival time, and the members that had asked the sender who
-    /// leads.
-    renewals: Mutex<BTreeMap<NodeId, LastRenewal>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
     leader_replied_at: AtomicU64,
-    /// Until when [`RaftNode::avoids_leading`] is true, in nanoseconds since boot.
-    pub(super) avoids_leading_until: AtomicU64,
     /// Peers that did not reply to the last query. Queries repeat until these peers reply.
     unresponsive: watch::Sender<BTreeSet<NodeId>>,
     /// The applied index and the voters of the most advanced peer that replied to the last query.
@@ -50,8 +45,6 @@ pub(crate) struct LeaderDiscovery {
     /// Notified when this node must query its peers immediately.
     query_requested: Notify,
 }
-
-type LastRenewal = (BootNanos, BTreeSet<NodeId>);
 
 impl LeaderDiscovery {
     pub(crate) fn record_query(&self, node: NodeId, now: BootNanos) {
@@ -62,11 +55,6 @@ impl LeaderDiscovery {
     /// cannot reach the leader: the peers record the query and report it to the leader.
     pub(super) fn request_query(&self) {
         self.query_requested.notify_one();
-    }
-
-    pub(super) fn renewals(&self) -> MutexGuard<'_, BTreeMap<NodeId, LastRenewal>> {
-        // The lock is never poisoned, because no code panics while holding it.
-        self.renewals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn queries(&self) -> MutexGuard<'_, BTreeMap<NodeId, BootNanos>> {
@@ -122,7 +110,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
 
 impl RaftNode {
     /// Whether this node leads with a quorum, or has recently received a message from a leader.
-    fn is_led(&self) -> bool {
+    pub(super) fn is_led(&self) -> bool {
         if self.inner.leadership.borrow().is_leader {
             return self.has_leader();
         }
@@ -224,8 +212,8 @@ impl RaftNode {
             self.record_leader_reply();
         }
         let raft = &self.engine().raft;
-        let known = raft.with_raft_state(|state| *state.vote_ref()).await;
-        if known.is_ok_and(|known| vote <= known) {
+        let was_known = peer != leader && self.engine().vote_at_start == Some(vote);
+        if was_known || self.vote().await.is_ok_and(|known| vote <= known) {
             return;
         }
         let members = raft.server_metrics().borrow_watched().membership_config.clone();
@@ -259,7 +247,7 @@ impl RaftNode {
         self.inner.discovery.unresponsive.borrow().clone()
     }
 
-    /// Records that the leader has replied to a renewal from this node.
+    /// Records that the leader has replied to a report from this node.
     pub fn record_leader_reply(&self) {
         self.inner.discovery.leader_replied_at.store(boot_now().0, Ordering::Relaxed);
     }
@@ -285,9 +273,10 @@ impl RaftNode {
         last_message.is_some_and(|at| boot_now().since(at) < within + self.idle_interval())
     }
 
-    /// The members that have asked this node who leads since the time `from`.
+    /// The members that have recently asked this node who leads.
     #[must_use]
-    pub fn asked_for_leader(&self, from: BootNanos) -> BTreeSet<NodeId> {
+    pub fn asked_for_leader(&self) -> BTreeSet<NodeId> {
+        let from = boot_now().before(self.limits().report_gap());
         let mut asked = self.inner.discovery.queries();
         asked.retain(|_, at| *at >= from);
         asked.keys().copied().collect()

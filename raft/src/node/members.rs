@@ -89,10 +89,15 @@ impl RaftNode {
     /// Whether a member lags by at most `MAX_LAG` entries.
     #[must_use]
     pub fn is_nearly_caught_up(&self, node: NodeId) -> bool {
+        let last = self.engine().raft.metrics().borrow_watched().last_log_index;
+        self.stored_by(node).is_some_and(|index| index + MAX_LAG >= last.unwrap_or_default())
+    }
+
+    /// On the leader: the last log index that a member has stored.
+    pub(super) fn stored_by(&self, node: NodeId) -> Option<u64> {
         let metrics = self.engine().raft.metrics();
         let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref().and_then(|all| all.get(&node.0)?.as_ref());
-        matched.is_some_and(|id| id.index + MAX_LAG >= metrics.last_log_index.unwrap_or_default())
+        Some(metrics.replication.as_ref()?.get(&node.0)?.as_ref()?.index)
     }
 
     /// Makes a voter a learner.

@@ -2,13 +2,13 @@
 //!
 //! Heartbeats need no disk, so a leader with a stalled disk could confirm its leadership for ever
 //! and commit nothing. No VIP would move again. So if an entry stays unwritten or unapplied for
-//! longer than an election timeout, the leader stops confirming and transfers the leadership.
+//! longer than an election timeout, the leader stops confirming and the policy picks another.
 
 use std::future::Future;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -77,7 +77,6 @@ async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall
     let mut written = raft.watch_log_progress();
     let mut oldest = OldestPending::default();
     let mut on_disk = None;
-    let mut offered: Option<Instant> = None;
     let mut led = None;
     loop {
         let [last, committed, applied] = {
@@ -102,12 +101,10 @@ async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall
         }
         let overdue = oldest.is_overdue(limit, now);
         let stall = overdue.then(|| oldest.cause(on_disk, committed));
-        stalled.send_if_modified(|is| std::mem::replace(is, stall) != stall);
-        if let Some(why) = stall
-            && offered.is_none_or(|at| now >= at + limit)
+        if stalled.send_if_modified(|is| std::mem::replace(is, stall) != stall)
+            && let Some(why) = stall
         {
-            offered = Some(now);
-            step_down(&raft, limit, why).await;
+            tracing::error!("the Raft log is stalled: {why}");
         }
         let wake = if overdue { Some(now + limit) } else { oldest.deadline(limit) };
         tokio::select! {
@@ -130,35 +127,6 @@ async fn at(instant: Option<Instant>) {
     match instant {
         Some(instant) => tokio::time::sleep_until(instant).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Transfers leadership to the voter with the longest log. If no quorum responds, this function
-/// only logs an error. In that case the network is at fault and no voter could take over, so
-/// openraft's own quorum check handles it.
-async fn step_down(raft: &Raft, recent: Duration, why: Stall) {
-    let metrics = raft.metrics().borrow_watched().clone();
-    if metrics.current_leader != Some(metrics.id) {
-        return;
-    }
-    let has_quorum = metrics.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < recent);
-    let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
-    let target = metrics
-        .replication
-        .iter()
-        .flatten()
-        .filter(|(id, _)| **id != metrics.id && voters.contains(id))
-        .max_by_key(|(_, matched)| matched.as_ref().map(|id| id.index));
-    match target {
-        Some((to, _)) if has_quorum => {
-            tracing::error!(to, "stepping down as leader, because the Raft log is stalled: {why}");
-            if let Err(error) = raft.trigger().transfer_leader(*to).await {
-                tracing::error!(%error, "cannot step down as leader");
-            }
-        }
-        Some(_) | None => {
-            tracing::error!("the log of this leader is stalled, and no quorum responds");
-        }
     }
 }
 

@@ -64,9 +64,8 @@ impl RaftSettings {
         }
         Config {
             cluster_name: "leasehold".to_owned(),
-            // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout and
-            // openraft's tick, which is a fifth of the interval. So use the longest interval that
-            // openraft allows.
+            // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout, so use
+            // the longest interval that openraft allows.
             enable_heartbeat: false,
             heartbeat_interval: min - 1,
             election_timeout_min: min,
@@ -76,7 +75,7 @@ impl RaftSettings {
             max_in_snapshot_log_to_keep: ENTRIES_KEPT,
             replication_lag_threshold: SNAPSHOT_EVERY * 2,
             // Retry quickly, so that a returning peer catches up soon. Reconnecting is cheap.
-            backoff: "20ms 50ms 100ms ...250ms".to_owned(),
+            backoff: Some("20ms 50ms 100ms ...250ms".to_owned()),
             // Favour the latency of a single entry over throughput.
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
@@ -90,7 +89,7 @@ impl RaftSettings {
             quorum_loss_probe_interval: (!self.is_patient).then_some(max * 2),
             // A member that was restored from a disk snapshot gets the missing entries again.
             allow_log_reversion: Some(true),
-            // `campaign.rs` turns elections on, except for the only voter.
+            // `policy.rs` turns elections on, except for the only voter.
             enable_elect: !self.is_patient,
             ..Config::default()
         }

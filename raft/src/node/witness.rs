@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
 
 use super::{Inner, RaftNode};
+use crate::leadership::Reason;
 use crate::network::Lane;
 use crate::store::CopyRequest;
 
@@ -52,7 +53,7 @@ impl RaftNode {
         if self.has_leader()
             && applied.is_some_and(|id| id.leader_id.term == self.status().term)
             && !self.lacks_committed_entries().await
-            && let Err(error) = self.stand_for_election().await
+            && let Err(error) = self.change_leader(Reason::WitnessLeads).await
         {
             tracing::debug!(%error, "could not take the leadership from the witness");
         }

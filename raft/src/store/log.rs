@@ -99,6 +99,11 @@ impl LogStore {
         (Self { shared: Arc::new(shared) }, task)
     }
 
+    /// Makes the vote read as if its candidate were not elected yet. The disk keeps the vote.
+    pub(crate) fn forget_leader(&self) {
+        self.shared.known().vote.iter_mut().for_each(|vote| vote.committed = false);
+    }
+
     async fn write(&self, ops: Vec<Op>, change: impl FnOnce(&mut LogCache)) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
         let slot = self.shared.slot().await?;

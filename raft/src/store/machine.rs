@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// openraft's snapshot type, whose data is the bytes of the snapshot file.
-pub type StoredSnapshot = Snapshot<CommittedLeaderId, u64, Peer, Vec<u8>>;
+pub type StoredSnapshot = Snapshot<CommittedLeaderId, openraft::Membership<u64, Peer>, Vec<u8>>;
 
 /// The tracing target under which each member logs every grant that it applies.
 const GRANTS: &str = "leasehold::grants";

@@ -143,8 +143,8 @@ async fn serve(
             voter,
         }),
     });
-    if parts.plant != Some(Plant::LeaderUnreached) {
-        tokio::spawn(raft.clone().stay_reachable());
+    if parts.plant == Some(Plant::LeaderUnreached) {
+        tokio::spawn(invent_reports(raft.clone()));
     }
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
     tokio::spawn(membership::reconcile(raft.clone()));
@@ -153,6 +153,16 @@ async fn serve(
     tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness, report));
     tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));
     Ok(raft.fatal().await)
+}
+
+/// Makes a leader believe that every voter reaches it.
+async fn invent_reports(raft: RaftNode) {
+    loop {
+        for voter in raft.members().voters.into_keys() {
+            raft.record_report(voter, [].into());
+        }
+        tokio::time::sleep(raft.timing().renew_interval).await;
+    }
 }
 
 /// Writes the applied changes of the voters into the trace.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role, Script, TrackScript, Weight};
 use leasehold_node_core::bootstrap::MemberIdentity;
+use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{Cause, Command, FORMAT, Note, Outcome, Part, State, TimingSource};
@@ -92,11 +93,13 @@ async fn record_start(parts: Parts, raft: RaftNode) {
         let command = if node == FOUNDER && state.cluster.is_empty() {
             let (name, address) = ("host-0".to_owned(), address_of(0));
             Command::Found { cluster: CLUSTER.to_owned(), name, address }
-        } else if node == FOUNDER && format == FORMAT && state.lacks_default_quorum() {
-            if parts.plant == Some(Plant::DynamicByDefault) {
+        } else if let Some(default) =
+            state.next_default().filter(|_| node == FOUNDER && format == FORMAT)
+        {
+            if default == Command::AutoQuorum && parts.plant == Some(Plant::DynamicByDefault) {
                 Command::DynamicQuorum(true)
             } else {
-                Command::AutoQuorum
+                default
             }
         } else {
             Command::Started { node, incarnation, format }
@@ -168,10 +171,9 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
                 propose(&raft, Command::Retime { from, to, choice: TimingSource::Manual }).await;
             done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
         }
-        OperatorRequest::Transfer => match raft.successor() {
-            Some(to) => raft.transfer_leadership(to).await.map_err(|error| error.to_string()),
-            None => Ok(()),
-        },
+        OperatorRequest::Transfer => {
+            raft.change_leader(Reason::Stalls).await.map_err(|error| error.to_string())
+        }
     };
     let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
     parts.world.lock().note(parts.host(), "errand", &event);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId};
+use leasehold_model::{BootNanos, Eligibility};
 use leasehold_raft_core::state::Command;
 
 use super::{Leases, Reports};
 use crate::placement::Lag;
 
-/// A member's request to extend its leases, with its report. Sent several times per ttl.
+/// What a member sends the leader: what it can serve, and what it serves.
 #[derive(Clone, Debug)]
-pub struct Renewal {
+pub struct MemberReport {
     /// The member's clock, which orders its reports. 0 from a version that does not send it.
     pub sent: BootNanos,
     pub leases: Leases,
@@ -20,7 +20,7 @@ pub struct Renewal {
     pub eligibility: Box<Eligibility>,
 }
 
-/// Raft's view of the member that sent a renewal.
+/// Raft's view of the member that sent a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contact {
     /// The member has responded to a message from this leader within the last ttl.
@@ -38,7 +38,7 @@ pub struct Settled {
     pub reply: Reply,
 }
 
-/// The reply to a renewal or a release.
+/// The reply to a report or a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The leases of the renewal that are still valid.
@@ -75,11 +75,7 @@ pub enum LeaderCommand {
     AskVoters {
         term: u64,
     },
-    /// Transfer the leadership to a member that holds fewer leases.
-    Transfer {
-        to: NodeId,
-    },
-    /// Transfer the leadership to any voter.
+    /// Tell the leadership policy that this node keeps stalling.
     StepDown,
     /// Make these reports available to `status` and `apply`.
     Publish(Arc<Reports>),

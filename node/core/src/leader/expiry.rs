@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::State;
 
 use super::{GRACE_TTLS, Leader};
+use crate::holdings::Holdings;
 use crate::renewals::Liveness;
 
 /// The members that have failed, and the recent grants.
@@ -30,11 +30,10 @@ impl Failures {
         self.liveness = liveness;
     }
 
-    /// Handles the entries of `state` that come after the index `before`.
-    pub(super) fn handle_applied(&mut self, state: &State, before: u64, now: BootNanos) {
-        let new = state.leases.values().filter(|lease| lease.epoch.0 > before);
-        let failed =
-            new.filter_map(|lease| lease.holder).filter(|node| self.since.contains_key(node));
+    /// Handles the grants that come after the index `before`.
+    pub(super) fn handle_applied(&mut self, holdings: &Holdings, before: u64, now: BootNanos) {
+        let new = holdings.latest().filter(|(_, epoch)| epoch.0 > before);
+        let failed = new.map(|(node, _)| node).filter(|node| self.since.contains_key(node));
         self.granted.extend(failed.map(|node| (node, now)));
     }
 
@@ -46,8 +45,8 @@ impl Failures {
 impl Leader {
     /// From when the lease of `holder` may be revoked. `None` if there is no such time yet.
     pub(super) fn over_at(&self, lease: (GroupId, Epoch), holder: NodeId) -> Option<BootNanos> {
-        if !self.state.renews_with_voters() {
-            return self.grantor.over_at(lease.0, lease.1);
+        if let Some(grantor) = self.protocol.grantor() {
+            return grantor.over_at(lease.0, lease.1);
         }
         if !self.state.members.contains_key(&holder) {
             return Some(BootNanos::default());
@@ -77,15 +76,15 @@ impl Leader {
             .any(is_awaited)
             .then(|| self.elected.after(self.timing.heartbeat));
         let until = first.unwrap_or_default().max(self.unacknowledged_at.after(self.timing.ttl));
-        (now < until && self.state.renews_with_voters()).then_some(until)
+        (now < until && !self.confirms_renewals()).then_some(until)
     }
 
     /// Whether `node` kept its leases through a cut, and has only just begun to report again. Raft's
     /// own connections may take a moment longer.
     pub(super) fn is_returning_holder(&self, node: NodeId, now: BootNanos) -> bool {
-        self.state.renews_with_voters()
+        !self.confirms_renewals()
             && self.reports.get(node).is_none_or(|report| now.since(report.since) < self.timing.ttl)
-            && self.state.leases.values().any(|lease| lease.holder == Some(node))
+            && self.holdings.count(node) > 0
     }
 
     /// Drops the reports of members that have gone silent. Returns whether any were dropped.

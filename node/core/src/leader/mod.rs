@@ -23,8 +23,10 @@ mod propose;
 mod reports;
 mod retime;
 mod schedule;
+mod standings;
 #[cfg(test)]
 mod tests;
+mod via_leader;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,20 +34,20 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::lease::via_leader::{Grantor, GrantorCommand};
 use leasehold_raft_core::state::State;
 
+use crate::holdings::Holdings;
 use crate::placement::{Explanation, Lag, Placer};
 use crate::renewals::Liveness;
 use crate::timers::GRACE_TTLS;
-use crate::votes::wanted_voters;
 use expiry::Failures;
 use in_flight::InFlight;
 use overdue::OverdueHolders;
 use progress::Progress;
 use schedule::PlacementSchedule;
+use via_leader::Protocol;
 
-pub use command::{Contact, LeaderCommand, Notice, Renewal, Reply, Settled};
+pub use command::{Contact, LeaderCommand, MemberReport, Notice, Reply, Settled};
 pub use placement_input::PlacementInput;
 pub use reports::{Report, Reports};
 
@@ -60,20 +62,16 @@ pub struct Leader {
     node: NodeId,
     /// The [control timing](Timing::for_control) of the longest ttl that a holder may still use.
     timing: Timing,
-    /// After a change to a shorter ttl: the change's log index, and the time by which all holders
-    /// had applied the change.
-    adopted: Option<(u64, BootNanos)>,
     /// The log index of the current pause, and its end by this node's clock.
     pause_end: Option<(u64, BootNanos)>,
     /// The last index of this node's log when it was elected.
     inherited: u64,
-    /// When a quorum last confirmed this leadership.
-    confirmed: Option<BootNanos>,
     state: Arc<State>,
     /// The term that this node leads in.
     term: Option<u64>,
     elected: BootNanos,
-    grantor: Grantor,
+    protocol: Protocol,
+    holdings: Holdings,
     failures: Failures,
     reports: Reports,
     placer: Placer,
@@ -90,7 +88,6 @@ pub struct Leader {
     last_stall: BootNanos,
     /// The number of consecutive stalls, each within four ttls of the previous stall.
     stalls: u32,
-    last_transfer: BootNanos,
     commands: VecDeque<LeaderCommand>,
 }
 
@@ -100,14 +97,13 @@ impl Leader {
         Self {
             node,
             timing,
-            adopted: None,
             pause_end: None,
             inherited: 0,
-            confirmed: None,
             state: Arc::default(),
             term: None,
             elected: now,
-            grantor: Grantor::new(timing),
+            protocol: Protocol::first(timing),
+            holdings: Holdings::default(),
             failures: Failures::default(),
             reports: Reports::default(),
             placer: Placer::new(),
@@ -120,7 +116,6 @@ impl Leader {
             unacknowledged_at: BootNanos::default(),
             last_stall: now,
             stalls: 0,
-            last_transfer: now,
             commands: VecDeque::new(),
         }
     }
@@ -129,11 +124,13 @@ impl Leader {
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
-            self.failures.handle_applied(&state, self.state.applied, now);
+            self.holdings.update(&state);
+            self.failures.handle_applied(&self.holdings, self.state.applied, now);
             self.state = state;
             self.update_timing();
             self.time_pause(now);
-            self.handle_state(now);
+            self.follow_protocol(now);
+            self.schedule.trigger();
         }
     }
 
@@ -162,44 +159,26 @@ impl Leader {
         if term == self.term {
             return;
         }
-        (self.term, self.elected, self.last_transfer) = (term, now, now);
-        self.confirmed = None;
+        (self.term, self.elected) = (term, now);
         self.reports = Reports::default();
         self.placer = Placer::new();
         for request in self.in_flight.abandon() {
             self.answer(Some(request), Reply::AskAgain);
         }
         self.publish();
-        match term {
-            None => self.grantor.handle_deposed(now),
-            Some(term) => {
-                self.grantor.handle_elected(term, now);
-                self.handle_state(now);
-                if !self.state.renews_with_voters() {
-                    self.commands.push_back(LeaderCommand::AskVoters { term });
-                }
-            }
-        }
+        self.begin_term(now);
     }
 
-    /// Handles the result of [`LeaderCommand::AskVoters`]: no earlier leader was acknowledged after
-    /// `latest`.
-    pub fn handle_takeover_bound(&mut self, term: u64, latest: BootNanos) {
-        self.grantor.handle_takeover_bound(term, latest);
-        self.schedule.trigger();
-    }
-
-    /// Handles a member's report, which in a cluster that renews with the leader is also its
-    /// renewal. `request` identifies the call in the reply.
-    pub fn handle_renew(
+    /// Handles a member's report. `request` identifies the call in the reply.
+    pub fn handle_report(
         &mut self,
         request: u64,
         from: NodeId,
-        renewal: Renewal,
+        report: MemberReport,
         mut contact: Contact,
         now: BootNanos,
     ) {
-        let Renewal { sent, mut leases, programmed, eligibility } = renewal;
+        let MemberReport { sent, leases, programmed, eligibility } = report;
         if self.term.is_none() || self.reports.get(from).is_some_and(|known| sent < known.sent) {
             return self.answer(Some(request), Reply::AskAgain);
         }
@@ -207,30 +186,13 @@ impl Leader {
         if self.reports.get(from).is_none() {
             self.progress.handle_return(from);
         }
-        leases.retain(|lease| self.overdue.may_renew(*lease, self.timing.ttl * GRACE_TTLS, now));
         if self.reports.record(from, (sent, programmed), *eligibility, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
             // The member may have dropped an address that another director waits for.
             self.schedule.trigger();
         }
-        if self.state.renews_with_voters() {
-            return self.answer(Some(request), Reply::Confirmed(Leases::new()));
-        }
-        // A renewal without leases needs no quorum round of its own, if a recent round succeeded.
-        let is_recent = |at| now.since(at) < self.timing.report_interval();
-        if leases.is_empty() && self.confirmed.is_some_and(is_recent) {
-            return self.answer(Some(request), Reply::Confirmed(leases));
-        }
-        self.grantor.handle_renew(request, from, leases, now);
-    }
-
-    /// Handles the result of [`LeaderCommand::Confirm`].
-    pub fn handle_confirmed(&mut self, round: u64, ok: bool, now: BootNanos) {
-        // A round that ends after the switch to renewals with the voters must confirm no lease.
-        let ok = ok && !self.state.renews_with_voters();
-        self.confirmed = ok.then_some(now);
-        self.grantor.handle_confirm_result(round, ok, &self.state, now);
+        self.answer_report(request, from, leases, now);
     }
 
     /// Handles a release: the holder `from` has stopped serving these leases.
@@ -248,9 +210,9 @@ impl Leader {
     /// Runs the timers that are due, and runs placement if an event has changed its inputs.
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
-        self.grantor.handle_timeout(now);
+        self.protocol.inform(|grantor| grantor.handle_timeout(now));
         self.progress.handle_timeout(now);
-        self.overdue.update(&self.state, &self.reports.programmed(), now);
+        self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), now);
         self.step_began = now;
         if self.term.is_none() {
             return;
@@ -269,29 +231,19 @@ impl Leader {
             self.schedule.handle_started(Some(until), now);
         } else if self.schedule.is_due(now) {
             let again = self.decide(now);
-            let balanced = self.balance_leadership(now);
-            self.schedule.handle_started(again.into_iter().chain(balanced).min(), now);
+            self.schedule.handle_started(again, now);
         }
     }
 
     pub fn poll_command(&mut self) -> Option<LeaderCommand> {
-        let of_grantor = self.grantor.poll_command().map(|command| match command {
-            GrantorCommand::Confirm { round } => LeaderCommand::Confirm { round },
-            GrantorCommand::Refuse { request } => {
-                LeaderCommand::Answer { request, reply: Reply::AskAgain }
-            }
-            GrantorCommand::Answer { request, good } => {
-                LeaderCommand::Answer { request, reply: Reply::Confirmed(good) }
-            }
-        });
-        of_grantor.or_else(|| self.commands.pop_front())
+        self.protocol.poll_command().or_else(|| self.commands.pop_front())
     }
 
     /// Computes the next wake-up. Call this after executing all commands, before sleeping.
     pub fn handle_idle(&mut self, now: BootNanos) {
         self.schedule.handle_finished(now);
         let placement = self.term.map(|_| self.schedule.due());
-        let grantor = self.grantor.poll_timeout().map(|(due, _)| due);
+        let grantor = self.protocol.grantor().and_then(|grantor| Some(grantor.poll_timeout()?.0));
         // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
         let tick = self.step_began.after(self.tick_interval());
         self.wake = placement.into_iter().chain(grantor).fold(tick, Ord::min).max(self.step_began);
@@ -321,13 +273,6 @@ impl Leader {
             && self.reports.all_keep_up();
         let idle = if is_idle { self.state.idle_interval() } else { Duration::ZERO };
         self.timing.renew_interval.max(idle)
-    }
-
-    fn handle_state(&mut self, now: BootNanos) {
-        if !self.state.renews_with_voters() {
-            self.grantor.handle_applied(&self.state, now);
-        }
-        self.schedule.trigger();
     }
 
     fn update_lags(&mut self, now: BootNanos) {
@@ -373,7 +318,7 @@ impl Leader {
         self.stalls = if now.since(self.last_stall) > spell { 1 } else { self.stalls + 1 };
         self.last_stall = now;
         self.commands.push_back(LeaderCommand::Log(Notice::Stalled { late }));
-        self.grantor.handle_stall(now);
+        self.protocol.inform(|grantor| grantor.handle_stall(now));
         self.reports.handle_stall(now);
         self.progress.handle_stall(now);
         // Each stall postpones expiry: a leader that keeps stalling would never expire a lease.
@@ -387,40 +332,6 @@ impl Leader {
     fn can_detect_unreachable(&self, now: BootNanos) -> bool {
         let awake = now.since(self.elected.max(self.last_stall).max(self.unacknowledged_at));
         now.since(self.wake) <= self.timing.slack && awake > self.timing.ttl
-    }
-
-    /// Moves the leadership to the director with the fewest leases. A single crash is then unlikely
-    /// to take down both a holder and the leader. Returns when to try again, if it is too early.
-    fn balance_leadership(&mut self, now: BootNanos) -> Option<BootNanos> {
-        let earliest = self.last_transfer.after(self.timing.election_max * 8);
-        if now < earliest || self.in_flight.any() {
-            return (now < earliest).then_some(earliest);
-        }
-        let state = &self.state;
-        // Wait until all handovers are finished. Otherwise the next leader might receive a release
-        // before it has a report from the intended successor.
-        if state.leases.values().any(|lease| lease.handover.is_some()) {
-            return None;
-        }
-        // The voters clear a revocation only once a leader has told them that it is committed, so
-        // an election now would prolong the outage.
-        let revoked = state.revocations.as_ref().map_or(0, |all| all.last_of_leases());
-        if revoked > self.failures.liveness.cleared {
-            return None;
-        }
-        let held = |node| state.leases.values().filter(|lease| lease.holder == Some(node)).count();
-        let load = |node| (state.leads_as_last_resort(node), held(node));
-        // While votes move, a member that loses its vote or has not got it yet must not lead.
-        let wanted = wanted_voters(state, &self.failures.liveness.failed_members());
-        let votes = |node: &NodeId| state.voters.iter().all(|voters| voters.contains(node));
-        let fit = wanted.into_iter().filter(|node| votes(node) && self.reports.can_lead(*node));
-        if let Some(to) = fit.min_by_key(|node| (load(*node), *node))
-            && load(to) < load(self.node)
-        {
-            self.last_transfer = now;
-            self.commands.push_back(LeaderCommand::Transfer { to });
-        }
-        None
     }
 
     /// Publishes the members' reports after a change, and schedules a placement round.

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::{Lease, State};
+use leasehold_raft_core::state::State;
+
+use crate::holdings::Holdings;
 
 /// For each lease, the time since which its holder has been failing to act on a log entry.
 #[derive(Clone, Debug, Default)]
@@ -22,16 +24,12 @@ impl OverdueHolders {
     pub(super) fn update(
         &mut self,
         state: &State,
+        holdings: &Holdings,
         programmed: &BTreeMap<NodeId, u64>,
         now: BootNanos,
     ) {
-        let behind = |lease: &Lease| {
-            let index = lease.holder.and_then(|holder| programmed.get(&holder));
-            index.is_some_and(|index| *index < lease.epoch.0)
-        };
-        let asks = |lease: &Lease| lease.handover.is_some() || behind(lease);
-        let asked = state.leases.iter().filter(|(_, lease)| asks(lease));
-        let asked = asked.map(|(group, lease)| (*group, lease.epoch));
+        let behind = programmed.iter().flat_map(|(node, index)| holdings.after(*node, *index));
+        let asked = holdings.handovers().chain(behind);
         let retiring = state.retiring.iter().map(|item| (item.group, item.epoch));
         let owed: BTreeMap<_, _> = asked
             .chain(retiring)
@@ -58,6 +56,8 @@ impl OverdueHolders {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_raft_core::state::Lease;
+
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(4);
@@ -73,6 +73,12 @@ mod tests {
         State { leases: [(NAME.0, lease)].into(), ..State::default() }
     }
 
+    fn holdings(state: &State) -> Holdings {
+        let mut holdings = Holdings::default();
+        holdings.update(state);
+        holdings
+    }
+
     fn kept(overdue: &OverdueHolders, now: BootNanos) -> bool {
         overdue.may_renew(NAME, LIMIT, now)
     }
@@ -82,15 +88,15 @@ mod tests {
         let mut state = held();
         let programmed = BTreeMap::from([(NodeId(1), 7)]);
         let mut overdue = OverdueHolders::default();
-        overdue.update(&state, &programmed, at(10));
+        overdue.update(&state, &holdings(&state), &programmed, at(10));
         assert!(kept(&overdue, at(1000)), "nothing is asked of it");
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = Some(NodeId(2));
-        overdue.update(&state, &programmed, at(1000));
-        overdue.update(&state, &programmed, at(1003));
+        overdue.update(&state, &holdings(&state), &programmed, at(1000));
+        overdue.update(&state, &holdings(&state), &programmed, at(1003));
         assert!(kept(&overdue, at(1004)));
         assert!(!kept(&overdue, at(1005)));
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = None;
-        overdue.update(&state, &programmed, at(1006));
+        overdue.update(&state, &holdings(&state), &programmed, at(1006));
         assert!(kept(&overdue, at(1006)));
     }
 
@@ -98,14 +104,14 @@ mod tests {
     fn a_holder_whose_kernel_is_behind_its_grant_is_confirmed_for_a_while_only() {
         let state = held();
         let mut overdue = OverdueHolders::default();
-        overdue.update(&state, &BTreeMap::new(), at(10));
+        overdue.update(&state, &holdings(&state), &BTreeMap::new(), at(10));
         assert!(kept(&overdue, at(1000)), "it was not heard of");
         let behind = BTreeMap::from([(NodeId(1), 6), (NodeId(2), 9)]);
-        overdue.update(&state, &behind, at(1000));
-        overdue.update(&state, &behind, at(1003));
+        overdue.update(&state, &holdings(&state), &behind, at(1000));
+        overdue.update(&state, &holdings(&state), &behind, at(1003));
         assert!(kept(&overdue, at(1004)));
         assert!(!kept(&overdue, at(1005)));
-        overdue.update(&state, &BTreeMap::from([(NodeId(1), 7)]), at(1006));
+        overdue.update(&state, &holdings(&state), &BTreeMap::from([(NodeId(1), 7)]), at(1006));
         assert!(kept(&overdue, at(1006)));
     }
 }

@@ -21,7 +21,7 @@ impl Leader {
         let Some(proposal) = self.in_flight.settle(proposal, settled.definite) else { return };
         for subject in proposal.subjects.into_iter().filter(|_| settled.definite) {
             if let Subject::EndEpoch(group) = subject {
-                self.grantor.unblock(group);
+                self.protocol.inform(|grantor| grantor.unblock(group));
             }
         }
         self.answer(proposal.request, settled.reply);
@@ -141,13 +141,7 @@ impl Leader {
         if state.retiring.is_empty() || self.in_flight.is_pending(Subject::Retire) {
             return;
         }
-        let programmed = self.reports.programmed();
-        let is_dropped = |item: &&Retiring| programmed.get(&item.holder) >= Some(&item.index);
-        let done: BTreeSet<Retiring> = if state.renews_with_voters() {
-            state.retiring.iter().filter(is_dropped).cloned().collect()
-        } else {
-            self.grantor.retired(state, &programmed, now).into_iter().collect()
-        };
+        let done = self.retired(now);
         // End the epoch before freeing the address. An expired lease can be confirmed again while
         // its epoch is current, and the holder may not know that it has lost the address.
         let mut over = BTreeSet::new();
@@ -176,7 +170,7 @@ impl Leader {
         let Some(term) = self.term else { return };
         for change in changes {
             if let Subject::EndEpoch(group) = change.subject {
-                self.grantor.block(group);
+                self.protocol.inform(|grantor| grantor.block(group));
             }
         }
         let together = if self.state.common_format() > 1 { CHANGES_MAX } else { 1 };

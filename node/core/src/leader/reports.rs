@@ -1,4 +1,4 @@
-//! Each member's latest report, as sent with its renewals. Kept in the leader's memory only.
+//! Each member's latest report. Kept in the leader's memory only.
 
 use std::collections::BTreeMap;
 
@@ -56,19 +56,22 @@ impl Reports {
         self.0.iter_mut()
     }
 
-    /// Whether `node` is a suitable leader: a voter that keeps up with the log, and has two-way
-    /// contact with every member that reports to this leader.
-    pub(super) fn can_lead(&self, node: NodeId) -> bool {
+    /// Whether `node` is a voter that keeps up with the log, and is not stopping.
+    pub(super) fn is_ready(&self, node: NodeId) -> bool {
+        let own = self.0.get(&node);
+        own.is_some_and(|own| {
+            own.contact.votes && own.lag == Lag::None && !own.eligibility.stopping
+        })
+    }
+
+    /// Whether `node` has two-way contact with every member that reports to this leader.
+    pub(super) fn is_connected(&self, node: NodeId) -> bool {
         let Some(own) = self.0.get(&node) else { return false };
         let is_cut = |(peer, report): (&NodeId, &Report)| {
             own.eligibility.silent_peers.contains(peer)
                 || report.eligibility.silent_peers.contains(&node)
         };
-        own.contact.votes
-            && own.lag == Lag::None
-            && !own.eligibility.stopping
-            && !own.eligibility.avoids_leading
-            && !self.0.iter().any(is_cut)
+        !own.eligibility.avoids_leading && !self.0.iter().any(is_cut)
     }
 
     pub(super) fn all_keep_up(&self) -> bool {

@@ -26,6 +26,10 @@ impl PlacementSchedule {
         self.due = BootNanos::default();
     }
 
+    pub(super) fn is_triggered(&self) -> bool {
+        self.due == BootNanos::default()
+    }
+
     pub(super) fn due(&self) -> BootNanos {
         self.due.max(self.pause_until)
     }

@@ -54,7 +54,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     site.kill(DS1);
     assert!(site.outage_in(60 * TTL) <= TTL + 2);
     assert_eq!(site.server(), Some(DS3));
-    assert_eq!(site.transfers, [], "nor is it offered the leadership");
+    assert!(!site.leader.standings().members[&DS2].is_ready, "nor is it offered the leadership");
     let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
     assert!(text.contains("not eligible: it has stopped applying the log"), "{text}");
     site.director(DS2).delay = Duration::ZERO;
@@ -134,11 +134,16 @@ fn the_leadership_goes_to_neither_end_of_a_broken_link() {
     site.director(DS1).eligibility.silent_peers = [DS2].into();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
     site.run(10 * TTL);
-    assert_eq!(site.transfers, []);
+    let connected =
+        |site: &Site| [DS1, DS2].map(|node| site.leader.standings().members[&node].is_connected);
+    assert_eq!(connected(&site), [false, false]);
     site.director(DS1).eligibility.silent_peers.clear();
     site.director(DS1).eligibility.avoids_leading = true;
     site.run(TTL);
-    assert_eq!(site.transfers, [DS2]);
+    assert_eq!(connected(&site), [false, true]);
+    let standings = site.leader.standings();
+    assert!(!standings.is_moving && standings.members[&DS2].is_ready);
+    assert_eq!([DS2, DS3].map(|node| standings.members[&node].leases), [0, 1]);
 }
 
 #[test]
@@ -215,8 +220,8 @@ fn a_report_that_was_overtaken_is_ignored() {
     site.impair(DS1);
     let (sent, programmed) = (site.now.before(TICK), site.state.applied);
     let eligibility = Box::new(site.director(DS2).eligibility.clone());
-    let healthy = Renewal { sent, leases: vec![], programmed, eligibility };
-    site.leader.handle_renew(0, DS1, healthy, Contact { answers: true, votes: true }, site.now);
+    let healthy = MemberReport { sent, leases: vec![], programmed, eligibility };
+    site.leader.handle_report(0, DS1, healthy, Contact { answers: true, votes: true }, site.now);
     site.settle();
     assert_eq!(site.state.leases[&GROUP].handover, None);
 }

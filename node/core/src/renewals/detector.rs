@@ -4,7 +4,10 @@
 //! renewals. A member has *failed* when a quorum suspects it. Every quorum has a voter that hears a
 //! healthy holder, so a cut between the holder and the leader alone moves nothing.
 //!
-//! A voter draws that conclusion only after it has had a quorum of its own for a whole ttl. Earlier
+//! A member that sends but receives nothing suspects itself once its deadline has passed. A voter
+//! agrees if its promises don't end that. The revocation that follows is waited out like any other.
+//!
+//! A voter draws its conclusions only after it has had a quorum of its own for a whole ttl. Earlier
 //! silence may have been its own fault, as after a partition or a pause (etcd#15247).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,13 +27,15 @@ pub(super) struct FailureDetector {
     heard_elsewhere: BTreeMap<NodeId, BootNanos>,
     /// The suspects in each member's last renewal, and when that renewal arrived.
     suspects_of: BTreeMap<NodeId, (BTreeSet<NodeId>, BootNanos)>,
+    /// The first and the latest of the consecutive renewals in which a member suspects itself.
+    deaf: BTreeMap<NodeId, (BootNanos, BootNanos)>,
 }
 
 impl FailureDetector {
     pub(super) fn new(started: BootNanos) -> Self {
-        let (timeout, listening_since, last_good, heard_elsewhere, suspects_of) =
+        let (timeout, listening_since, last_good, heard_elsewhere, suspects_of, deaf) =
             Default::default();
-        Self { timeout, started, listening_since, last_good, heard_elsewhere, suspects_of }
+        Self { timeout, started, listening_since, last_good, heard_elsewhere, suspects_of, deaf }
     }
 
     pub(super) fn handle_listening(
@@ -54,6 +59,14 @@ impl FailureDetector {
             self.last_good.insert(from, now);
         }
         self.suspects_of.insert(from, (suspects.clone(), now));
+    }
+
+    pub(super) fn handle_deaf(&mut self, from: NodeId, is_deaf: bool, now: BootNanos) {
+        if is_deaf {
+            self.deaf.entry(from).or_insert((now, now)).1 = now;
+        } else {
+            self.deaf.remove(&from);
+        }
     }
 
     /// Records how long ago another voter last heard its suspects.
@@ -83,7 +96,12 @@ impl FailureDetector {
         members: impl Iterator<Item = NodeId>,
         now: BootNanos,
     ) -> BTreeSet<NodeId> {
-        members.filter(|node| now.since(self.last_good(*node)) >= self.timeout).collect()
+        let stays_deaf = |node: &NodeId| {
+            self.deaf.get(node).is_some_and(|(first, last)| last.since(*first) >= self.timeout / 8)
+        };
+        members
+            .filter(|node| now.since(self.last_good(*node)) >= self.timeout || stays_deaf(node))
+            .collect()
     }
 
     /// The members that a quorum suspects, each with the time of its last good renewal.

@@ -15,15 +15,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::{BootNanos, Epoch, NodeId};
 use leasehold_raft_core::lease::{Clearance, Promise, Renewal, RenewalId, Renewer, Timing, Voter};
 use leasehold_raft_core::state::State;
 
+use crate::holdings::Holdings;
 use detector::FailureDetector;
 
 pub use leasehold_raft_core::lease::Liveness;
 pub use links::{LINKS_MAX, SharedLinks};
 pub use paths::{Path, PathStatus, PeerPaths};
+
+/// A member whose deadline has passed suspects itself after this many unanswered renewals. A member
+/// that was only paused has sent fewer.
+const UNANSWERED_MAX: u32 = 4;
 
 #[derive(Debug)]
 pub struct Renewals {
@@ -34,11 +39,14 @@ pub struct Renewals {
     voter: Voter,
     renewer: Renewer,
     detector: FailureDetector,
+    holdings: Holdings,
     /// The highest epoch that each holder has in `state`, and when this member applied that grant.
     latest_grants: BTreeMap<NodeId, (u64, BootNanos)>,
     /// The last renewal that got a promise from this voter, for each node.
     answered: BTreeMap<NodeId, RenewalId>,
     last_sent: Renewal,
+    /// How many renewals in a row have got no reply from a quorum.
+    unanswered: u32,
     is_urgent: bool,
 }
 
@@ -63,9 +71,11 @@ impl Renewals {
             voter: Voter::new(state.revocations.as_ref()?, state.longest_timing(first), now),
             renewer: Renewer::new(incarnation),
             detector: FailureDetector::new(now),
+            holdings: Holdings::default(),
             latest_grants: BTreeMap::new(),
             answered: BTreeMap::new(),
             last_sent: Renewal::default(),
+            unanswered: 0,
             is_urgent: true,
         };
         renewals.handle_applied(state.clone(), now);
@@ -79,14 +89,12 @@ impl Renewals {
         if let Some(revocations) = &state.revocations {
             self.voter.handle_applied(revocations, state.longest_timing(self.timing));
         }
-        let earlier = std::mem::take(&mut self.latest_grants);
-        for lease in state.leases.values() {
-            let Some(holder) = lease.holder else { continue };
-            let known = earlier.get(&holder).filter(|(epoch, _)| *epoch >= lease.epoch.0);
-            let grant = (lease.epoch.0, known.map_or(now, |(_, at)| *at));
-            let latest = self.latest_grants.entry(holder).or_default();
-            *latest = grant.max(*latest);
-        }
+        self.holdings.update(&state);
+        let grant = |(holder, Epoch(epoch))| {
+            let known = self.latest_grants.get(&holder).filter(|(latest, _)| *latest >= epoch);
+            (holder, (epoch, known.map_or(now, |(_, at)| *at)))
+        };
+        self.latest_grants = self.holdings.latest().map(grant).collect();
         self.state = state;
         self.is_urgent |= before != self.reasons_to_renew();
     }
@@ -123,6 +131,8 @@ impl Renewals {
                 .is_none_or(|(epoch, at)| *epoch <= renewal.applied || now.since(*at) < grace);
             let is_good = renewal.is_well && knows_grants && must_know <= renewal.applied;
             self.detector.handle_renewal(from, is_good, &renewal.suspects, now);
+            let is_deaf = from != self.node && !renewal.is_well && renewal.suspects.contains(&from);
+            self.detector.handle_deaf(from, is_deaf, now);
             self.detector.handle_last_heard(&renewal.last_heard, now);
             self.voter.promise(from, now);
         }
@@ -147,7 +157,10 @@ impl Renewals {
     pub fn poll_renewal(&mut self, can_report: bool, now: BootNanos) -> Option<Renewal> {
         self.voter.handle_timeout(now);
         self.update_detector(now);
-        let suspects = self.detector.suspects(self.state.members.keys().copied(), now);
+        let mut suspects = self.detector.suspects(self.state.members.keys().copied(), now);
+        if self.unanswered >= UNANSWERED_MAX && !self.has_quorum(now) {
+            suspects.insert(self.node);
+        }
         let renewal = Renewal {
             id: RenewalId { incarnation: self.incarnation, sent: now },
             clearance: self.clearance(),
@@ -164,6 +177,7 @@ impl Renewals {
             return None;
         }
         self.is_urgent = false;
+        self.unanswered = if self.is_answered() { 0 } else { self.unanswered.saturating_add(1) };
         self.last_sent.clone_from(&renewal);
         let own = self.handle_renewal(self.node, &renewal, now)?;
         self.handle_promise(self.node, &own, now);
@@ -241,14 +255,17 @@ impl Renewals {
         (self.latest_grants.get(&self.node).map(|(epoch, _)| *epoch), revoked, self.timing)
     }
 
+    fn is_answered(&self) -> bool {
+        self.renewer.renewed_at(&self.state) >= Some(self.last_sent.id.sent)
+    }
+
     fn next_renewal(&self) -> BootNanos {
         let Timing { ttl, renew_interval, .. } = self.timing;
         let sent = self.last_sent.id.sent;
-        let is_answered = self.renewer.renewed_at(&self.state) >= Some(sent);
         sent.after(if self.is_urgent {
             // The send time identifies a renewal, so it must differ.
             Duration::from_nanos(1)
-        } else if !is_answered || !self.may_act() {
+        } else if !self.is_answered() || !self.may_act() {
             renew_interval / 2
         } else if self.latest_grants.contains_key(&self.node) {
             renew_interval

@@ -58,7 +58,9 @@ fn the_next_holder_opens_right_after_a_dead_holders_deadline() {
 fn a_holder_that_gets_no_replies_is_replaced_although_the_voters_hear_it() {
     let mut cluster = Cluster::serving();
     cluster.cuts.extend([(DS2, DS1), (DS3, DS1)]);
-    assert!(cluster.run(5 * TTL_MS) <= 2 * TTL_MS + MARGINS_MS);
+    // The voters wait out their last promises, since the lease could reopen.
+    let outage_ms = cluster.run(5 * TTL_MS);
+    assert!((TTL_MS..=TTL_MS * 5 / 4 + MARGINS_MS).contains(&outage_ms), "{outage_ms}");
     assert_eq!(cluster.answerer(), Some(DS2));
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, Renewal, Reply, Reports};
+use leasehold_node_core::leader::{Leases, MemberReport, Reply, Reports};
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
@@ -44,10 +44,10 @@ impl Handle {
         self.send(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
     }
 
-    /// Renews leases, and returns those that are still valid. `None` if this node can't confirm
+    /// Delivers a report, and returns the leases that it renews. `None` if this node can't confirm
     /// that it leads.
-    pub(crate) async fn renew(&self, from: NodeId, renewal: Renewal) -> Option<Leases> {
-        let reply = self.request(|answer| Event::Renew(from, renewal, answer)).await?;
+    pub(crate) async fn report(&self, from: NodeId, report: MemberReport) -> Option<Leases> {
+        let reply = self.request(|answer| Event::Report(from, report, answer)).await?;
         if let Reply::Confirmed(good) = reply { Some(good) } else { None }
     }
 

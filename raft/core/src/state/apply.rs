@@ -177,8 +177,9 @@ impl State {
         self.leases.retain(|group, _| kept.contains(group));
         self.pins.retain(|group, _| kept.contains(group));
         for group in kept {
-            let new = || Lease { since_unix_ms: at, ..Lease::default() };
-            self.leases.entry(group).or_insert_with(new);
+            if !self.leases.contains_key(&group) {
+                self.leases.insert(group, Lease { since_unix_ms: at, ..Lease::default() });
+            }
         }
     }
 

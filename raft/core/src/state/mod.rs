@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, pairs};
+use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, SharedMap, pairs};
 use serde::{Deserialize, Serialize};
 
 pub use command::{Command, Entry, Outcome};
@@ -96,7 +96,7 @@ pub struct State {
     /// cannot match a new group.
     pub next_group: u32,
     /// The lease of each group in `groups` and `shares`.
-    pub leases: BTreeMap<GroupId, Lease>,
+    pub leases: SharedMap<GroupId, Lease>,
     /// Addresses that an old holder may still answer for.
     pub retiring: Vec<Retiring>,
     /// The node to which an operator moved each group. A pin overrides priorities until the group

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_model::{Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Outcome, State};
+use super::{Command, Outcome, State};
 use crate::lease::IDLE_INTERVAL;
 
 /// The log index of the latest revocation of each kind.
@@ -43,6 +43,14 @@ impl State {
     #[must_use]
     pub fn renews_with_voters(&self) -> bool {
         self.revocations.is_some()
+    }
+
+    /// The next entry by which the founder of a new cluster sets today's defaults, before its own start.
+    #[must_use]
+    pub fn next_default(&self) -> Option<Command> {
+        let next =
+            if self.renews_with_voters() { Command::AutoQuorum } else { Command::RenewWithVoters };
+        self.lacks_default_quorum().then_some(next)
     }
 
     /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while

@@ -11,10 +11,19 @@ use tonic::Code;
 
 use super::cluster::{Cluster, ELECTION_MIN, is_done, token, within};
 use crate::TypeConfig;
+use crate::leadership::Reason;
 use crate::node::{ElectionError, LastAcknowledgedError, NotLeader, ProposeError};
 
 fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId).collect()
+}
+
+impl crate::node::RaftNode {
+    async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
+        let term = self.leadership().borrow().term;
+        self.begin_transfer(to).await?;
+        self.elected_after(term, self.limits().transfer()).await
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +115,7 @@ async fn a_requested_election_does_not_wait_for_a_timeout() {
     let proposed = within(cluster.raft(1).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
     cluster.kill(1);
-    within(cluster.raft(2).stand_for_election()).await.unwrap();
+    within(cluster.raft(2).change_leader(Reason::LeaderFailed)).await.unwrap();
     assert!(cluster.raft(2).leadership().borrow().is_leader);
     within(cluster.raft(3).propose(token(2))).await.unwrap();
 }

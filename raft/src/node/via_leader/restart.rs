@@ -13,6 +13,7 @@ use openraft::error::Fatal;
 use openraft::storage::RaftLogStorage;
 use tokio::sync::{oneshot, watch};
 
+use crate::leadership::Reason;
 use crate::node::engine::EngineContext;
 use crate::node::{Engine, Inner, Leadership, RaftNode, RaftSettings, StartError};
 use crate::store::StateMachine;
@@ -90,9 +91,7 @@ impl RaftNode {
             return;
         }
         tokio::time::sleep(pause).await;
-        if let Some(to) = self.successor()
-            && let Err(error) = self.transfer_leadership(to).await
-        {
+        if let Err(error) = self.change_leader(Reason::Stopping).await {
             tracing::info!(%error, "cannot transfer the leadership before restarting Raft");
         }
     }

@@ -10,7 +10,7 @@ use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Entry, Member, State, VOTER_RENEWALS};
 
-use super::{Contact, Leader, LeaderCommand, Leases, Renewal, Reply, Settled};
+use super::{Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled};
 
 pub(crate) const DS1: NodeId = NodeId(1);
 pub(crate) const DS2: NodeId = NodeId(2);
@@ -35,8 +35,6 @@ pub(crate) struct Site {
     /// The directors that are running.
     pub(crate) directors: BTreeMap<NodeId, Director>,
     pub(crate) now: BootNanos,
-    /// The targets of the leadership transfers so far.
-    pub(crate) transfers: Vec<NodeId>,
 }
 
 impl Site {
@@ -67,7 +65,7 @@ impl Site {
         let mut leader = Leader::new(DS3, Timing::profile(Profile::Relaxed), now);
         leader.handle_applied(state.clone(), now);
         leader.handle_leadership(Some(1), now);
-        let mut site = Self { leader, state, directors, now, transfers: Vec::new() };
+        let mut site = Self { leader, state, directors, now };
         site.run(20);
         let text: String = (0..instances).map(instance).collect();
         let config = Arc::new(parse_toml("site.toml", &text).0.expect("a valid document"));
@@ -118,8 +116,8 @@ impl Site {
         }
         let eligibility = Box::new(director.eligibility.clone());
         let renewal =
-            Renewal { sent: now, leases, programmed: director.applied.applied, eligibility };
-        self.leader.handle_renew(
+            MemberReport { sent: now, leases, programmed: director.applied.applied, eligibility };
+        self.leader.handle_report(
             node.0,
             node,
             renewal,
@@ -146,7 +144,6 @@ impl Site {
                     let reply = Reply::Committed(self.state.applied);
                     self.leader.handle_settled(proposal, Settled { definite: true, reply });
                 }
-                LeaderCommand::Transfer { to } => self.transfers.push(to),
                 LeaderCommand::Answer { .. }
                 | LeaderCommand::AskVoters { .. }
                 | LeaderCommand::StepDown

@@ -9,7 +9,7 @@ use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{self, Command, Entry, FORMAT, State};
 
-use crate::leader::{Contact, Leader, LeaderCommand, Renewal, Reply, Reports, Settled};
+use crate::leader::{Contact, Leader, LeaderCommand, MemberReport, Reply, Reports, Settled};
 use crate::member::{Fenced, Fencing, KernelCommand, Member, MemberCommand, Settings};
 
 pub(super) const DS1: NodeId = NodeId(1);
@@ -156,8 +156,8 @@ impl Cluster {
                 MemberCommand::Report { sent, leases, programmed } if has_raft => {
                     self.reports_sent += 1;
                     let eligibility = Box::new(healthy());
-                    let report = Renewal { sent, leases, programmed, eligibility };
-                    self.leader.handle_renew(
+                    let report = MemberReport { sent, leases, programmed, eligibility };
+                    self.leader.handle_report(
                         0,
                         node,
                         report,

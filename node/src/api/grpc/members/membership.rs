@@ -9,6 +9,7 @@ use leasehold_node_lease::membership;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::{Caller, NodeRights};
+use leasehold_raft::leadership::Reason;
 use leasehold_raft::state::{Command, State, WITNESS_REFUSAL};
 use tonic::{Response, Status};
 
@@ -141,10 +142,12 @@ impl ControlService {
         if !leadership.borrow().is_leader {
             return Ok(());
         }
-        let Some(to) = self.raft.successor() else {
+        let state = self.state();
+        let stays = |id: &NodeId| state.members.get(id).is_none_or(|member| member.votes);
+        if !self.raft.members().voters.keys().any(|id| *id != node && stays(id)) {
             return Err(Status::failed_precondition(format!("{name} is the only voter")));
-        };
-        self.raft.transfer_leadership(to).await.map_err(|error| {
+        }
+        self.raft.change_leader(Reason::LosesVote).await.map_err(|error| {
             Status::failed_precondition(format!(
                 "{name} is the leader and could not hand over: {error}"
             ))

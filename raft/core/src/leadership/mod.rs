@@ -1,0 +1,295 @@
+//! Decides when this node starts an election, and when and to whom it transfers the leadership.
+//!
+//! [`Policy`] makes all of these decisions, from the table of [`Peers`]. Other code only gives it a
+//! [`Reason`]. openraft's own election timeout remains as the last resort.
+
+mod peers;
+mod reachability;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use leasehold_model::{Backoff, BootNanos, NodeId};
+
+pub use peers::{Limits, Peer, Peers, Standing, Standings};
+use reachability::Reachability;
+
+/// A leader that holds leases still leads for this many election timeouts.
+const BALANCE_AFTER: u32 = 8;
+
+/// How often the pause doubles: between failed elections, and between transfers for members that are
+/// cut off, since other members may be unable to reach the next leader.
+const ELECTION_DOUBLINGS: u32 = 4;
+const TRANSFER_DOUBLINGS: u32 = 10;
+
+/// A transfer has helped if no other is needed within this many pauses.
+const HELPED_AFTER: u32 = 8;
+
+/// After members could not reach this node as leader, it ranks low for this long. The fault can't be
+/// checked while another member leads, if the firewall passes established connections.
+const AVOIDS_LEADING: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// This member's guard has reported the death of its daemon.
+    Died(NodeId),
+    LeaderFailed,
+    WitnessLeads,
+    Stopping,
+    LosesVote,
+    Stalls,
+    LogStalled,
+    Unreachable,
+    HoldsLeases,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Start an election in which the voters do not wait for their leader.
+    Campaign {
+        why: Reason,
+    },
+    /// Ask for pre-votes, which the voters refuse for as long as they have a leader.
+    PreVote,
+    Transfer {
+        to: NodeId,
+        why: Reason,
+    },
+}
+
+/// This node's vote in Raft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Vote {
+    pub term: u64,
+    pub is_elected: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Policy {
+    reachability: Reachability,
+    transfer: Option<Transfer>,
+    /// The consecutive transfers for members that were cut off.
+    transfers: u32,
+    avoids_leading_until: BootNanos,
+    /// The term whose leader has failed, and when it is this node's turn to replace that leader.
+    turn: Option<(u64, BootNanos)>,
+    challenged_term: u64,
+    last_vote: Option<Vote>,
+    failed_elections: u32,
+    next_pre_vote: BootNanos,
+}
+
+/// The latest transfer. It is under way for as long as this node leads in `term`.
+#[derive(Clone, Debug)]
+struct Transfer {
+    term: u64,
+    why: Reason,
+    tried: BTreeSet<NodeId>,
+    /// When the latest target was asked.
+    at: BootNanos,
+}
+
+impl Policy {
+    /// Decides on a reason that the table does not show.
+    pub fn handle_reason(
+        &mut self,
+        why: Reason,
+        peers: &Peers,
+        now: BootNanos,
+    ) -> Option<Decision> {
+        match why {
+            Reason::Died(node) if peers.leader.is_some_and(|leader| leader != node) => None,
+            Reason::Died(_) | Reason::LeaderFailed | Reason::WitnessLeads => {
+                (!peers.leads() && peers.votes(peers.node)).then_some(Decision::Campaign { why })
+            }
+            _ if !peers.leads() || self.transferring(peers).is_some() => None,
+            // A stalled leader may be unable to send the entries that another target lacks.
+            Reason::LogStalled => {
+                let running = peers.candidates().filter(|(_, peer)| !peer.is_silent);
+                let longest = running.filter_map(|(_, peer)| peer.stored).max();
+                self.transfer(why, peers, |_, peer| peer.stored >= longest, now)
+            }
+            Reason::Stopping
+            | Reason::LosesVote
+            | Reason::Stalls
+            | Reason::Unreachable
+            | Reason::HoldsLeases => self.transfer(why, peers, |_, _| true, now),
+        }
+    }
+
+    /// Call this when the table has changed, at [`poll_timeout`](Self::poll_timeout), and several times
+    /// in a ttl unless the cluster is idle.
+    pub fn poll(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        if peers.is_led {
+            (self.failed_elections, self.next_pre_vote) = (0, now);
+        }
+        if !peers.leads() {
+            return self.replace_failed_leader(peers, now);
+        }
+        if self.transferring(peers).is_some() {
+            return self.try_next_target(peers, now);
+        }
+        if peers.is_log_stalled {
+            return self.handle_reason(Reason::LogStalled, peers, now);
+        }
+        let is_moving = peers.is_moving?;
+        let decision = self.stay_reachable(peers, now);
+        // The next leader might get a release before a report of the intended holder. And this leader
+        // must finish its change of the voters.
+        if decision.is_some() || is_moving || peers.voter_sets.len() > 1 {
+            return decision;
+        }
+        self.leave_the_holder(peers, now)
+    }
+
+    /// Call this while no leader is heard. `pause` is a random election timeout.
+    pub fn poll_without_leader(
+        &mut self,
+        peers: &Peers,
+        vote: Vote,
+        pause: Duration,
+        now: BootNanos,
+    ) -> Option<Decision> {
+        if now < self.next_pre_vote {
+            return None;
+        }
+        // An election that is under way gets one pause to end.
+        let has_voted = self.last_vote.replace(vote).is_some_and(|last| last != vote);
+        if has_voted && !vote.is_elected {
+            self.failed_elections = ELECTION_DOUBLINGS.min(self.failed_elections + 1);
+        }
+        self.next_pre_vote = now.after(doubled(pause, self.failed_elections) + peers.limits.syncs);
+        (!has_voted && peers.votes(peers.node)).then_some(Decision::PreVote)
+    }
+
+    #[must_use]
+    pub fn poll_timeout(&self, peers: &Peers, now: BootNanos) -> Option<BootNanos> {
+        let retry = self.transfer.as_ref().map(|last| last.at.after(peers.limits.transfer()));
+        let timers = [self.next_pre_vote, balance_from(peers)].into_iter();
+        timers.chain(retry).chain(self.turn.map(|(_, at)| at)).filter(|at| *at > now).min()
+    }
+
+    /// The reason of the transfer that is under way.
+    #[must_use]
+    pub fn transferring(&self, peers: &Peers) -> Option<Reason> {
+        let last = self.transfer.as_ref()?;
+        (peers.leads() && last.term == peers.term).then_some(last.why)
+    }
+
+    #[must_use]
+    pub fn avoids_leading(&self, now: BootNanos) -> bool {
+        now < self.avoids_leading_until
+    }
+
+    /// The remaining voters take turns in the order of their ids, which avoids a split vote.
+    fn replace_failed_leader(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        let waiting = self.turn.take().filter(|(term, _)| *term == peers.term);
+        // A leader that was elected after its last renewal is still starting.
+        let has_failed = peers.members.get(&peers.leader?)?.failed_at? > peers.since;
+        if !has_failed || self.challenged_term >= peers.term {
+            return None;
+        }
+        let voters = peers.members.iter().filter(|(node, _)| peers.votes(**node));
+        let remaining = voters.filter(|(_, peer)| peer.failed_at.is_none());
+        let (_, ahead) = remaining.zip(0_u32..).find(|((node, _), _)| **node == peers.node)?;
+        let each = peers.limits.election_max + peers.limits.syncs;
+        let due = waiting.map_or(now.after(each * ahead), |(_, due)| due);
+        if now < due {
+            self.turn = Some((peers.term, due));
+            return None;
+        }
+        self.challenged_term = peers.term;
+        self.handle_reason(Reason::LeaderFailed, peers, now)
+    }
+
+    /// A leader commits nothing once it has begun a transfer, so a target that has just died is
+    /// replaced by the next in rank.
+    fn try_next_target(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        let is_overdue = |last: &&mut Transfer| now.since(last.at) >= peers.limits.transfer();
+        let last = self.transfer.as_mut().filter(is_overdue)?;
+        let to =
+            peers.successor(|node, peer| !peer.is_silent && !last.tried.contains(&node), now)?;
+        last.tried.insert(to);
+        last.at = now;
+        Some(Decision::Transfer { to, why: last.why })
+    }
+
+    fn stay_reachable(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        self.reachability.update(peers, now);
+        let last = self.transfer.as_ref();
+        let pause = |transfers| doubled(peers.limits.ttl, transfers);
+        if last.is_none_or(|last| now.since(last.at) > pause(self.transfers) * HELPED_AFTER) {
+            self.transfers = 0;
+        }
+        let is_unreachable = self.reachability.is_unreachable(peers, now);
+        let gain = |node: NodeId, peer: &Peer| {
+            if is_unreachable {
+                // The last target has given the leadership back, so it comes second.
+                1 + usize::from(last.is_none_or(|last| !last.tried.contains(&node)))
+            } else {
+                self.reachability.gain(peers, peer, pause(self.transfers))
+            }
+        };
+        let replying = peers.candidates().filter(|(node, _)| self.reachability.replies(*node));
+        let gains: Vec<_> = replying.map(|(node, peer)| (gain(node, peer), node)).collect();
+        let (best, _) = *gains.iter().max().filter(|(gain, _)| *gain > 0)?;
+        let is_best = |node, _: &Peer| gains.contains(&(best, node));
+        let decision = self.transfer(Reason::Unreachable, peers, is_best, now)?;
+        self.transfers = TRANSFER_DOUBLINGS.min(self.transfers + u32::from(!is_unreachable));
+        self.avoids_leading_until = now.after(AVOIDS_LEADING);
+        Some(decision)
+    }
+
+    /// Moves the leadership to the director with the fewest leases. A single crash is then unlikely
+    /// to take down both a holder and the leader.
+    fn leave_the_holder(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        let load = |peer: &Peer| (peer.is_last_resort, peer.standing.leases);
+        let own = load(peers.members.get(&peers.node).filter(|_| now >= balance_from(peers))?);
+        let is_better = |_, peer: &Peer| {
+            peer.standing.is_connected && peer.standing.is_ready && load(peer) < own
+        };
+        self.transfer(Reason::HoldsLeases, peers, is_better, now)
+    }
+
+    fn transfer(
+        &mut self,
+        why: Reason,
+        peers: &Peers,
+        accepts: impl Fn(NodeId, &Peer) -> bool,
+        now: BootNanos,
+    ) -> Option<Decision> {
+        let to = peers.successor(accepts, now)?;
+        self.transfer = Some(Transfer { term: peers.term, why, tried: [to].into(), at: now });
+        Some(Decision::Transfer { to, why })
+    }
+}
+
+fn balance_from(peers: &Peers) -> BootNanos {
+    peers.since.after(peers.limits.election_max * BALANCE_AFTER)
+}
+
+fn doubled(pause: Duration, times: u32) -> Duration {
+    Backoff::new(pause, Duration::MAX).delay(times)
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Died(_) => "the leader's daemon has died",
+            Self::LeaderFailed => "the leader's renewals have stopped",
+            Self::WitnessLeads => "a witness leads, and can't commit an operator's change",
+            Self::Stopping => "Raft stops on this node",
+            Self::LosesVote => "this node gives up its vote",
+            Self::Stalls => "this node has stalled repeatedly",
+            Self::LogStalled => "the Raft log is stalled",
+            Self::Unreachable => {
+                "running members cannot reach this leader; check that this machine's firewall \
+                 accepts their connections"
+            }
+            Self::HoldsLeases => "another director holds fewer leases, or a witness leads",
+        })
+    }
+}
