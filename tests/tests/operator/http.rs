@@ -75,7 +75,10 @@ fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> 
     drop(web);
     wait_for_metric(&cluster, 0, &format!("leasehold_real_server_up{REAL}"), 0.0..=0.0)?;
     let listed = cluster.cli(0, &["rs", "list", "192.168.1.100:80"])?;
-    assert!(listed.contains("down") && listed.contains("refused"), "{listed}");
+    // A probe that connects just as the server closes is reset.
+    let has_reason =
+        ["Connection refused", "Connection reset"].iter().any(|why| listed.contains(why));
+    assert!(listed.contains("down") && has_reason, "{listed}");
     cluster.wait_for("its event", |this| {
         let expected = "real server 192.168.1.9:80 of 192.168.1.100:80 is down as seen from ds1";
         this.cli(0, &["events", "--instance", INSTANCE]).ok().filter(|all| all.contains(expected))
