@@ -1,4 +1,4 @@
-//! Raft's voters and learners. Only the leader changes them, by joint consensus.
+//! Raft's voters and learners. Only the leader changes them, one voter at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

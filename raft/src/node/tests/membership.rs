@@ -80,20 +80,22 @@ async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
 async fn a_change_that_was_interrupted_can_be_finished() {
     let mut cluster = Cluster::with_timeouts(3).await;
     cluster.join(4).await;
-    // Abort the promotion after the first of its two entries has been appended.
+    // Released versions take two entries for every change, and this version for a swap of voters.
+    // Abort after the first entry has been appended.
     let alone =
         |id| cluster.wires.isolate(NodeId(id), (1..=4).filter(|peer| *peer != id).map(NodeId));
     alone(2);
     alone(3);
-    let raft = cluster.raft(1).clone();
-    let promoting = tokio::spawn(async move { raft.promote(NodeId(4)).await });
+    let raft = cluster.raft(1).engine().raft.clone();
+    let swap = openraft::ChangeMembers::ReplaceAllVoters([1, 2, 4].into());
+    let swapping = tokio::spawn(async move { raft.change_membership(swap, true).await });
     within(async {
         while cluster.raft(1).members().voter_sets.len() < 2 {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    promoting.abort();
+    swapping.abort();
     // Keep node 3 isolated, so that only a node with node 1's new entry can win an election.
     cluster.wires.heal();
     alone(3);
@@ -103,7 +105,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
             assert_eq!(leader.members().voter_sets.len(), 2, "nobody went on");
             if leader.finish_membership_change().await.is_ok() {
                 let members = leader.members();
-                assert_eq!((members.voter_sets.len(), members.voters.len()), (1, 4));
+                assert_eq!(members.voter_sets, [[1, 2, 4].map(NodeId).into()]);
                 return;
             }
         }
