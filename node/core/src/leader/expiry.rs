@@ -63,6 +63,12 @@ impl Leader {
         self.over_at((group, lease.epoch), lease.holder?)
     }
 
+    /// The log index of the last revocation of a lease, while the voters still wait it out.
+    pub(super) fn uncleared_revocation(&self) -> Option<u64> {
+        let revoked = self.state.revocations.as_ref()?.last_of_leases();
+        (revoked > self.failures.liveness.cleared).then_some(revoked)
+    }
+
     /// Until when the leader waits for reports before it decides anything. A new leader may find
     /// leases over at once, and would grant them to whichever director reports first. A leader that
     /// was cut off would revoke the leases of members that could not report to it.

@@ -211,6 +211,9 @@ impl Leader {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
         self.protocol.inform(|grantor| grantor.handle_timeout(now));
+        if let Some(index) = self.uncleared_revocation() {
+            self.progress.handle_uncleared(index, now);
+        }
         self.progress.handle_timeout(now);
         self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), now);
         self.step_began = now;

@@ -57,6 +57,12 @@ impl Progress {
         self.recent.iter_mut().for_each(|(_, applied)| *applied = now);
     }
 
+    /// Restarts the timers from the entry `index` on, because no member may act on it yet.
+    pub(super) fn handle_uncleared(&mut self, index: u64, now: BootNanos) {
+        let uncleared = self.recent.iter_mut().filter(|(entry, _)| *entry >= index);
+        uncleared.for_each(|(_, applied)| *applied = now);
+    }
+
     pub(super) fn handle_timeout(&mut self, now: BootNanos) {
         while let Some((index, _)) = self.recent.pop_front_if(|(_, at)| now.since(*at) >= self.ttl)
         {

@@ -18,7 +18,7 @@ pub struct Report {
     /// When the first report of this unbroken series arrived.
     pub(super) since: BootNanos,
     pub(super) contact: Contact,
-    pub(super) lag: Lag,
+    pub(crate) lag: Lag,
 }
 
 #[derive(Clone, Debug, Default)]

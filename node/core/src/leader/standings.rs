@@ -21,16 +21,14 @@ impl Leader {
             is_ready: votes(node) && self.reports.is_ready(node),
             leases: self.holdings.count(node),
         };
-        // The voters clear a revocation only once a leader has told them that it is committed, so
-        // an election now would prolong the outage.
-        let revoked = state.revocations.as_ref().map_or(0, |all| all.last_of_leases());
         Standings {
             members: state.members.keys().map(|node| (*node, standing(*node))).collect(),
             is_moving: self.in_flight.any()
                 || self.schedule.is_triggered()
                 || self.awaits_reports(self.step_began).is_some()
                 || self.holdings.handovers().next().is_some()
-                || revoked > self.failures.liveness.cleared
+                // An election would delay the news of its commit, and so its clearance.
+                || self.uncleared_revocation().is_some()
                 || state.applied < self.inherited,
         }
     }

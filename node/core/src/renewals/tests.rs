@@ -62,6 +62,8 @@ fn a_holder_that_gets_no_replies_is_replaced_although_the_voters_hear_it() {
     let outage_ms = cluster.run(5 * TTL_MS);
     assert!((TTL_MS..=TTL_MS * 5 / 4 + MARGINS_MS).contains(&outage_ms), "{outage_ms}");
     assert_eq!(cluster.answerer(), Some(DS2));
+    let lag = cluster.reports.get(DS2).map(|report| report.lag);
+    assert_eq!(lag, Some(crate::placement::Lag::None), "the wait is not its fault");
 }
 
 #[test]
