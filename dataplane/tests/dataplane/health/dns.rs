@@ -1,10 +1,11 @@
 //! `DNS_CHECK` against Debian's nsd, and against servers that send wrong responses.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use leasehold_dataplane::health::{CheckError, DnsError};
-use leasehold_lab::Host;
 use leasehold_lab::peers::nsd::Nsd;
+use leasehold_lab::{Host, until};
 use leasehold_model::{Check, CheckKind, DnsCheck, RecordType};
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
@@ -90,6 +91,9 @@ fn nsd_passes_for_its_zone_and_fails_once_it_is_stopped() {
         assert_eq!(message, format!("{server} returned REFUSED for the SOA query of `.`"));
     }
     drop(nsd);
+    // Its children may keep the sockets for a moment, and a query would then get no reply.
+    let bind = || host.enter(|| std::net::UdpSocket::bind("[::]:53").map(drop)).ok()?.ok();
+    until("a free port", Duration::from_secs(10), bind).expect("nsd ends");
     for server in ["127.0.0.1:53", "[::1]:53"] {
         let refused = ask_in(&host, &dns(RecordType::Soa, "example.com"), server);
         assert!(matches!(refused, Err(CheckError::Connect(..))), "{refused:?}");
