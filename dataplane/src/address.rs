@@ -4,11 +4,13 @@
 //! kernel unbinds the VIP. Lifetimes are coarse, so it is the fence that stops traffic on time.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use leasehold_dataplane_core::plan::{AddressOp, Binding, Bound, scope_number};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
@@ -16,11 +18,12 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::Handle;
 
 use crate::DataplaneError;
-use crate::links::{self, Link};
 use crate::netlink::{connect, dump};
+use crate::netlink_batch::{BATCH_MAX, BatchSocket};
 
-/// The most netlink requests in flight at once.
-const IN_FLIGHT: usize = 128;
+/// Renewals have sequence numbers that differ from this only in the lowest byte. The kernel's IPv4
+/// events repeat the number, so a [`Watch`](crate::Watch) can leave them out.
+pub(crate) const RENEWAL_SEQUENCE: u32 = 0xfe1e_a500;
 
 /// The longest lifetime of a VIP. An address with a longer lifetime, such as a permanent or DHCP
 /// address, was not bound by any run of the director. So the short lifetime marks our addresses,
@@ -31,6 +34,7 @@ const OURS_AT_MOST_S: u32 = 60;
 #[derive(Clone, Debug)]
 pub struct Addresses {
     handle: Handle,
+    changes: Arc<BatchSocket>,
 }
 
 impl Addresses {
@@ -42,7 +46,8 @@ impl Addresses {
     /// # Panics
     /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
-        Ok(Self { handle: connect(false)? })
+        let changes = BatchSocket::open().map_err(DataplaneError::Netlink)?;
+        Ok(Self { handle: connect(false)?, changes: Arc::new(changes) })
     }
 
     /// The netlink connection, for callers that query interfaces.
@@ -56,17 +61,19 @@ impl Addresses {
     /// # Errors
     /// If the kernel cannot be queried.
     pub async fn read(&self) -> Result<Vec<Bound>, DataplaneError> {
-        let names: BTreeMap<u32, String> = links::list(&self.handle)
-            .await?
-            .into_iter()
-            .map(|(name, link)| (link.index, name))
-            .collect();
         let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let pick = |message| {
             let RouteNetlinkMessage::NewAddress(address) = message else { return None };
-            bound(&address, &names)
+            Some(address)
         };
-        dump(&self.handle, request, "addresses", pick).await
+        let mut names = BTreeMap::new();
+        let all = dump(&self.handle, request, "addresses", pick).await?;
+        let named = all.iter().filter_map(|message| {
+            let index = message.header.index;
+            let name = names.entry(index).or_insert_with(|| self.changes.name_of(index));
+            bound(message, name.clone()?)
+        });
+        Ok(named.collect())
     }
 
     /// Applies `ops`, many at a time: first all unbinds, then all binds.
@@ -81,24 +88,9 @@ impl Addresses {
         ops: &[AddressOp],
         valid_for: Option<Duration>,
     ) -> Result<(), DataplaneError> {
-        let links = links::list(&self.handle).await?;
-        let unbind = ops.iter().filter_map(|op| match op {
-            AddressOp::Unbind(bound) => Some(bound),
-            AddressOp::Bind(_) => None,
-        });
-        let outcomes: Vec<_> = stream::iter(unbind.map(|bound| self.unbind(bound, &links)))
-            .buffered(IN_FLIGHT)
-            .collect()
-            .await;
-        let bind = ops.iter().filter_map(|op| match op {
-            AddressOp::Bind(binding) => Some(binding),
-            AddressOp::Unbind(_) => None,
-        });
-        let bound: Vec<_> = stream::iter(bind.map(|binding| self.bind(binding, &links, valid_for)))
-            .buffered(IN_FLIGHT)
-            .collect()
-            .await;
-        outcomes.into_iter().chain(bound).collect()
+        let (unbind, bind): (Vec<_>, Vec<_>) =
+            ops.iter().partition(|op| matches!(op, AddressOp::Unbind(_)));
+        self.send(unbind.into_iter().chain(bind), valid_for, 0).await
     }
 
     /// Renews the lifetimes of `bindings`, and binds any that are missing.
@@ -111,64 +103,83 @@ impl Addresses {
         valid_for: Duration,
     ) -> Result<(), DataplaneError> {
         let ops: Vec<_> = bindings.iter().cloned().map(AddressOp::Bind).collect();
-        self.apply(&ops, Some(valid_for)).await
+        self.send(ops.iter(), Some(valid_for), RENEWAL_SEQUENCE).await
     }
 
-    async fn bind(
+    async fn send(
         &self,
-        binding: &Binding,
-        links: &BTreeMap<String, Link>,
+        ops: impl Iterator<Item = &AddressOp>,
         valid_for: Option<Duration>,
+        sequence: u32,
     ) -> Result<(), DataplaneError> {
-        let Some(link) = links.get(&binding.interface) else {
-            return Err(DataplaneError::NoInterface { name: binding.interface.clone() });
-        };
-        let mut request =
-            self.handle.address().add(link.index, binding.address, binding.prefix).replace();
-        fill(request.message_mut(), binding, valid_for);
-        request.execute().await.map_err(|source| DataplaneError::Bind {
-            address: binding.address,
-            interface: binding.interface.clone(),
-            source,
-        })
-    }
-
-    async fn unbind(
-        &self,
-        bound: &Bound,
-        links: &BTreeMap<String, Link>,
-    ) -> Result<(), DataplaneError> {
-        // If the interface is gone, so are its addresses.
-        let Some(link) = links.get(&bound.interface) else { return Ok(()) };
-        let mut message = AddressMessage::default();
-        message.header.family = match bound.address {
-            IpAddr::V4(_) => AddressFamily::Inet,
-            IpAddr::V6(_) => AddressFamily::Inet6,
-        };
-        message.header.index = link.index;
-        message.header.prefix_len = bound.prefix;
-        message.attributes.push(AddressAttribute::Local(bound.address));
-        // Without `IFA_ADDRESS` the kernel ignores the prefix and removes the first match.
-        message.attributes.push(AddressAttribute::Address(bound.address));
-        match self.handle.address().del(message).execute().await {
-            Err(rtnetlink::Error::NetlinkError(error))
-                if matches!(-error.raw_code(), libc::EADDRNOTAVAIL | libc::ENODEV) =>
-            {
-                Ok(())
+        let (mut indices, mut requests, mut outcome) = (BTreeMap::new(), Vec::new(), Ok(()));
+        for op in ops {
+            let (AddressOp::Bind(Binding { interface, .. })
+            | AddressOp::Unbind(Bound { interface, .. })) = op;
+            match (
+                *indices.entry(interface).or_insert_with(|| self.changes.index_of(interface)),
+                op,
+            ) {
+                (Some(index), _) => requests.push((op, index)),
+                // If the interface is gone, so are its addresses.
+                (None, AddressOp::Unbind(_)) => {}
+                (None, AddressOp::Bind(_)) => {
+                    outcome =
+                        outcome.and(Err(DataplaneError::NoInterface { name: interface.clone() }));
+                }
             }
-            outcome => outcome.map_err(|source| DataplaneError::Unbind {
-                address: bound.address,
-                interface: bound.interface.clone(),
-                source,
-            }),
+        }
+        for batch in requests.chunks(BATCH_MAX) {
+            let messages = batch.iter().map(|(op, index)| request(op, *index, valid_for));
+            let refused = self.changes.send(messages, sequence);
+            for (position, error) in refused.unwrap_or_else(|error| vec![(0, error)]) {
+                outcome =
+                    outcome.and(batch.get(position).map_or(Ok(()), |(op, _)| judge(op, error)));
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        outcome
+    }
+}
+
+/// The request for `op` on the interface `index`, and the request's flags.
+fn request(op: &AddressOp, index: u32, valid_for: Option<Duration>) -> (RouteNetlinkMessage, u16) {
+    let (AddressOp::Bind(Binding { address, prefix, .. })
+    | AddressOp::Unbind(Bound { address, prefix, .. })) = op;
+    let mut message = AddressMessage::default();
+    message.header.family = match address {
+        IpAddr::V4(_) => AddressFamily::Inet,
+        IpAddr::V6(_) => AddressFamily::Inet6,
+    };
+    (message.header.index, message.header.prefix_len) = (index, *prefix);
+    // Without `IFA_ADDRESS` the kernel ignores the prefix and removes the first match.
+    message.attributes =
+        vec![AddressAttribute::Local(*address), AddressAttribute::Address(*address)];
+    match op {
+        AddressOp::Unbind(_) => (RouteNetlinkMessage::DelAddress(message), 0),
+        AddressOp::Bind(binding) => {
+            fill(&mut message, binding, valid_for);
+            (RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
+        }
+    }
+}
+
+/// The result of `op`, which the kernel has refused with `source`.
+fn judge(op: &AddressOp, source: io::Error) -> Result<(), DataplaneError> {
+    let is_gone = matches!(source.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENODEV));
+    match op.clone() {
+        AddressOp::Unbind(_) if is_gone => Ok(()),
+        AddressOp::Unbind(Bound { address, interface, .. }) => {
+            Err(DataplaneError::Unbind { address, interface, source })
+        }
+        AddressOp::Bind(Binding { address, interface, .. }) => {
+            Err(DataplaneError::Bind { address, interface, source })
         }
     }
 }
 
 fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Duration>) {
     let attributes = &mut message.attributes;
-    // rtnetlink derives a broadcast address from the prefix; set one only if it is configured.
-    attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Broadcast(_)));
     match binding.address {
         IpAddr::V4(_) => {
             attributes.extend(binding.broadcast.map(AddressAttribute::Broadcast));
@@ -198,8 +209,7 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
     }
 }
 
-fn bound(message: &AddressMessage, names: &BTreeMap<u32, String>) -> Option<Bound> {
-    let interface = names.get(&message.header.index)?.clone();
+pub(crate) fn bound(message: &AddressMessage, interface: String) -> Option<Bound> {
     let (mut local, mut address, mut label, mut broadcast) = (None, None, None, None);
     let mut valid_s = u32::MAX;
     for attribute in &message.attributes {

@@ -14,6 +14,7 @@ use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, bi
 
 use rtnetlink::Handle;
 
+use crate::link_socket::sys::address_of;
 use crate::{DataplaneError, links, sysctl};
 
 /// How many times to wait for space in a full device queue before giving up on unsent frames.
@@ -59,16 +60,11 @@ impl Announcer {
         if by_interface.is_empty() {
             return Ok(());
         }
-        let links = packet_addresses().map_err(|source| DataplaneError::Announce {
-            interface: "any interface".to_owned(),
-            source,
-        })?;
-        let wires = self.wires(&links).await?;
+        let wires: BTreeMap<_, _> =
+            links::read(&self.handle).await?.iter().filter_map(wire).collect();
         let mut outcome = Ok(());
         for (interface, addresses) in by_interface {
-            let (Some(link), Some(wire)) = (links.get(interface), wires.get(interface)) else {
-                continue;
-            };
+            let Some((index, wire)) = wires.get(interface) else { continue };
             let interface = interface.to_owned();
             // Set the router flag as the kernel does in its solicited advertisements.
             let router = sysctl::is_ipv6_router(&interface);
@@ -76,7 +72,7 @@ impl Announcer {
                 Wire::Ethernet(mac) => announcement(address, *mac, router),
                 Wire::Infiniband(port) => port.announcement(address, router),
             };
-            match burst(link, &addresses, frame).await {
+            match burst(*index, &addresses, frame).await {
                 Ok(0) => {}
                 Ok(unsent) => {
                     let wanted = addresses.len();
@@ -87,65 +83,50 @@ impl Announcer {
         }
         outcome
     }
-
-    /// The link type and hardware address of each interface.
-    async fn wires(
-        &self,
-        links: &BTreeMap<String, LinkAddr>,
-    ) -> Result<BTreeMap<String, Wire>, DataplaneError> {
-        let ethernet = links.iter().filter(|(_, link)| link.hatype() == libc::ARPHRD_ETHER);
-        let ethernet = ethernet
-            .filter_map(|(name, link)| Some((name.clone(), Wire::Ethernet(Mac(link.addr()?)))));
-        let mut wires: BTreeMap<String, Wire> = ethernet.collect();
-        // InfiniBand addresses do not fit in a `sockaddr_ll`, so read them by netlink.
-        if links.values().any(|link| link.hatype() == libc::ARPHRD_INFINIBAND) {
-            let ports = links::read(&self.handle).await?;
-            let ports = ports.iter().filter_map(infiniband);
-            wires.extend(ports.map(|(name, port)| (name, Wire::Infiniband(port))));
-        }
-        Ok(wires)
-    }
 }
 
 /// The link-layer socket address of each Ethernet interface that has neighbours.
 pub(crate) fn link_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
-    let mut links = packet_addresses()?;
-    links.retain(|_, link| link.hatype() == libc::ARPHRD_ETHER);
-    Ok(links)
-}
-
-fn packet_addresses() -> io::Result<BTreeMap<String, LinkAddr>> {
     let entries = getifaddrs()?
         .filter(|entry| links::has_neighbours(entry.flags))
         .filter_map(|entry| Some((entry.interface_name, *entry.address?.as_link_addr()?)));
-    Ok(entries.collect())
+    Ok(entries.filter(|(_, link)| link.hatype() == libc::ARPHRD_ETHER).collect())
 }
 
-/// The name and addresses of a link, if it is an InfiniBand port.
-fn infiniband(message: &LinkMessage) -> Option<(String, Infiniband)> {
+/// The name, index and [`Wire`] of a link on which VIPs can be announced.
+fn wire(message: &LinkMessage) -> Option<(String, (u32, Wire))> {
+    let (name, link) = links::link(message).filter(|(_, link)| link.has_neighbours)?;
+    let wire = if message.header.link_layer_type == LinkLayerType::Ether {
+        Wire::Ethernet(link.mac?)
+    } else {
+        Wire::Infiniband(infiniband(message)?)
+    };
+    Some((name, (link.index, wire)))
+}
+
+/// The addresses of a link, if it is an InfiniBand port.
+fn infiniband(message: &LinkMessage) -> Option<Infiniband> {
     if message.header.link_layer_type != LinkLayerType::Infiniband {
         return None;
     }
-    let (mut name, mut address, mut broadcast) = (None, None, None);
+    let (mut address, mut broadcast) = (None, None);
     for attribute in &message.attributes {
-        if let LinkAttribute::IfName(value) = attribute {
-            name = Some(value.clone());
-        } else if let LinkAttribute::Address(value) = attribute {
+        if let LinkAttribute::Address(value) = attribute {
             address = value.as_slice().try_into().ok();
         } else if let LinkAttribute::Broadcast(value) = attribute {
             broadcast = value.as_slice().try_into().ok();
         }
     }
-    Some((name?, Infiniband { address: address?, broadcast: broadcast? }))
+    Some(Infiniband { address: address?, broadcast: broadcast? })
 }
 
 /// Sends one announcement per address; returns how many could not be sent.
 async fn burst(
-    link: &LinkAddr,
+    interface: u32,
     addresses: &[IpAddr],
     frame: impl Fn(IpAddr) -> Vec<u8>,
 ) -> io::Result<usize> {
-    let socket = open(link)?;
+    let socket = open(interface)?;
     let (mut waits, mut unsent) = (0, 0);
     for (sent, address) in addresses.iter().enumerate() {
         if sent % BURST == BURST - 1 {
@@ -168,9 +149,10 @@ async fn burst(
     Ok(unsent)
 }
 
-fn open(link: &LinkAddr) -> io::Result<OwnedFd> {
+fn open(interface: u32) -> io::Result<OwnedFd> {
     // Protocol 0: the socket only sends, and receives nothing.
     let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
-    bind(socket.as_raw_fd(), link)?;
+    let link = address_of(interface, 0, Mac([0; 6])).ok_or(io::ErrorKind::InvalidInput)?;
+    bind(socket.as_raw_fd(), &link)?;
     Ok(socket)
 }

@@ -27,10 +27,10 @@ pub enum DataplaneError {
     Read { what: &'static str, source: rtnetlink::Error },
 
     #[error("cannot bind {address} to {interface}: {source}")]
-    Bind { address: IpAddr, interface: String, source: rtnetlink::Error },
+    Bind { address: IpAddr, interface: String, source: io::Error },
 
     #[error("cannot unbind {address} from {interface}: {source}")]
-    Unbind { address: IpAddr, interface: String, source: rtnetlink::Error },
+    Unbind { address: IpAddr, interface: String, source: io::Error },
 
     #[error("cannot bind {address} of group {group}: the VIP has not been added to the fence yet")]
     Unfenced { address: IpAddr, group: GroupId },

@@ -39,6 +39,17 @@ impl Gate {
         self.0.open_until(group.0, deadline.0)
     }
 
+    /// [`open_until`](Self::open_until) for many groups, in one system call.
+    ///
+    /// # Errors
+    /// If the kernel refuses a write.
+    pub fn open_each(
+        &mut self,
+        deadlines: impl Iterator<Item = (GroupId, BootNanos)>,
+    ) -> Result<(), FenceError> {
+        self.0.open_each(&Vec::from_iter(deadlines.map(|(group, until)| (group.0, until.0))))
+    }
+
     /// Stops the group's traffic now.
     ///
     /// # Errors
@@ -146,6 +157,14 @@ impl Fence {
         vips: impl Iterator<Item = (Zoned, VipInterface)>,
     ) -> Result<(), FenceError> {
         self.0.transit.set(vips.map(|(vip, interface)| (raw_vip(vip), interface)))
+    }
+
+    /// See [`raw::Transit::add`].
+    pub(crate) fn add_transit(
+        &mut self,
+        vips: impl Iterator<Item = (Zoned, VipInterface)>,
+    ) -> Result<(), FenceError> {
+        self.0.transit.add(vips.map(|(vip, interface)| (raw_vip(vip), interface)))
     }
 
     /// See [`raw::Transit::end`].

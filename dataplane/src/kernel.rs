@@ -3,7 +3,7 @@
 //! It binds and unbinds VIPs but never opens the fence: the thread that owns the leases writes the
 //! deadlines, through its own [`Gate`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -32,15 +32,15 @@ pub struct Kernel {
     own: BTreeSet<IpAddr>,
     /// The interfaces that carry the addresses in `own`.
     addressed: BTreeSet<String>,
-    /// All addresses that were bound at the last read.
-    present: BTreeSet<Zoned>,
+    /// All addresses that were bound at the last read, with the changes made here since.
+    present: BTreeMap<Zoned, Vec<Bound>>,
     /// VIPs that are already configured as the machine's own addresses, and are used as they are.
     served_by_own: BTreeSet<Zoned>,
     /// VIPs that were rebound, but are still listed before the machine's own address.
     still_misordered: BTreeSet<Zoned>,
 }
 
-/// What [`Kernel::reconcile`] had to change.
+/// What [`Kernel::reconcile`] or [`Kernel::change`] had to change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub bound: Vec<Zoned>,
@@ -76,7 +76,7 @@ impl Kernel {
             sources: Sources::default(),
             own: BTreeSet::new(),
             addressed: BTreeSet::new(),
-            present: BTreeSet::new(),
+            present: BTreeMap::new(),
             served_by_own: BTreeSet::new(),
             still_misordered: BTreeSet::new(),
         })
@@ -86,9 +86,12 @@ impl Kernel {
     /// interface gets the fence regardless of the time limit.
     fn prepare_fence(&mut self, bindings: &[Binding]) -> Result<Attached, DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(Attached::default()) };
-        let binds = bindings.iter().any(|binding| !self.present.contains(&binding.vip()));
+        let binds = bindings.iter().any(|binding| !self.present.contains_key(&binding.vip()));
         let attached = fence.attach_within(ATTACHING_AT_MOST, binds)?;
         fence.end_transit(bindings.iter().map(Binding::vip))?;
+        if bindings.is_empty() {
+            return Ok(attached);
+        }
         let gate = fence.gate()?;
         for binding in bindings {
             if gate.group_of(binding.vip())? != Some(binding.group) {
@@ -111,7 +114,21 @@ impl Kernel {
         vips: impl Iterator<Item = (Zoned, VipInterface)>,
     ) -> Result<(), DataplaneError> {
         let Some(fence) = &mut self.fence else { return Ok(()) };
-        Ok(fence.set_transit(vips.filter(|(vip, _)| !self.present.contains(vip)))?)
+        Ok(fence.set_transit(vips.filter(|(vip, _)| !self.present.contains_key(vip)))?)
+    }
+
+    /// Like [`set_transit`](Self::set_transit), but VIPs that are not in `scope` stay as they are.
+    ///
+    /// # Errors
+    /// If the kernel refuses a write.
+    pub fn change_transit(
+        &mut self,
+        scope: &BTreeSet<Zoned>,
+        vips: impl Iterator<Item = (Zoned, VipInterface)>,
+    ) -> Result<(), DataplaneError> {
+        let Some(fence) = &mut self.fence else { return Ok(()) };
+        fence.end_transit(scope.iter().copied())?;
+        Ok(fence.add_transit(vips.filter(|(vip, _)| !self.present.contains_key(vip)))?)
     }
 
     /// Announces the VIPs. Call it once the fence is open, and whenever neighbours may be stale.
@@ -154,6 +171,59 @@ impl Kernel {
         Ok(Report { fence, ..report })
     }
 
+    /// Like [`reconcile`](Self::reconcile), but goes by the last read of the addresses, so its cost
+    /// does not depend on their number. `None` if it takes a reconcile, as it does after any error.
+    pub async fn change(
+        &mut self,
+        desired: &[Binding],
+        vips: &BTreeSet<Zoned>,
+        valid_for: Duration,
+    ) -> Option<Report> {
+        let mut report = Report { fence: self.prepare_fence(desired).ok()?, ..Report::default() };
+        let known = vips.iter().filter_map(|vip| self.present.get(vip));
+        let known: Vec<Bound> = known.flatten().cloned().collect();
+        let ops = diff(desired, &known, vips);
+        // Without `promote_secondaries`, unbinding an address may remove others too.
+        let touched = ops.iter().map(|op| match op {
+            AddressOp::Bind(Binding { address, interface, .. })
+            | AddressOp::Unbind(Bound { address, interface, .. }) => (address, interface),
+        });
+        if known.iter().any(|bound| bound.own) || !promote_secondaries(touched) {
+            return None;
+        }
+        self.sources.edit(|table| {
+            desired.iter().for_each(|binding| table.add_vip(binding.address, &binding.interface));
+        });
+        self.addresses.apply(&ops, Some(valid_for)).await.ok()?;
+        for op in &ops {
+            match op {
+                AddressOp::Unbind(bound) => {
+                    report.unbound.push(bound.vip());
+                    self.present.remove(&bound.vip());
+                }
+                AddressOp::Bind(binding) => {
+                    report.bound.push(binding.vip());
+                    self.present.insert(binding.vip(), vec![binding.as_bound()]);
+                }
+            }
+        }
+        let gone = report.unbound.iter().filter(|vip| !self.present.contains_key(vip));
+        self.sources.edit(|table| gone.for_each(|vip| table.remove_vip(vip.address)));
+        Some(report)
+    }
+
+    /// Whether `address` was bound, in any zone, after the last read or change.
+    #[must_use]
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        let at = |zone| Zoned { address, zone };
+        self.present.range(at(0)..=at(u32::MAX)).next().is_some()
+    }
+
+    /// All addresses after the last read or change.
+    pub fn known_addresses(&self) -> impl Iterator<Item = &Bound> {
+        self.present.values().flatten()
+    }
+
     /// Reads all addresses of this network namespace.
     ///
     /// Without a fence, an address receives traffic for as long as it is bound. So a VIP must then
@@ -163,11 +233,14 @@ impl Kernel {
     /// If the kernel cannot be queried.
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
-        self.present = all.iter().map(Bound::vip).collect();
         let own = all.iter().filter(|bound| bound.own && is_reachable(&bound.address));
         self.own = own.clone().map(|bound| bound.address).collect();
         self.addressed = own.map(|bound| bound.interface.clone()).collect();
         all.iter_mut().for_each(|bound| bound.own &= self.fence.is_some());
+        self.present.clear();
+        for bound in &all {
+            self.present.entry(bound.vip()).or_default().push(bound.clone());
+        }
         Ok(all)
     }
 
@@ -212,7 +285,7 @@ impl Kernel {
             }
             // When a VIP expires, the kernel must not remove the other addresses of its subnet.
             promote_secondaries(ops.iter().filter_map(|op| match op {
-                AddressOp::Bind(binding) => Some(binding),
+                AddressOp::Bind(binding) => Some((&binding.address, &binding.interface)),
                 AddressOp::Unbind(_) => None,
             }));
             self.addresses.apply(&ops, Some(valid_for)).await?;
@@ -238,7 +311,8 @@ impl Kernel {
         let ahead = ahead_of_own(desired, actual, owned);
         let names: BTreeSet<Zoned> = ahead.iter().map(|(_, binding)| binding.vip()).collect();
         // Do not rebind a VIP if unbinding it would remove the subnet's other addresses.
-        let is_safe = promote_secondaries(ahead.iter().map(|(_, binding)| binding));
+        let is_safe =
+            promote_secondaries(ahead.iter().map(|(bound, _)| (&bound.address, &bound.interface)));
         if !is_safe || !report.reordered.is_empty() || names.is_subset(&self.still_misordered) {
             self.still_misordered = names;
             return Vec::new();
@@ -250,10 +324,10 @@ impl Kernel {
     }
 }
 
-/// Enables `promote_secondaries` on the interfaces of the IPv4 bindings. False if any fails.
-fn promote_secondaries<'a>(bindings: impl Iterator<Item = &'a Binding>) -> bool {
-    let v4 = bindings.filter(|binding| binding.address.is_ipv4());
-    let interfaces: BTreeSet<&str> = v4.map(|binding| binding.interface.as_str()).collect();
+/// Enables `promote_secondaries` on the interfaces of the IPv4 addresses. False if any fails.
+fn promote_secondaries<'a>(addresses: impl Iterator<Item = (&'a IpAddr, &'a String)>) -> bool {
+    let v4 = addresses.filter(|(address, _)| address.is_ipv4());
+    let interfaces: BTreeSet<&str> = v4.map(|(_, interface)| interface.as_str()).collect();
     // Collect first, so that one failure does not skip the remaining interfaces.
     let set: Vec<bool> = interfaces.into_iter().map(sysctl::promote_secondaries).collect();
     !set.contains(&false)

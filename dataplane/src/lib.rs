@@ -21,6 +21,7 @@ pub mod link_socket;
 pub mod links;
 pub mod macvlan;
 mod netlink;
+mod netlink_batch;
 pub mod nftables;
 pub mod probe;
 pub mod realserver;

@@ -3,7 +3,7 @@
 //!
 //! The payload is the message's length in two bytes, and the message. Ethernet may pad it.
 
-mod sys;
+pub(crate) mod sys;
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -41,7 +41,8 @@ impl LinkSocket {
     /// If the interface is down or gone, or its queue is full.
     pub fn send(&self, interface: u32, to: Mac, message: &[u8]) -> io::Result<()> {
         let length = u16::try_from(message.len()).map_err(io::Error::other)?;
-        let address = sys::address_of(interface, to).ok_or(io::ErrorKind::InvalidInput)?;
+        let address =
+            sys::address_of(interface, ETHER_TYPE, to).ok_or(io::ErrorKind::InvalidInput)?;
         let payload = [&length.to_be_bytes(), message].concat();
         sendto(self.0.as_raw_fd(), &payload, &address, MsgFlags::MSG_DONTWAIT)?;
         Ok(())

@@ -79,7 +79,7 @@ pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
         || !flags.intersects(InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP)
 }
 
-fn link(message: &LinkMessage) -> Option<(String, Link)> {
+pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
     let (mut mtu, mut is_veth) = (0, false);

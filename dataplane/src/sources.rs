@@ -26,6 +26,10 @@ impl Sources {
         self.table.send_replace(Arc::new(table));
     }
 
+    pub(crate) fn edit(&self, edit: impl FnOnce(&mut SourceTable)) {
+        self.table.send_modify(|table| edit(Arc::make_mut(table)));
+    }
+
     /// Connects to a peer, never from a VIP.
     ///
     /// # Errors

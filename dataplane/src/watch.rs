@@ -9,13 +9,14 @@ use std::os::fd::AsFd;
 
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::sys::socket::{setsockopt, sockopt};
+use socket2::{SockFilter, SockRef};
 
 use crate::DataplaneError;
+use crate::address::{RENEWAL_SEQUENCE, bound};
 
 /// A change in the kernel's network state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +25,11 @@ pub enum Event {
     Link {
         name: String,
     },
+    /// Also the renewal of an address, except that of an IPv4 VIP.
     AddressAdded {
         address: IpAddr,
+        /// See [`Bound::own`](crate::plan::Bound::own).
+        is_own: bool,
     },
     AddressRemoved {
         address: IpAddr,
@@ -60,8 +64,9 @@ impl Watch {
     pub fn open() -> Result<Self, DataplaneError> {
         let open = || {
             let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
-            // Each address renewal is an event too, so enlarge the buffer. A failure here only
-            // makes overflows more likely.
+            // Each renewal of a VIP is an event too. Without the filter and the larger buffer, those
+            // events only cost more time, and make overflows more likely.
+            let _ = SockRef::from(socket.socket_ref()).attach_filter(&without_renewals());
             let _ = setsockopt(&socket.socket_ref().as_fd(), sockopt::RcvBufForce, &BUFFER);
             socket.socket_mut().bind(&SocketAddr::new(0, GROUPS))?;
             Ok(socket)
@@ -83,6 +88,23 @@ impl Watch {
             }
         }
     }
+}
+
+/// A classic BPF program that drops the events of [`RENEWAL_SEQUENCE`].
+fn without_renewals() -> [SockFilter; 5] {
+    const LOAD_WORD: u16 = 0x20;
+    const AND: u16 = 0x54;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    /// The offset of the sequence number. It is in host order, but is loaded as big-endian.
+    const SEQUENCE: u32 = 8;
+    [
+        SockFilter::new(LOAD_WORD, 0, 0, SEQUENCE),
+        SockFilter::new(AND, 0, 0, (!0xff_u32).to_be()),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 1, RENEWAL_SEQUENCE.to_be()),
+        SockFilter::new(RETURN, 0, 0, 0),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+    ]
 }
 
 fn parse(mut rest: &[u8], events: &mut VecDeque<Event>) {
@@ -111,10 +133,11 @@ fn event(message: &[u8]) -> Option<Event> {
         return name(link).map(|name| Event::Link { name });
     }
     if let RouteNetlinkMessage::NewAddress(added) = &inner {
-        return address(added).map(|address| Event::AddressAdded { address });
+        let added = bound(added, String::new())?;
+        return Some(Event::AddressAdded { address: added.address, is_own: added.own });
     }
     if let RouteNetlinkMessage::DelAddress(removed) = &inner {
-        return address(removed).map(|address| Event::AddressRemoved { address });
+        return Some(Event::AddressRemoved { address: bound(removed, String::new())?.address });
     }
     None
 }
@@ -123,16 +146,6 @@ fn name(link: &LinkMessage) -> Option<String> {
     link.attributes.iter().find_map(|attribute| {
         if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
     })
-}
-
-fn address(message: &AddressMessage) -> Option<IpAddr> {
-    let local = message.attributes.iter().find_map(|attribute| {
-        if let AddressAttribute::Local(address) = attribute { Some(*address) } else { None }
-    });
-    let only = message.attributes.iter().find_map(|attribute| {
-        if let AddressAttribute::Address(address) = attribute { Some(*address) } else { None }
-    });
-    local.or(only)
 }
 
 #[cfg(test)]

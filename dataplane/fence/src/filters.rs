@@ -6,11 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::AsRawFd;
 
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
-};
+use crate::netlink::{attribute, dump, u32_at};
 
 /// A filter of kind `bpf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,27 +23,20 @@ pub(crate) const EGRESS: u32 = 0xffff_fff3;
 /// The parent handle of both the `clsact` and the `ingress` qdisc.
 const TC_H_CLSACT: u32 = 0xffff_fff1;
 
-const HEADER: usize = 16;
 const TCMSG: usize = 20;
 const RTM_NEWQDISC: u16 = 36;
 const RTM_GETQDISC: u16 = 38;
 const RTM_GETTFILTER: u16 = 46;
 const RTM_NEWTFILTER: u16 = 44;
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
-const NLM_F_REQUEST: u16 = 1;
-const NLM_F_DUMP: u16 = 0x300;
 const TCA_KIND: u16 = 1;
 const TCA_OPTIONS: u16 = 2;
 const TCA_CHAIN: u16 = 11;
 const TCA_BPF_ID: u16 = 11;
-/// Limits the datagrams of a dump, in case it never ends. No interface has this many filters.
-const MAX_PARTS: usize = 1024;
 
 /// The filters on one side of the interface, in execution order. Empty without a clsact qdisc.
 pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     let mut filters = Vec::new();
-    dump(RTM_GETTFILTER, ifindex, parent, |kind, body| {
+    dump(RTM_GETTFILTER, &request(ifindex, parent), |kind, body| {
         if kind == RTM_NEWTFILTER {
             filters.extend(filter(body)?);
         }
@@ -59,7 +49,7 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
 /// The kind is checked too, because an `ingress` qdisc has the same parent handle.
 pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
     let mut indices = BTreeSet::new();
-    dump(RTM_GETQDISC, 0, 0, |kind, body| {
+    dump(RTM_GETQDISC, &request(0, 0), |kind, body| {
         let (index, parent) = (u32_at(body, 4)?, u32_at(body, 12)?);
         let name = attribute(body.get(TCMSG..).unwrap_or_default(), TCA_KIND);
         if kind == RTM_NEWQDISC && parent == TC_H_CLSACT && name == Some(b"clsact\0") {
@@ -70,72 +60,9 @@ pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
     Ok(indices)
 }
 
-/// Requests a dump, and calls `each` with the type and body of each message.
-fn dump(
-    request: u16,
-    ifindex: u32,
-    parent: u32,
-    mut each: impl FnMut(u16, &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    let socket = socket(
-        AddressFamily::Netlink,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkRoute,
-    )?;
-    let message = message(request, ifindex, parent);
-    sendto(socket.as_raw_fd(), &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
-    let mut buffer = vec![0; 65536];
-    for _ in 0..MAX_PARTS {
-        let len = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-        if parse(&buffer[..len], &mut each)? {
-            return Ok(());
-        }
-    }
-    Err(io::Error::other("the kernel's netlink dump did not end"))
-}
-
-fn message(request: u16, ifindex: u32, parent: u32) -> Vec<u8> {
-    let mut message = Vec::with_capacity(HEADER + TCMSG);
-    message.extend(u32::try_from(HEADER + TCMSG).unwrap_or(u32::MAX).to_ne_bytes());
-    message.extend(request.to_ne_bytes());
-    message.extend((NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
-    message.extend([0; 8]);
-    // struct tcmsg: family and padding, interface, handle, parent, info.
-    message.extend([0; 4]);
-    message.extend(ifindex.to_ne_bytes());
-    message.extend([0; 4]);
-    message.extend(parent.to_ne_bytes());
-    message.extend([0; 4]);
-    message
-}
-
-/// Reads one datagram of the dump; true once the dump is complete.
-fn parse(mut rest: &[u8], each: &mut impl FnMut(u16, &[u8]) -> io::Result<()>) -> io::Result<bool> {
-    while rest.len() >= HEADER {
-        let len = u32_at(rest, 0)? as usize;
-        if len < HEADER || len > rest.len() {
-            return Err(io::Error::other("a netlink message is truncated"));
-        }
-        let body = &rest[HEADER..len];
-        match u16_at(rest, 4)? {
-            // `NLMSG_DONE` carries an error code if the dump failed.
-            NLMSG_DONE => {
-                let code = u32_at(body, 0).map_or(0, |code| i32::from_ne_bytes(code.to_ne_bytes()));
-                return if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(true) };
-            }
-            NLMSG_ERROR => {
-                let code = i32::from_ne_bytes(u32_at(body, 0)?.to_ne_bytes());
-                return match -code {
-                    0 => Ok(true),
-                    code => Err(io::Error::from_raw_os_error(code)),
-                };
-            }
-            kind => each(kind, body)?,
-        }
-        rest = &rest[len.next_multiple_of(4).min(rest.len())..];
-    }
-    Ok(false)
+/// A `struct tcmsg`: family and padding, interface, handle, parent, info.
+fn request(ifindex: u32, parent: u32) -> Vec<u8> {
+    [0, ifindex, 0, parent, 0].into_iter().flat_map(u32::to_ne_bytes).collect()
 }
 
 /// Parses a bpf filter that has a program. `None` for other kinds and for the head of a chain.
@@ -155,32 +82,10 @@ fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
     Ok(Some(Filter { priority, handle, program: u32_at(program, 0)? }))
 }
 
-fn attribute(mut rest: &[u8], wanted: u16) -> Option<&[u8]> {
-    while let (Ok(len), Ok(kind)) = (u16_at(rest, 0), u16_at(rest, 2)) {
-        let len = usize::from(len);
-        let value = rest.get(4..len)?;
-        // The two highest bits are flags, not part of the attribute type.
-        if kind & 0x3fff == wanted {
-            return Some(value);
-        }
-        rest = rest.get(len.next_multiple_of(4)..)?;
-    }
-    None
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> io::Result<u32> {
-    let four = bytes.get(at..at + 4).and_then(|four| four.try_into().ok());
-    four.map(u32::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is truncated"))
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> io::Result<u16> {
-    let two = bytes.get(at..at + 2).and_then(|two| two.try_into().ok());
-    two.map(u16::from_ne_bytes).ok_or_else(|| io::Error::other("a netlink message is truncated"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::netlink::{HEADER, NLMSG_DONE, parse};
 
     fn attr(kind: u16, value: &[u8]) -> Vec<u8> {
         let mut bytes = u16::try_from(value.len() + 4).unwrap().to_ne_bytes().to_vec();

@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::os::fd::AsFd;
 use std::path::Path;
 
-use aya::maps::{HashMap, Map, MapData, MapError, PerCpuArray};
+use aya::maps::{HashMap, IterableMap, Map, MapData, MapError, PerCpuArray};
 
-use crate::FenceError;
 use crate::index::Index;
 use crate::layout::{self, DEADLINES, DROPS, Key, VIPS, Vip};
 use crate::maps::{self, reading, writing};
+use crate::{FenceError, sys};
 
 /// A lease's number in the fence. A slot is never reused for another lease.
 pub type Slot = u32;
@@ -70,6 +71,17 @@ impl Gate {
     /// If the kernel refuses the write. The slot then keeps its previous deadline.
     pub fn open_until(&mut self, slot: Slot, deadline_ns: u64) -> Result<(), FenceError> {
         self.deadlines.insert(slot, deadline_ns, 0).map_err(writing(DEADLINES))
+    }
+
+    /// [`open_until`](Self::open_until) for many slots, in one system call.
+    ///
+    /// # Errors
+    /// If the kernel refuses a write. The later slots then keep their previous deadlines.
+    pub fn open_each(&mut self, deadlines_ns: &[(Slot, u64)]) -> Result<(), FenceError> {
+        // A vendor's kernel may lack batches. Single writes also give the error of a failed batch.
+        sys::update_batch(self.deadlines.map().fd().as_fd(), deadlines_ns).or_else(|_| {
+            deadlines_ns.iter().try_for_each(|(slot, deadline)| self.open_until(*slot, *deadline))
+        })
     }
 
     /// Stops the slot's traffic now.

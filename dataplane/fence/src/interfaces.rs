@@ -1,12 +1,15 @@
 //! Lists the interfaces of this thread's network namespace for the fence.
 
-use std::collections::BTreeMap;
+use std::ffi::CStr;
 
 use nix::errno::Errno;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::{InterfaceFlags, if_indextoname, if_nameindex};
+use nix::net::if_::if_indextoname;
 
 use crate::FenceError;
+use crate::netlink::{attribute, dump, u16_at, u32_at};
+
+/// The size of `struct ifinfomsg`, which has the link type at 2, the index at 4 and the flags at 8.
+const IFINFOMSG: usize = 16;
 
 /// `ARPHRD_ETHER`: frames begin with an Ethernet header.
 const ETHERNET: u16 = libc::ARPHRD_ETHER;
@@ -18,23 +21,26 @@ pub(crate) struct Interface {
     pub(crate) ethernet: bool,
 }
 
-/// Every interface but the loopback.
+/// Every interface but the loopback. `getifaddrs` would also read every address.
 pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
-    let mut known = BTreeMap::new();
-    for entry in getifaddrs().map_err(FenceError::Interfaces)? {
-        let link = entry.address.as_ref().and_then(|address| address.as_link_addr());
-        let known = known.entry(entry.interface_name).or_insert((false, false));
-        known.0 |= entry.flags.contains(InterfaceFlags::IFF_LOOPBACK);
-        known.1 |= link.is_some_and(|link| link.hatype() == ETHERNET);
-    }
-    let all = if_nameindex().map_err(FenceError::Interfaces)?;
-    let interfaces = all.iter().filter_map(|interface| {
-        let name = interface.name().to_string_lossy().into_owned();
-        // Skip an interface that appeared between the two listings: its link event will follow.
-        let (loopback, ethernet) = *known.get(&name)?;
-        (!loopback).then(|| Interface { name, index: interface.index(), ethernet })
+    let mut interfaces = Vec::new();
+    let listed = dump(libc::RTM_GETLINK, &[0; IFINFOMSG], |kind, body| {
+        let name = body.get(IFINFOMSG..).and_then(|rest| attribute(rest, libc::IFLA_IFNAME));
+        if let Some(name) = name.and_then(|name| CStr::from_bytes_until_nul(name).ok())
+            && kind == libc::RTM_NEWLINK
+            && u32_at(body, 8)?.cast_signed() & libc::IFF_LOOPBACK == 0
+        {
+            let (index, ethernet) = (u32_at(body, 4)?, u16_at(body, 2)? == ETHERNET);
+            interfaces.push(Interface {
+                name: name.to_string_lossy().into_owned(),
+                index,
+                ethernet,
+            });
+        }
+        Ok(())
     });
-    Ok(interfaces.collect())
+    listed.map_err(|error| FenceError::Interfaces(error.try_into().unwrap_or(Errno::EIO)))?;
+    Ok(interfaces)
 }
 
 /// Whether no interface has this index. Absence from [`list`] is no proof, because a listing may

@@ -23,6 +23,7 @@ mod interfaces;
 mod layout;
 mod maps;
 mod mount;
+mod netlink;
 mod pins;
 mod position;
 mod program_pins;

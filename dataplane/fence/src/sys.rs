@@ -1,11 +1,14 @@
-//! Lists the programs on a tcx hook. aya's call also opens each program, which takes `CAP_SYS_ADMIN`.
-#![expect(unsafe_code, reason = "no safe crate makes this call alone")]
+//! The calls of `bpf` that aya lacks.
+#![expect(unsafe_code, reason = "no safe crate makes these calls alone")]
+
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 use nix::errno::Errno;
 
 use crate::Side;
 
 const BPF_PROG_QUERY: libc::c_int = 16;
+const BPF_MAP_UPDATE_BATCH: libc::c_int = 26;
 const BPF_TCX_INGRESS: u32 = 46;
 const BPF_TCX_EGRESS: u32 = 47;
 /// `BPF_MPROG_MAX`.
@@ -24,7 +27,37 @@ struct Query {
     unused: [u32; 9],
 }
 
-/// The programs' IDs, in the order in which they run. Fails with `EINVAL` on a kernel without tcx.
+/// The member `batch` of `union bpf_attr`.
+#[repr(C)]
+#[derive(Default)]
+struct Batch {
+    cursors: [u64; 2],
+    keys: u64,
+    values: u64,
+    count: u32,
+    map: u32,
+    flags: [u64; 2],
+}
+
+/// Writes entries to `map`, which must map a `u32` to a `u64`. Some may be written despite an error.
+pub(crate) fn update_batch(map: BorrowedFd<'_>, entries: &[(u32, u64)]) -> nix::Result<()> {
+    let (keys, values): (Vec<u32>, Vec<u64>) = entries.iter().copied().unzip();
+    let mut batch = Batch {
+        keys: keys.as_ptr() as u64,
+        values: values.as_ptr() as u64,
+        count: entries.len().try_into().map_err(|_| Errno::E2BIG)?,
+        map: map.as_raw_fd().cast_unsigned(),
+        ..Batch::default()
+    };
+    // SAFETY: the kernel only reads the two lists, and writes only into `batch`. All outlive the call.
+    let result = unsafe {
+        libc::syscall(libc::SYS_bpf, BPF_MAP_UPDATE_BATCH, &raw mut batch, size_of::<Batch>())
+    };
+    Errno::result(result).map(drop)
+}
+
+/// The IDs of the programs on a tcx hook, in the order in which they run. Fails with `EINVAL` on a
+/// kernel without tcx. aya's call also opens each program, which takes `CAP_SYS_ADMIN`.
 pub(crate) fn tcx_programs(interface: u32, side: Side) -> nix::Result<Vec<u32>> {
     let attach_type = match side {
         Side::Ingress => BPF_TCX_INGRESS,

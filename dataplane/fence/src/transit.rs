@@ -72,10 +72,7 @@ impl Transit {
         &mut self,
         vips: impl IntoIterator<Item = (Vip, VipInterface)>,
     ) -> Result<(), FenceError> {
-        let entries = vips.into_iter().map(|(vip, target)| {
-            (layout::key(vip), [target.interface, target.drops_packets.into()])
-        });
-        let wanted: BTreeMap<Key, TransitValue> = entries.collect();
+        let wanted: BTreeMap<Key, TransitValue> = vips.into_iter().map(entry).collect();
         let written = maps::reconcile(&mut self.vips, TRANSIT, &self.known, &wanted);
         match written {
             Ok(()) => self.known = wanted,
@@ -84,6 +81,21 @@ impl Transit {
             Err(_) => self.known.extend(wanted.into_keys().map(|key| (key, UNKNOWN))),
         }
         written
+    }
+
+    /// Like [`set`](Self::set), but the other transit VIPs stay.
+    ///
+    /// # Errors
+    /// If the kernel refuses a write.
+    pub fn add(
+        &mut self,
+        vips: impl IntoIterator<Item = (Vip, VipInterface)>,
+    ) -> Result<(), FenceError> {
+        for (key, value) in vips.into_iter().map(entry) {
+            self.vips.insert(key, value, 0).map_err(writing(TRANSIT))?;
+            self.known.insert(key, value);
+        }
+        Ok(())
     }
 
     /// Ends transit for these VIPs: if closed, they get no packets. Call it before binding them.
@@ -109,6 +121,10 @@ impl Transit {
     pub fn set_stopped(&mut self, is_stopped: bool) -> Result<(), FenceError> {
         self.settings.set(0, [self.tag, is_stopped.into()], 0).map_err(writing(SETTINGS))
     }
+}
+
+fn entry((vip, target): (Vip, VipInterface)) -> (Key, TransitValue) {
+    (layout::key(vip), [target.interface, target.drops_packets.into()])
 }
 
 /// Whether the owner of the fence in `pin_dir` has stopped cleanly. False if that can't be read.

@@ -3,13 +3,15 @@
 use leasehold_dataplane_core::frame::Mac;
 use nix::sys::socket::{LinkAddr, SockaddrLike};
 
-use super::ETHER_TYPE;
-
 #[expect(unsafe_code, reason = "nix has no safe constructor for a link-layer address")]
-pub(super) fn address_of(interface: u32, Mac([a, b, c, d, e, f]): Mac) -> Option<LinkAddr> {
+pub(crate) fn address_of(
+    interface: u32,
+    ether_type: u16,
+    Mac([a, b, c, d, e, f]): Mac,
+) -> Option<LinkAddr> {
     let raw = libc::sockaddr_ll {
         sll_family: u16::try_from(libc::AF_PACKET).ok()?,
-        sll_protocol: ETHER_TYPE.to_be(),
+        sll_protocol: ether_type.to_be(),
         sll_ifindex: i32::try_from(interface).ok()?,
         sll_hatype: 0,
         sll_pkttype: 0,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::{Binding, Bound};
 use leasehold_dataplane::{DataplaneError, Event, Kernel, Report, Watch, strip};
-use leasehold_model::{GroupId, Scope, Zoned};
+use leasehold_model::{BootNanos, GroupId, Scope, Zoned};
 
 use crate::bed::{self, Bed, DIRECTOR_IP, GROUP, LIFETIME, VIP, VIP6, ahead, binding, vip};
 
@@ -170,7 +170,7 @@ fn changes_are_reported_and_an_overrun_causes_a_resync() {
         bed::run("tc", &format!("-n {director} qdisc add dev eth0 clsact"));
         bed::ip(&format!("-n {client} link set eth0 down"));
         let mut expected = vec![
-            Event::AddressAdded { address: VIP.into() },
+            Event::AddressAdded { address: VIP.into(), is_own: true },
             Event::AddressRemoved { address: VIP.into() },
             Event::Filters,
             Event::Link { name: "eth0".to_owned() },
@@ -228,5 +228,53 @@ fn interfaces_without_carrier_are_not_up() {
         bed::ip(&format!("-n {client} link set eth1 down"));
         let up = leasehold_dataplane::links::interfaces_up(handle).await.unwrap();
         assert!(up.contains("eth0") && !up.contains("eth1"), "{up:?}");
+    });
+}
+
+#[test]
+fn a_change_leaves_nothing_to_reconcile_and_its_renewals_cause_no_events() {
+    let bed = Bed::new();
+    let (pin_dir, director) = (bed.pin_dir.clone(), bed.director.clone());
+    bed::block_in_ns(&bed.director, || async move {
+        let mut kernel = bed::fenced_kernel(&pin_dir);
+        kernel.reconcile(&[], &vips(), LIFETIME).await.unwrap();
+        let report = kernel.change(&bindings(), &vips(), LIFETIME).await.unwrap();
+        assert_eq!((report.bound, ours(&kernel).await), (vec![vip(VIP), vip(VIP6)], vips()));
+        assert_eq!(
+            kernel.reconcile(&bindings(), &vips(), LIFETIME).await.unwrap(),
+            Report::default()
+        );
+
+        let mut watch = Watch::open().unwrap();
+        kernel.refresh(&bindings(), LIFETIME).await.unwrap();
+        let report = kernel.change(&[], &[vip(VIP)].into(), LIFETIME).await.unwrap();
+        assert_eq!((report.unbound, ours(&kernel).await), (vec![vip(VIP)], [vip(VIP6)].into()));
+        loop {
+            let event = tokio::time::timeout(LONG, watch.next()).await.unwrap();
+            assert_ne!(event, Event::AddressAdded { address: VIP.into(), is_own: false });
+            if event == (Event::AddressRemoved { address: VIP.into() }) {
+                break;
+            }
+        }
+
+        bed::ip(&format!("-n {director} addr add {VIP}/24 dev eth0"));
+        kernel.read().await.unwrap();
+        let change = kernel.change(&bindings(), &vips(), LIFETIME).await;
+        assert_eq!(change, None, "the machine's own address must not get a VIP's lifetime");
+    });
+}
+
+#[test]
+fn one_call_writes_the_deadlines_of_many_groups() {
+    let bed = Bed::new();
+    let pin_dir = bed.pin_dir.clone();
+    bed::block_in_ns(&bed.director, || async move {
+        let kernel = bed::fenced_kernel(&pin_dir);
+        let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
+        let deadlines = (1..=1000).map(|group| (GroupId(group), BootNanos(u64::from(group) << 33)));
+        gate.open_each(deadlines.clone()).unwrap();
+        for (group, deadline) in deadlines {
+            assert_eq!(gate.deadline(group).unwrap(), Some(deadline));
+        }
     });
 }

@@ -179,7 +179,15 @@ impl World {
         self.note(host, "close_all", &json!(why));
     }
 
-    pub(crate) fn bind(&mut self, host: usize, bound: BTreeSet<IpAddr>) {
+    /// Binds `wanted`, and unbinds the other addresses of `scope`.
+    pub(crate) fn bind(
+        &mut self,
+        host: usize,
+        scope: impl Iterator<Item = IpAddr>,
+        wanted: impl Iterator<Item = IpAddr>,
+    ) {
+        let mut bound = &self.kernels[host].bound - &scope.collect();
+        bound.extend(wanted);
         if self.kernels[host].bound != bound {
             self.note(host, "bound", &json!(bound));
             self.kernels[host].bound = bound;

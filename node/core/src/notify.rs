@@ -136,6 +136,11 @@ impl Notifier {
     /// Queues the transitions that lead to `facts`. An unchanged snapshot queues nothing.
     pub fn handle_facts(&mut self, facts: &Facts) {
         self.notify_deletions(facts);
+        self.handle_some_facts(facts);
+    }
+
+    /// Like [`handle_facts`](Self::handle_facts), but the units that `facts` lacks are unchanged.
+    pub fn handle_some_facts(&mut self, facts: &Facts) {
         for unit in &facts.units {
             self.notify_unit(unit, facts.stopping);
         }

@@ -69,8 +69,10 @@ pub async fn run(
 ) -> Option<u64> {
     inputs.state.mark_changed();
     inputs.eligibility.mark_changed();
-    let via_leader = inputs.to_leader.on_this_runtime();
-    Holding { member, host, inputs, via_leader, reports: JoinSet::new(), cleared: 0 }.run().await
+    let urgent_to_leader = inputs.to_leader.on_this_runtime();
+    Holding { member, host, inputs, urgent_to_leader, reports: JoinSet::new(), cleared: 0 }
+        .run()
+        .await
 }
 
 struct Holding<'a, H, D> {
@@ -78,7 +80,7 @@ struct Holding<'a, H, D> {
     host: &'a mut H,
     inputs: Inputs<D>,
     /// Replaces `inputs.to_leader` while reports are renewals, which must not wait for Raft's runtime.
-    via_leader: ToLeader,
+    urgent_to_leader: ToLeader,
     /// The reports in flight. Each returns its send time and the leader's reply.
     reports: JoinSet<(BootNanos, Option<Leases>)>,
     /// The last index that was logged as cleared.
@@ -178,8 +180,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
         let beat = self.host.heartbeat(&self.member, leading);
-        let with_voters = self.member.state().renews_with_voters();
-        let to_leader = if with_voters { &self.inputs.to_leader } else { &self.via_leader };
+        let is_urgent = self.member.reports_are_renewals();
+        let to_leader = if is_urgent { &self.urgent_to_leader } else { &self.inputs.to_leader };
         while let Some(command) = self.member.poll_command() {
             match command {
                 MemberCommand::Kernel(command) => self.host.execute(command),

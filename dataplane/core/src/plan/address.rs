@@ -69,6 +69,21 @@ impl Binding {
         Zoned::new(self.address, &self.interface)
     }
 
+    /// The address as the kernel lists it once it is bound, if it is the first of its subnet.
+    #[must_use]
+    pub fn as_bound(&self) -> Bound {
+        Bound {
+            address: self.address,
+            prefix: self.prefix,
+            interface: self.interface.clone(),
+            label: self.label.clone().filter(|label| *label != self.interface),
+            broadcast: self.broadcast,
+            scope: scope_number(self.scope),
+            secondary: false,
+            own: false,
+        }
+    }
+
     /// Whether `bound` matches this binding in every attribute.
     #[must_use]
     pub fn is(&self, bound: &Bound) -> bool {

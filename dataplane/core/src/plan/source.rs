@@ -42,6 +42,16 @@ impl SourceTable {
         Self { own: actual.iter().filter(is_own).cloned().collect(), vips }
     }
 
+    /// Records that `vip` is about to be bound to `interface`.
+    pub fn add_vip(&mut self, vip: IpAddr, interface: &str) {
+        self.vips.extend(vip.is_ipv4().then(|| (vip, interface.to_owned())));
+    }
+
+    /// Records that `vip` was unbound.
+    pub fn remove_vip(&mut self, vip: IpAddr) {
+        self.vips.remove(&vip);
+    }
+
     #[must_use]
     pub fn has_vips(&self) -> bool {
         !self.vips.is_empty()

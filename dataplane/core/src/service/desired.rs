@@ -24,7 +24,7 @@ pub fn desired(
     overrides: &Overrides,
 ) -> Table {
     let mut table = Table::new();
-    if open.is_empty() {
+    if open.is_empty() || config.virtual_servers.is_empty() {
         return table;
     }
     let homes = config.vip_index();

@@ -1,13 +1,13 @@
 //! The simulated machine on which Leasehold's lease loop runs: a fence, and a task that binds VIPs.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, Role, Zoned};
 use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
 use leasehold_node_core::renewals::Liveness;
+use leasehold_node_core::serving::{PassOutcome, Serving};
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use leasehold_node_lease::{ReportSender, ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;
@@ -105,11 +105,13 @@ impl Host for Machine {
             KernelCommand::Fence(vips) => {
                 world.set_vips(host, vips.iter().map(|(vip, slot)| (vip.address, *slot)).collect());
             }
-            KernelCommand::Open { group, mut lease } => {
-                if plant == Some(Plant::DeadlineFromReceipt) {
-                    lease.until = self.parts.timing.holder_deadline(boot_now());
+            KernelCommand::Open(leases) => {
+                for (group, mut lease) in leases {
+                    if plant == Some(Plant::DeadlineFromReceipt) {
+                        lease.until = self.parts.timing.holder_deadline(boot_now());
+                    }
+                    world.open_until(host, (group, lease.epoch), lease.until);
                 }
-                world.open_until(host, (group, lease.epoch), lease.until);
             }
             KernelCommand::Close { why: Closed::Expired, .. }
                 if plant == Some(Plant::FenceSkipped) => {}
@@ -133,21 +135,27 @@ impl Host for Machine {
     fn woke_late(&mut self, _: Duration) {}
 }
 
-/// Simulates the daemon's kernel thread. Binding may be delayed, and happens only if all addresses
-/// are behind the fence.
+/// Runs the product's [`Serving`] on the simulated kernel. A pass may be delayed, and is applied only
+/// if all its addresses are behind the fence.
 async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::Sender<u64>) {
-    let host = parts.host();
+    let (host, mut serving) = (parts.host(), Serving::new());
     while desired.changed().await.is_ok() {
-        let Desired { serial, bindings, .. } = desired.borrow_and_update().clone();
+        let latest = desired.borrow_and_update().clone();
+        let serial = latest.serial;
+        serving.handle_desired(latest, parts.timing.ttl, boot_now());
+        serving.handle_services_ready(serial);
+        serving.handle_timeout(boot_now());
+        let pass = serving.begin_pass();
         let takes = parts.world.lock().kernels[host].binds_in;
         if !takes.is_zero() {
             tokio::time::sleep(takes).await;
         }
         let mut world = parts.world.lock();
         let fenced = &world.kernels[host].vips;
-        if bindings.iter().all(|binding| fenced.get(&binding.address) == Some(&binding.group)) {
-            let bound: BTreeSet<IpAddr> = bindings.iter().map(|binding| binding.address).collect();
-            world.bind(host, bound);
+        if pass.bindings.iter().all(|vip| fenced.get(&vip.address) == Some(&vip.group)) {
+            let wanted = pass.bindings.iter().map(|binding| binding.address);
+            world.bind(host, pass.vips.iter().map(|vip| vip.address), wanted);
+            serving.end_pass(&pass, PassOutcome::Applied { newly_bound: &[] }, boot_now());
             done.send_replace(serial);
         }
     }

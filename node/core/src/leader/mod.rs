@@ -36,6 +36,7 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
 use leasehold_raft_core::state::State;
 
+use crate::group_index::GroupIndex;
 use crate::holdings::Holdings;
 use crate::placement::{Explanation, Lag, Placer};
 use crate::renewals::Liveness;
@@ -72,6 +73,7 @@ pub struct Leader {
     elected: BootNanos,
     protocol: Protocol,
     holdings: Holdings,
+    index: GroupIndex,
     failures: Failures,
     reports: Reports,
     placer: Placer,
@@ -104,6 +106,7 @@ impl Leader {
             elected: now,
             protocol: Protocol::first(timing),
             holdings: Holdings::default(),
+            index: GroupIndex::default(),
             failures: Failures::default(),
             reports: Reports::default(),
             placer: Placer::new(),
@@ -126,11 +129,16 @@ impl Leader {
             self.progress.handle_applied(&state, now);
             self.holdings.update(&state);
             self.failures.handle_applied(&self.holdings, self.state.applied, now);
+            let is_move = !self.index.update(&state) && only_moves_leases(&self.state, &state);
             self.state = state;
             self.update_timing();
             self.time_pause(now);
             self.follow_protocol(now);
-            self.schedule.trigger();
+            if is_move {
+                self.schedule.trigger_soon(now);
+            } else {
+                self.schedule.trigger();
+            }
         }
     }
 
@@ -346,4 +354,12 @@ impl Leader {
     fn answer(&mut self, request: Option<u64>, reply: Reply) {
         self.commands.extend(request.map(|request| LeaderCommand::Answer { request, reply }));
     }
+}
+
+/// Whether some leases have changed, and all of them have a holder. Such a change is a step of a move
+/// that needs no further decision.
+fn only_moves_leases(before: &State, after: &State) -> bool {
+    let mut changed = after.leases.since(&before.leases).peekable();
+    changed.peek().is_some()
+        && changed.all(|(.., lease)| lease.is_some_and(|lease| lease.holder.is_some()))
 }

@@ -1,18 +1,19 @@
 //! Builds the input of placement from the replicated state and the members' reports.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{Epoch, GroupId};
-use leasehold_raft_core::state::State;
+use leasehold_model::{Epoch, GroupId, Unit};
+use leasehold_raft_core::state::{Lease, State};
 
 use super::Reports;
-use crate::placement::{self, Director, Lag, Slot};
+use crate::placement::{self, Director, Lag, Load, Slot};
 
 pub struct PlacementInput<'a> {
     state: &'a State,
     reports: &'a Reports,
-    /// Each group, and whether it may be granted now.
-    over: Vec<(GroupId, bool)>,
+    /// The groups that may be granted now.
+    over: BTreeSet<GroupId>,
     unix_ms: u64,
 }
 
@@ -23,10 +24,10 @@ impl<'a> PlacementInput<'a> {
         reports: &'a Reports,
         is_over: impl Fn(GroupId, Epoch) -> bool,
     ) -> Self {
-        let free = |(_, group, lease): (_, GroupId, &leasehold_raft_core::state::Lease)| {
-            (group, lease.holder.is_none() || is_over(group, lease.epoch))
-        };
-        let over = state.units().map(free).collect();
+        let over = state.leases.iter();
+        let over =
+            over.filter(|(group, lease)| lease.holder.is_none() || is_over(**group, lease.epoch));
+        let over = over.map(|(group, _)| *group).collect();
         Self { state, reports, over, unix_ms: 0 }
     }
 
@@ -57,11 +58,32 @@ impl<'a> PlacementInput<'a> {
             .collect()
     }
 
+    /// The same as placement counts from all [`slots`](Self::slots).
+    pub(super) fn load(&self) -> Load {
+        let shares: BTreeSet<_> = self.state.shares.values().flat_map(BTreeMap::values).collect();
+        let mut load = Load::new();
+        for (group, lease) in self.state.leases.iter() {
+            if let Some(node) = lease.handover.or(lease.holder)
+                && !(self.over.contains(group) || shares.contains(group))
+            {
+                *load.entry(node).or_default() += 1;
+            }
+        }
+        load
+    }
+
     pub fn slots(&self) -> Vec<Slot<'a>> {
+        self.slots_of(self.state.units())
+    }
+
+    /// The slots of some of the state's [units](State::units).
+    pub(super) fn slots_of(
+        &self,
+        units: impl Iterator<Item = (Unit<'a>, GroupId, &'a Lease)>,
+    ) -> Vec<Slot<'a>> {
         let directors = self.directors();
-        let units = self.state.units().zip(&self.over);
         units
-            .map(|((unit, group, lease), (_, over))| Slot {
+            .map(|(unit, group, lease)| Slot {
                 foreign: placement::foreign(&directors, &unit.members),
                 group,
                 name: unit.name,
@@ -72,7 +94,7 @@ impl<'a> PlacementInput<'a> {
                 members: unit.members,
                 revision: self.state.revision,
                 holder: lease.holder,
-                over: *over,
+                over: self.over.contains(&group),
                 handover: lease.handover,
                 pin: self.state.pins.get(&group).copied(),
                 cause: lease.cause,

@@ -25,7 +25,11 @@ impl Leader {
             }
         }
         self.answer(proposal.request, settled.reply);
-        self.schedule.trigger();
+        if settled.definite {
+            self.schedule.trigger_soon(self.step_began);
+        } else {
+            self.schedule.trigger();
+        }
     }
 
     /// Runs placement and proposes the decisions that are not in flight yet. Returns the time of
@@ -110,10 +114,12 @@ impl Leader {
             // No successor: any other director would yield to the same foreign master.
             [].into()
         } else {
-            let groups = leases.iter().filter(|lease| held(lease)).map(|lease| lease.0).collect();
+            let units = leases.iter().filter(|lease| held(lease)).filter_map(|(group, _)| {
+                Some((self.index.unit(*group)?, *group, state.leases.get(group)?))
+            });
             let input = PlacementInput::new(&state, &self.reports, |_, _| false);
-            let (directors, slots) = (input.directors(), input.slots());
-            placement::successors(&directors, &slots, self.node, &groups, from)
+            let (directors, slots) = (input.directors(), input.slots_of(units));
+            placement::successors(&directors, &slots, self.node, input.load(), from)
         };
         let change = |lease: &(GroupId, Epoch)| {
             let (group, epoch) = *lease;

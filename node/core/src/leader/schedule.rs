@@ -12,12 +12,17 @@ use leasehold_model::BootNanos;
 const TIME_DIVISOR: u32 = 4;
 /// A round shorter than this needs no pause after it.
 const QUICK: Duration = Duration::from_millis(1);
+/// How long a round that is not quick is put off, so that it does not delay a move under way.
+const MOVE_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PlacementSchedule {
     due: BootNanos,
     pause_until: BootNanos,
     begun: Option<BootNanos>,
+    is_slow: bool,
+    /// A round is put off for a move.
+    is_put_off: bool,
 }
 
 impl PlacementSchedule {
@@ -26,8 +31,14 @@ impl PlacementSchedule {
         self.due = BootNanos::default();
     }
 
+    /// Like [`trigger`](Self::trigger), for a step of a move. A VIP may be down until the next step.
+    pub(super) fn trigger_soon(&mut self, now: BootNanos) {
+        let due = if self.is_slow { now.after(MOVE_WITHIN) } else { BootNanos::default() };
+        (self.due, self.is_put_off) = (self.due.min(due), true);
+    }
+
     pub(super) fn is_triggered(&self) -> bool {
-        self.due == BootNanos::default()
+        self.is_put_off || self.due == BootNanos::default()
     }
 
     pub(super) fn due(&self) -> BootNanos {
@@ -42,15 +53,16 @@ impl PlacementSchedule {
     /// changes.
     pub(super) fn handle_started(&mut self, again: Option<BootNanos>, begun: BootNanos) {
         self.due = again.unwrap_or(BootNanos(u64::MAX));
-        self.begun = Some(begun);
+        (self.begun, self.is_put_off) = (Some(begun), false);
     }
 
     /// Starts the pause, once the commands of the last round have been executed.
     pub(super) fn handle_finished(&mut self, ended: BootNanos) {
         let Some(begun) = self.begun.take() else { return };
         let took = ended.since(begun);
+        self.is_slow = took >= QUICK;
         self.pause_until =
-            if took < QUICK { ended } else { ended.after(took * (TIME_DIVISOR - 1)) };
+            if self.is_slow { ended.after(took * (TIME_DIVISOR - 1)) } else { ended };
     }
 }
 
@@ -74,6 +86,19 @@ mod tests {
         schedule.handle_started(None, at(11));
         schedule.handle_finished(at(11));
         assert!(!schedule.is_due(at(1_000_000)));
+    }
+
+    #[test]
+    fn only_a_long_round_waits_for_a_move_and_only_once() {
+        let due_after_round_of = |millis: u64| {
+            let mut schedule = PlacementSchedule::default();
+            schedule.handle_started(None, at(10));
+            schedule.handle_finished(at(10 + millis));
+            schedule.trigger_soon(at(100));
+            schedule.trigger_soon(at(120));
+            schedule.due()
+        };
+        assert_eq!([0, 5].map(due_after_round_of), [at(10), at(150)]);
     }
 
     #[test]

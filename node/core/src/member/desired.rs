@@ -4,31 +4,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_dataplane_core::plan::{Binding, Macvlan, Routing};
-use leasehold_model::{Config, Epoch, ForeignMaster, GroupId, Instance, NodeId, Vip, Zoned};
+use leasehold_model::{Config, Epoch, ForeignMaster, GroupId, Instance, SharedMap, Vip, Zoned};
 use leasehold_raft_core::state::{Lease, State};
-
-use super::OpenLeases;
 
 /// The addresses, interfaces, routes and services that this node's kernel should have.
 #[derive(Clone, Debug, Default)]
 pub struct Desired {
     /// Increases with each change. The kernel thread reports the last serial that it has applied.
     pub serial: u64,
-    /// The addresses of the leases that are open.
+    /// The plan of each open lease. [`SharedMap::since`] finds the changed plans cheaply.
+    pub open: SharedMap<GroupId, GroupPlan>,
+    /// Every VIP that this node manages. A VIP that is in no plan must be unbound.
+    pub owned: Arc<BTreeSet<Zoned>>,
+    /// The replicated state, [as this node sees it](State::view_for), with the virtual servers.
+    pub state: Arc<State>,
+    /// The serial of the latest change that unbinds a VIP removed from the configuration. Only an
+    /// audit can confirm that serial, because an earlier run of the daemon may have bound the VIP.
+    pub awaited: u64,
+}
+
+/// What the kernel should have for one open lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupPlan {
+    pub epoch: Epoch,
     pub bindings: Vec<Binding>,
     /// The interfaces with a virtual MAC address that `bindings` need.
     pub macvlans: Vec<Macvlan>,
-    /// The routes and rules of the open leases.
-    pub routing: BTreeMap<GroupId, Routing>,
-    /// Every VIP that this node manages. A VIP that is not in `bindings` must be unbound.
-    pub owned: Arc<BTreeSet<Zoned>>,
-    /// The groups whose leases are open, with their epochs.
-    pub open: BTreeMap<GroupId, Epoch>,
-    /// The replicated state, [as this node sees it](State::view_for), with the virtual servers.
-    pub state: Arc<State>,
-    /// The serial of the latest change that unbinds a VIP removed from the configuration. The
-    /// kernel thread must not skip the reconcile pass for this serial.
-    pub awaited: u64,
+    pub routing: Routing,
+}
+
+impl GroupPlan {
+    pub fn vips(&self) -> impl Iterator<Item = Zoned> {
+        self.bindings.iter().map(Binding::vip)
+    }
 }
 
 /// Maps each VIP that was removed from the configuration to the serial that unbinds the VIP. A VIP
@@ -57,43 +65,23 @@ impl Lingering {
     pub(super) fn vips(&self) -> impl Iterator<Item = &Zoned> {
         self.0.keys()
     }
+
+    /// See [`Desired::awaited`].
+    pub(super) fn awaited(&self) -> u64 {
+        self.0.values().copied().max().unwrap_or(0)
+    }
 }
 
 impl Desired {
-    /// The desired state of a node, given the replicated state and the node's open leases.
-    pub(super) fn of(
-        state: &Arc<State>,
-        (node, name): (NodeId, &str),
-        leases: &OpenLeases,
-        owned: &Arc<BTreeSet<Zoned>>,
-        lingering: &Lingering,
-    ) -> Desired {
-        let mut desired =
-            Desired { state: state.clone(), owned: owned.clone(), ..Desired::default() };
-        for held in state
-            .held_by(node)
-            .iter()
-            .filter(|held| leases.get(&held.group).is_some_and(|lease| lease.epoch == held.epoch))
-        {
-            desired.open.insert(held.group, held.epoch);
-            let own = Routing::of(held.instance, name);
-            desired.routing.entry(held.group).or_default().extend(own);
-            let macvlan = Macvlan::of(held.instance, name);
-            let vips = held.vips.iter().copied();
-            let bound = bindings(held.instance, macvlan.as_ref(), name, held.group, vips);
-            desired.bindings.extend(bound);
-            desired.macvlans.extend(macvlan);
-        }
-        desired.awaited = lingering.0.values().copied().max().unwrap_or(0);
-        desired
+    /// The addresses of all open leases.
+    pub fn bindings(&self) -> impl Iterator<Item = &Binding> + Clone {
+        self.open.values().flat_map(|plan| &plan.bindings)
     }
 
-    /// Whether `other` has the same addresses, interfaces and routes, for the same leases.
-    pub fn has_same_bindings(&self, other: &Desired) -> bool {
-        self.bindings == other.bindings
-            && (&self.macvlans, &self.routing) == (&other.macvlans, &other.routing)
-            && self.owned == other.owned
-            && self.open == other.open
+    /// The epoch of the group's lease, if it is open.
+    #[must_use]
+    pub fn epoch(&self, group: GroupId) -> Option<Epoch> {
+        self.open.get(&group).map(|plan| plan.epoch)
     }
 
     /// Whether `state` has the same virtual servers: the same revision and operator overrides.

@@ -10,10 +10,12 @@ mod delivery;
 mod desired;
 mod handover;
 mod pending_releases;
+mod planner;
 mod release;
 mod reports;
 #[cfg(test)]
 mod tests;
+mod via_leader;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Zoned};
-use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Renewal, Timing, via_leader};
+use leasehold_raft_core::lease::{Closed, Holder, HolderCommand, Renewal, Timing};
 use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
@@ -30,8 +32,10 @@ use delivery::Delivery;
 use desired::Lingering;
 use handover::Handovers;
 use pending_releases::PendingReleases;
+use planner::Planner;
+use via_leader::Protocol;
 
-pub use desired::{Desired, bindings, instances_of, is_left_to_others, places, yields};
+pub use desired::{Desired, GroupPlan, bindings, instances_of, is_left_to_others, places, yields};
 pub use handover::Handover;
 
 /// A fence slot that never opens, for addresses that this node must not serve yet.
@@ -108,11 +112,8 @@ pub enum MemberCommand {
 pub enum KernelCommand {
     /// Put these addresses, and no others, behind the fence.
     Fence(Fenced),
-    /// Let the group's traffic pass until the lease's deadline.
-    Open {
-        group: GroupId,
-        lease: OpenLease,
-    },
+    /// Let each group's traffic pass until its lease's deadline.
+    Open(Vec<(GroupId, OpenLease)>),
     Close {
         group: GroupId,
         why: Closed,
@@ -129,10 +130,7 @@ pub enum KernelCommand {
 pub struct Member {
     settings: Settings,
     holder: Holder,
-    /// `None` until the daemon's start is applied, and while the cluster renews with the leader.
-    renewals: Option<Renewals>,
-    /// `Some` for as long as `renewals` is `None`.
-    via_leader: Option<via_leader::Renewer>,
+    protocol: Protocol,
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
     /// Another history serves instead, although the log may not say so yet.
@@ -150,6 +148,7 @@ pub struct Member {
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     pending_releases: PendingReleases,
     handovers: Handovers,
+    planner: Planner,
     /// The last desired state that was published, and when.
     desired: Desired,
     desired_at: BootNanos,
@@ -172,8 +171,7 @@ impl Member {
     pub fn new(settings: Settings, adopted: Fenced) -> Self {
         Self {
             holder: Holder::new(settings.timing.for_control()),
-            renewals: None,
-            via_leader: Some(via_leader::Renewer::new(settings.timing.for_control())),
+            protocol: Protocol::first(settings.timing.for_control()),
             extended: None,
             has_lost_fork: false,
             delivery: Delivery::default(),
@@ -186,6 +184,7 @@ impl Member {
             causes: BTreeMap::new(),
             pending_releases: PendingReleases::default(),
             handovers: Handovers::default(),
+            planner: Planner::default(),
             desired: Desired::default(),
             desired_at: BootNanos::default(),
             postponed: None,
@@ -198,16 +197,11 @@ impl Member {
 
     /// Handles a newly applied state, in which leases and addresses may have changed.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
-        let Settings { node, incarnation, timing, .. } = self.settings;
-        match &mut self.renewals {
-            Some(renewals) => renewals.handle_applied(state.clone(), now),
-            None => self.renewals = Renewals::start((node, incarnation), &state, timing, now),
-        }
-        let is_unchecked = self.renewals.is_none();
+        self.protocol.handle_applied(&state, &self.settings, now);
+        // With the voters, `advance` acts on the state once its revocations are cleared.
+        let is_unchecked = self.protocol.renewals().is_none();
         if is_unchecked {
             self.act_on(state, now);
-        } else {
-            self.via_leader = None;
         }
         self.advance(is_unchecked, now);
     }
@@ -215,28 +209,25 @@ impl Member {
     /// Takes the leases and addresses of `state`.
     fn act_on(&mut self, state: Arc<State>, now: BootNanos) {
         let (was_started, state) = (self.is_started(), state.view_for(self.settings.node));
-        // Most entries only move a lease. That changes the fenced addresses only if an instance has
-        // `foreign_master = yield`.
-        let same_addresses = Arc::ptr_eq(&self.state.config, &state.config)
-            && self.state.shares == state.shares
-            && self.state.retiring == state.retiring
-            && !state.config.instances.values().any(yields);
+        let changes_addresses = self.planner.handle_state(state.clone());
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
         let timing = self.state.timing(self.settings.timing).for_control();
         self.holder.handle_timing(timing);
-        self.via_leader.iter_mut().for_each(|renewer| renewer.handle_timing(timing));
-        if !same_addresses || self.is_started() != was_started {
+        self.protocol.handle_timing(timing);
+        if changes_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
         // Until this daemon's start is in the log, this node's leases belong to an earlier run.
-        let held = if self.is_started() { self.state.held_by(self.settings.node) } else { vec![] };
-        let leases: Leases = held.iter().map(|lease| (lease.group, lease.epoch)).collect();
+        let owner = self.is_started().then_some(self.settings.node);
+        let held =
+            self.state.leases.iter().filter(|(_, lease)| owner.is_some() && lease.holder == owner);
+        let leases: Leases = held.clone().map(|(group, lease)| (*group, lease.epoch)).collect();
         self.holder.handle_applied(&leases, now);
-        let given_up = held.iter().filter(|lease| {
-            lease.handover.is_some() || self.causes.contains_key(&(lease.group, lease.epoch))
+        let given_up = held.filter(|(group, lease)| {
+            lease.handover.is_some() || self.causes.contains_key(&(**group, lease.epoch))
         });
-        self.holder.handle_surrender(given_up.map(|lease| lease.group), now);
+        self.holder.handle_surrender(given_up.map(|(group, _)| *group), now);
         if self.is_started() && !was_started {
             // This node can take leases from now on: report at once, so that the leader knows.
             self.request_report();
@@ -266,7 +257,7 @@ impl Member {
     fn surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         for (group, cause) in groups {
             // The order may be about a grant that this member does not act on yet.
-            let newest = self.renewals.as_ref().map(Renewals::state);
+            let newest = self.protocol.renewals().map(Renewals::state);
             let leases =
                 newest.into_iter().chain([&self.state]).filter_map(|state| state.leases.get(group));
             self.causes.extend(leases.map(|lease| ((*group, lease.epoch), *cause)));
@@ -285,8 +276,7 @@ impl Member {
 
     /// Handles a suspend of the machine: closes every lease until it is renewed.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
-        self.renewals.iter_mut().for_each(|renewals| renewals.handle_clock_jump(now));
-        self.via_leader.iter_mut().for_each(via_leader::Renewer::handle_clock_jump);
+        self.protocol.handle_clock_jump(now);
         self.holder.handle_clock_jump();
         self.advance(false, now);
     }
@@ -303,7 +293,7 @@ impl Member {
     /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> BootNanos {
-        let renewals = self.renewals.as_ref().map(|renewals| renewals.poll_timeout(now));
+        let renewals = self.protocol.renewals().map(|renewals| renewals.poll_timeout(now));
         [self.holder.poll_timeout(), renewals, self.postponed, self.handovers.poll_timeout()]
             .into_iter()
             .flatten()
@@ -394,15 +384,22 @@ impl Member {
                 HolderCommand::OpenUntil { group, epoch, deadline, first } => {
                     rebind |= first;
                     if first {
+                        self.planner.handle_open_or_close(group);
                         // The leader measures the outage by this report.
                         self.delivery.request();
                     }
                     let lease = OpenLease { epoch, until: deadline };
                     self.open.insert(group, lease);
-                    self.kernel(KernelCommand::Open { group, lease });
+                    match self.commands.range_mut(queued..).next_back() {
+                        Some(MemberCommand::Kernel(KernelCommand::Open(batch))) => {
+                            batch.push((group, lease))
+                        }
+                        Some(_) | None => self.kernel(KernelCommand::Open(vec![(group, lease)])),
+                    }
                 }
                 HolderCommand::Close { group, why, .. } => {
                     rebind = true;
+                    self.planner.handle_open_or_close(group);
                     if let Some(lease) = self.open.remove(&group)
                         && why == Closed::Surrendered
                     {
@@ -430,15 +427,17 @@ impl Member {
     /// Publishes a new desired state: at once if addresses changed, and at most once per
     /// [`UPDATE_INTERVAL`] if only virtual servers changed.
     fn bind(&mut self, now: BootNanos) {
-        let director = (self.settings.node, self.settings.name.as_str());
-        let next = Desired::of(&self.state, director, &self.open, &self.owned, &self.lingering);
-        let same_addresses =
-            self.desired.has_same_bindings(&next) && self.desired.serial >= next.awaited;
+        let open = self.planner.plans(&self.settings, &self.open).clone();
+        let (owned, awaited) = (self.owned.clone(), self.lingering.awaited());
+        let same_addresses = open == self.desired.open
+            && owned == self.desired.owned
+            && awaited <= self.desired.serial;
         let same_servers = self.desired.has_same_services(&self.state);
         let earliest = self.desired_at.after(UPDATE_INTERVAL);
         self.postponed = (same_addresses && !same_servers && now < earliest).then_some(earliest);
         if !(same_addresses && same_servers) && self.postponed.is_none() {
-            self.desired = Desired { serial: self.desired.serial + 1, ..next };
+            let (serial, state) = (self.desired.serial + 1, self.state.clone());
+            self.desired = Desired { serial, open, owned, state, awaited };
             self.desired_at = now;
             self.kernel(KernelCommand::Bind(self.desired.clone()));
         }

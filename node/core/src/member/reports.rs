@@ -1,5 +1,4 @@
-//! Sends a member's reports to the leader. In a cluster that renews with the leader, a report is
-//! also the renewal.
+//! Sends a member's reports to the leader.
 
 use leasehold_model::{BootNanos, Eligibility};
 
@@ -11,13 +10,7 @@ impl Member {
     /// leader confirmed, or is `None` if the call failed.
     pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
         self.delivery.handle_reply(sent, good.is_some(), now);
-        match (&mut self.via_leader, good) {
-            (Some(renewer), Some(good)) => {
-                renewer.handle_confirmed(&mut self.holder, sent, &good, now);
-            }
-            (Some(renewer), None) => renewer.handle_failed(sent, now),
-            (None, _) => {}
-        }
+        self.protocol.handle_answer(&mut self.holder, sent, good, now);
         self.advance(false, now);
     }
 
@@ -35,24 +28,19 @@ impl Member {
 
     pub(super) fn request_report(&mut self) {
         self.delivery.request();
-        self.via_leader.iter_mut().for_each(|renewer| renewer.renew_now());
+        self.protocol.request_report();
     }
 
     pub(super) fn next_report(&self) -> BootNanos {
-        match &self.via_leader {
-            Some(renewer) => renewer.poll_timeout(&self.holder),
-            None => self.delivery.next_report(self.timing(), self.reflected),
-        }
+        let next = || self.delivery.next_report(self.timing(), self.reflected);
+        self.protocol.next_report(&self.holder, next)
     }
 
     /// Queues a report, if one is due.
     pub(super) fn report(&mut self, now: BootNanos) {
         let open = || self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
         let is_due = now >= self.next_report();
-        let leases = match &mut self.via_leader {
-            Some(renewer) => renewer.poll_renewal(&self.holder, now),
-            None => is_due.then(open),
-        };
+        let leases = self.protocol.poll_report(&self.holder, now, || is_due.then(open));
         let Some(leases) = leases else { return };
         let programmed = if self.is_started() { self.reflected } else { 0 };
         self.delivery.handle_sent(now, programmed);

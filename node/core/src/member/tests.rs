@@ -102,9 +102,9 @@ impl Bench {
         let word = |command| match command {
             MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),
             MemberCommand::Kernel(KernelCommand::Bind(desired)) => {
-                format!("bind:{}", desired.bindings.len())
+                format!("bind:{}", desired.bindings().count())
             }
-            MemberCommand::Kernel(KernelCommand::Open { .. }) => "open".to_owned(),
+            MemberCommand::Kernel(KernelCommand::Open(_)) => "open".to_owned(),
             MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
             MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
             MemberCommand::Kernel(KernelCommand::HandOver(_)) => "hand-over".to_owned(),

@@ -16,13 +16,13 @@ impl Member {
         renewal: &Renewal,
         now: BootNanos,
     ) -> Option<Promise> {
-        self.renewals.as_mut()?.handle_renewal(from, renewal, now)
+        self.protocol.renewals_mut()?.handle_renewal(from, renewal, now)
     }
 
     /// Handles a voter's promise. After a batch of messages, call
     /// [`handle_timeout`](Self::handle_timeout).
     pub fn handle_promise(&mut self, from: NodeId, promise: &Promise, now: BootNanos) {
-        if let Some(renewals) = &mut self.renewals {
+        if let Some(renewals) = self.protocol.renewals_mut() {
             renewals.handle_promise(from, promise, now);
         }
     }
@@ -35,14 +35,14 @@ impl Member {
 
     #[must_use]
     pub fn liveness(&self, now: BootNanos) -> Liveness {
-        self.renewals.as_ref().map(|renewals| renewals.liveness(now)).unwrap_or_default()
+        self.protocol.renewals().map(|renewals| renewals.liveness(now)).unwrap_or_default()
     }
 
     /// Queues a renewal, if one is due. A member that has news and [reaches no leader](super::delivery)
     /// must count as failed, or a lease that it has given up or can't serve would never end.
     pub(super) fn renew(&mut self, now: BootNanos) {
-        let is_cut_off =
-            self.renewals.is_some() && self.delivery.is_cut_off(self.timing().heartbeat, now);
+        let is_cut_off = self.protocol.renewals().is_some()
+            && self.delivery.is_cut_off(self.timing().heartbeat, now);
         if is_cut_off {
             self.surrender(&self.groups_without_link(), now);
         }
@@ -51,7 +51,7 @@ impl Member {
         let can_report = !(cannot_release || (is_cut_off && self.delivery.has_news()));
         // With no lease left to keep, further promises would only delay the next holder.
         let is_silent = cannot_release && surrendered().all(|is_surrendered| is_surrendered);
-        let Some(renewals) = &mut self.renewals else { return };
+        let Some(renewals) = self.protocol.renewals_mut() else { return };
         if !renewals.has_quorum(now) {
             self.delivery.handle_fault(now);
         }
@@ -71,7 +71,7 @@ impl Member {
 
     /// Moves on to the newest state, if its revocations are cleared. Returns whether it did.
     pub(super) fn act_on_cleared_state(&mut self, now: BootNanos) -> bool {
-        let cleared = self.renewals.as_ref().filter(|renewals| renewals.may_act());
+        let cleared = self.protocol.renewals().filter(|renewals| renewals.may_act());
         let newer = cleared.filter(|renewals| renewals.state().applied > self.state.applied);
         let Some(state) = newer.map(|renewals| renewals.state().clone()) else { return false };
         self.act_on(state, now);
@@ -81,7 +81,7 @@ impl Member {
     /// Gives the leases the voters' deadline. Returns false if nothing has changed since the last
     /// call.
     pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
-        let Some(renewals) = &self.renewals else { return false };
+        let Some(renewals) = self.protocol.renewals() else { return false };
         let (deadline, newest) = (renewals.deadline(), renewals.state());
         if self.has_lost_fork || newest.yielded_to.is_some() {
             self.holder.handle_fork_lost();

@@ -74,9 +74,20 @@ impl Facts {
         report: &Eligibility,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
+        Self::of_units(config.units(), director, report, held)
+    }
+
+    /// Like [`gather`](Self::gather), but for some of the configuration's units.
+    #[must_use]
+    pub fn of_units(
+        units: Vec<Unit<'_>>,
+        director: &str,
+        report: &Eligibility,
+        held: impl Fn(&str) -> Option<Held>,
+    ) -> Self {
         let is_concerned =
             |unit: &Unit<'_>| !unit.excludes(director) || held(unit.members[0].0).is_some();
-        let units = config.units().into_iter().filter(is_concerned).map(|unit| UnitFacts {
+        let units = units.into_iter().filter(is_concerned).map(|unit| UnitFacts {
             held: unit.members.first().and_then(|(name, _)| held(name)),
             group: unit.sync_group.map(|group| MemberFacts {
                 name: unit.name.to_owned(),

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Code, ConnectivityFault, GroupId, NodeId, Severity};
@@ -27,6 +27,9 @@ pub struct Placer {
     /// The pending decisions of the last round.
     pub(super) waits: BTreeMap<GroupId, Wait>,
 }
+
+/// How many groups each director holds. Pending handovers count as done, and shares do not count.
+pub type Load = BTreeMap<NodeId, usize>;
 
 /// A director's health for a group: whether it can program the whole group, and how many
 /// connectivity faults it reports. The value does not depend on other directors. Greater is better.
@@ -95,20 +98,19 @@ impl Placer {
     }
 }
 
-/// The next holder of each of `groups`, if the current holder releases them now. `not` is the
+/// The next holder of each of `slots`, if the current holder releases them now. `not` is the
 /// current holder. The result omits shares, and groups that no other director can hold.
 #[must_use]
 pub fn successors(
     directors: &[Director<'_>],
     slots: &[Slot<'_>],
     leader: NodeId,
-    groups: &BTreeSet<GroupId>,
+    load: Load,
     not: NodeId,
 ) -> BTreeMap<GroupId, NodeId> {
-    let mut board = Board::new(directors, slots, leader);
+    let mut board = Board { load, ..Board::new(directors, slots, leader) };
     let mut next = BTreeMap::new();
-    let passes_on = |slot: &Slot<'_>| slot.owner.is_none() && groups.contains(&slot.group);
-    for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| passes_on(slot)) {
+    for (index, slot) in slots.iter().enumerate().filter(|(_, slot)| slot.owner.is_none()) {
         // A pin may be newer than the handover.
         let mut wanted = slot.pin.into_iter().chain(slot.handover);
         let asked = wanted.find(|to| *to != not && board.is_ready(index, *to));
@@ -130,9 +132,7 @@ pub(super) struct Board<'a> {
     comparison: Comparison<'a>,
     /// Indexed by slot, then by director. Computed on first use.
     candidacies: Vec<OnceCell<Vec<Candidacy>>>,
-    /// How many groups each director holds. Pending handovers count as done, and shares do not
-    /// count.
-    load: BTreeMap<NodeId, usize>,
+    load: Load,
 }
 
 impl<'a> Board<'a> {

@@ -40,7 +40,7 @@ pub use candidacy::{
     wire_of,
 };
 pub use compare::{Comparison, complaints, networks};
-pub use decide::{Placer, successors};
+pub use decide::{Load, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
 pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use futures::FutureExt;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{
     Bound, ClientRoutes, RoutingProblem, neighbour_address, remote_address,
 };
 use leasehold_dataplane::route_lookup::look_up;
-use leasehold_dataplane::{DataplaneError, sysctl};
+use leasehold_dataplane::{DataplaneError, Event, Watch, sysctl};
 use leasehold_model::{Config, ConnectivityFault, Network};
 use leasehold_node_core::placement;
 
@@ -36,18 +37,63 @@ pub(super) fn needs(config: &Config, director: &str) -> Needs {
     needs
 }
 
+/// This machine's addresses. A holder may have thousands, so they are read only after a change.
+pub(super) struct KnownAddresses {
+    watch: Watch,
+    last_read: Option<AddressSummary>,
+}
+
+struct AddressSummary {
+    /// The addresses that are no VIPs.
+    own: Vec<Bound>,
+    bound: BTreeSet<IpAddr>,
+    /// `bound`, and all VIPs.
+    taken: BTreeSet<IpAddr>,
+}
+
+impl KnownAddresses {
+    pub(super) fn open() -> Result<Self, DataplaneError> {
+        Ok(Self { watch: Watch::open()?, last_read: None })
+    }
+
+    pub(super) fn handle_new_needs(&mut self) {
+        self.last_read = None;
+    }
+
+    async fn read(
+        &mut self,
+        needs: &Needs,
+        addresses: &Addresses,
+    ) -> Result<&AddressSummary, DataplaneError> {
+        while let Some(event) = tokio::task::coop::unconstrained(self.watch.next()).now_or_never() {
+            self.last_read.take_if(|known| {
+                !matches!(event, Event::AddressAdded { address, is_own: false } if known.bound.contains(&address))
+            });
+        }
+        let summary = match self.last_read.take() {
+            Some(known) => known,
+            None => {
+                let mut own = addresses.read().await?;
+                let vips: BTreeSet<IpAddr> =
+                    needs.values().flat_map(|need| &need.vips).copied().collect();
+                let bound = own.iter().map(|entry| entry.address).collect();
+                own.retain(|entry| !vips.contains(&entry.address));
+                AddressSummary { own, taken: &vips | &bound, bound }
+            }
+        };
+        Ok(self.last_read.insert(summary))
+    }
+}
+
 /// Checks the routes for every needed network. `before` is the previous result.
 pub(super) async fn check(
     needs: &Needs,
     addresses: &Addresses,
+    known: &mut KnownAddresses,
     links: &BTreeMap<String, Link>,
     before: &[ConnectivityFault],
 ) -> Result<Vec<ConnectivityFault>, DataplaneError> {
-    let actual = addresses.read().await?;
-    let vips: BTreeSet<IpAddr> = needs.values().flat_map(|need| &need.vips).copied().collect();
-    let own: Vec<&Bound> = actual.iter().filter(|entry| !vips.contains(&entry.address)).collect();
-    let bound: BTreeSet<IpAddr> = actual.iter().map(|entry| entry.address).collect();
-    let taken = vips.union(&bound).copied().collect();
+    let AddressSummary { own, bound, taken } = known.read(needs, addresses).await?;
     let handle = addresses.handle();
     let far =
         [look_up(handle, remote_address(true)).await, look_up(handle, remote_address(false)).await];
@@ -65,18 +111,18 @@ pub(super) async fn check(
         let known = before.iter().find(is_same_network);
         // Keep a known fault while a VIP is bound. The VIP's prefix or a notify script may add
         // routes that exist only during the lease, and these would hide the fault.
-        let here = !need.vips.is_disjoint(&bound);
+        let here = !need.vips.is_disjoint(bound);
         let kept = known.filter(|_| here || link.is_none());
         faults.extend(kept.cloned());
         let Some(link) = link else { continue };
-        let Some(near) = neighbour_address(vip, *network, &taken) else { continue };
+        let Some(near) = neighbour_address(vip, *network, taken) else { continue };
         // A failed route lookup may be caused by a deliberate blackhole route, which is not a
         // fault.
         let (Ok(near), Ok(far)) = (look_up(handle, near).await, &far[usize::from(vip.is_ipv6())])
         else {
             continue;
         };
-        let is_in_subnet = |entry: &&Bound| {
+        let is_in_subnet = |entry: &Bound| {
             entry.interface == *interface && Network::of(entry.address, entry.prefix).contains(vip)
         };
         let routes = ClientRoutes {

@@ -41,7 +41,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::director::services::forwarding;
 use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
-use client_routes::Needs;
+use client_routes::{KnownAddresses, Needs};
 
 /// Addresses and routes are checked once in this many rounds.
 const ROUNDS_PER_CHECK: u32 = 2;
@@ -62,8 +62,9 @@ pub(crate) struct Inputs {
 /// Runs until the daemon stops. If the sockets can't be opened, this director reports nothing and
 /// is left out of the comparison.
 pub(crate) async fn run(inputs: Inputs) {
-    let opened = HelloSocket::open().and_then(|socket| Ok((socket, Addresses::open()?)));
-    let (socket, addresses) = match opened {
+    let opened = HelloSocket::open()
+        .and_then(|socket| Ok((socket, Addresses::open()?, KnownAddresses::open()?)));
+    let (socket, addresses, known_addresses) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             inputs.report.send(Fact::Connectivity(None));
@@ -84,6 +85,7 @@ pub(crate) async fn run(inputs: Inputs) {
         inputs,
         socket,
         addresses,
+        known_addresses,
         hello,
         rounds: 0,
         caught_up: None,
@@ -130,6 +132,7 @@ struct ConnectivityThread {
     inputs: Inputs,
     socket: HelloSocket,
     addresses: Addresses,
+    known_addresses: KnownAddresses,
     hello: Hello,
     rounds: u32,
     /// The first round that checked an up-to-date configuration.
@@ -238,6 +241,7 @@ impl ConnectivityThread {
         self.groups = state.groups.clone();
         let name = self.inputs.name.as_str();
         self.needs = client_routes::needs(&self.config, name);
+        self.known_addresses.handle_new_needs();
         self.gateways.handle_config(&self.config, name);
         self.census.handle_config(&self.config, self.revision, name);
         self.sources.clear();
@@ -271,8 +275,9 @@ impl ConnectivityThread {
         // Clear the faults first, so that this director reports none if the check itself fails.
         let before = std::mem::take(&mut self.route_faults);
         let reported = std::mem::take(&mut self.connectivity.lacks);
+        let known = &mut self.known_addresses;
         self.route_faults =
-            client_routes::check(&self.needs, &self.addresses, links, &before).await?;
+            client_routes::check(&self.needs, &self.addresses, known, links, &before).await?;
         self.connectivity.lacks.extend(self.route_faults.iter().cloned());
         self.connectivity.lacks.extend(client_routes::link_down_faults(&self.needs, links));
         self.connectivity.lacks.extend(self.gateways.faults(&self.config, &self.inputs.name));

@@ -3,24 +3,56 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use leasehold_dataplane::fence::{Fence, boot_now};
+use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Binding, Macvlan, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
-use leasehold_model::{GroupId, Instance, Zoned};
+use leasehold_model::{Config, GroupId, Instance, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
-use leasehold_node_core::report::{Fact, Machine, obstacles};
+use leasehold_node_core::report::{BindProbes, Fact, Machine, obstacles};
+use leasehold_node_core::serving::Step;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
 
-use super::pending_work::{changed, to_reannounce};
-use super::{KernelThread, is_among};
+use super::KernelThread;
+use super::pending_work::changed;
 
 /// The maximum number of this machine's own addresses in a report.
 const MAX_OWN_ADDRESSES: usize = 32;
 
 /// By instance: the result of its bind probe.
 type Outcomes = BTreeMap<String, Result<(), String>>;
+
+/// What this thread knows about the instances that it can't serve.
+#[derive(Default)]
+pub(super) struct Ability {
+    /// Instances that could not be served, or that need a bind probe first.
+    pub(super) probes: BindProbes,
+    /// See [`Machine`]. Kept up to date only while an IPv4 VIP is shared.
+    pub(super) answers_arp_on: Option<String>,
+    /// The configuration that was last checked for obstacles. `None` until a configuration is
+    /// known.
+    checked_config: Option<Arc<Config>>,
+    /// VIPs that other nodes' fences drop, each with a message for the operator.
+    fenced: BTreeMap<Zoned, String>,
+    /// VIPs that are this machine's own addresses as well.
+    own_vips: BTreeSet<IpAddr>,
+    /// The last report named an instance that can't be served, or that is untested.
+    has_doubts: bool,
+}
+
+impl Ability {
+    pub(super) fn has_checked(&self, config: &Arc<Config>) -> bool {
+        self.checked_config.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, config))
+    }
+
+    /// Whether the report must be checked at every tick, so that a repair is noticed soon.
+    pub(super) fn has_doubts(&self) -> bool {
+        self.has_doubts
+    }
+}
 
 impl KernelThread {
     /// The bindings that are missing from the kernel. Returns all bindings if any interface has no
@@ -39,12 +71,12 @@ impl KernelThread {
         if lost.peek().is_none() {
             return;
         }
-        let state = self.desired.borrow().state.clone();
-        let (homes, now) = (instances_of(&state.config, &self.name), boot_now());
+        let state = self.inputs.desired.borrow().state.clone();
+        let (homes, now) = (instances_of(&state.config, &self.inputs.name), boot_now());
         let mut groups = BTreeSet::new();
         for (binding, why) in lost {
             if let Some(name) = homes.get(&binding.vip()) {
-                self.probes.handle_lease_failure(name, &state.config, why, now);
+                self.ability.probes.handle_lease_failure(name, &state.config, why, now);
             }
             groups.insert(binding.group);
         }
@@ -65,7 +97,7 @@ impl KernelThread {
         let config = &desired.state.config;
         let groups = desired.state.groups.iter();
         for (name, _) in groups.filter(|(_, group)| !desired.open.contains_key(group)) {
-            self.probes.handle_lease_failure(name, config, why, boot_now());
+            self.ability.probes.handle_lease_failure(name, config, why, boot_now());
         }
         self.report_eligibility();
     }
@@ -73,70 +105,75 @@ impl KernelThread {
     /// Records the VIPs that another node's fence blocks on this machine, and surrenders the leases
     /// of these VIPs.
     pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, String>) {
-        let added = fenced.iter().filter(|(vip, _)| !self.fenced.contains_key(vip));
+        let added = fenced.iter().filter(|(vip, _)| !self.ability.fenced.contains_key(vip));
         for why in added.map(|(_, why)| why).collect::<BTreeSet<_>>() {
             tracing::error!("{why}");
         }
-        self.fenced = fenced;
+        if fenced.is_empty() && self.ability.fenced.is_empty() {
+            return;
+        }
+        self.ability.fenced = fenced;
         self.report_eligibility();
         let lost = {
-            let desired = self.desired.borrow();
-            let lost =
-                desired.bindings.iter().filter(|binding| self.fenced.contains_key(&binding.vip()));
+            let desired = self.inputs.desired.borrow();
+            let lost = desired
+                .bindings()
+                .filter(|binding| self.ability.fenced.contains_key(&binding.vip()));
             lost.map(|binding| binding.group).collect()
         };
         self.surrender(lost);
     }
 
-    /// Reports which interfaces are up. Returns the interfaces whose VIPs must be announced again.
-    pub(super) async fn report_interfaces(&mut self) -> anyhow::Result<BTreeSet<String>> {
+    /// Reports which interfaces are up. Returns the links as they were seen before.
+    pub(super) async fn report_interfaces(&mut self) -> anyhow::Result<BTreeMap<String, Link>> {
         let links = links::list(self.kernel.addresses.handle()).await?;
         let up: BTreeSet<String> =
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
         let alone = links.iter().filter(|(_, link)| !link.has_neighbours);
         let alone: BTreeSet<String> = alone.map(|(name, _)| name.clone()).collect();
-        self.report.send(Fact::Interfaces { up, without_neighbours: alone });
+        self.inputs.report.send(Fact::Interfaces { up, without_neighbours: alone });
         let changed_links = changed(&self.links, &links);
         if !changed_links.is_empty() {
             let concerns = |instance: &Instance| {
-                let macvlan = Macvlan::of(instance, &self.name);
+                let macvlan = Macvlan::of(instance, &self.inputs.name);
                 macvlan.is_some_and(|macvlan| changed_links.contains(&macvlan.name))
-                    || !interfaces(instance, &self.name).is_disjoint(&changed_links)
+                    || !interfaces(instance, &self.inputs.name).is_disjoint(&changed_links)
             };
-            self.probes.handle_change(concerns, boot_now());
+            self.ability.probes.handle_change(concerns, boot_now());
         }
-        let unheard = to_reannounce(&self.links, &links);
-        self.links = links;
-        Ok(unheard)
+        Ok(std::mem::replace(&mut self.links, links))
     }
 
     /// Sends the leader this machine's own addresses, and the instances that this director can't
     /// serve.
     pub(super) fn report_eligibility(&mut self) {
         let (state, is_known) = {
-            let desired = self.desired.borrow();
+            let desired = self.inputs.desired.borrow();
             (desired.state.clone(), desired.serial > 0)
         };
         let (config, now) = (&state.config, boot_now());
-        let before = std::mem::replace(&mut self.checked_config, is_known.then(|| config.clone()));
+        let before =
+            std::mem::replace(&mut self.ability.checked_config, is_known.then(|| config.clone()));
         // Bind probes need the BPF fence. Without it, the probed addresses would reply to clients.
         if is_known && before.is_none() && self.kernel.fence.is_some() {
-            self.probes.handle_start(config, now);
+            self.ability.probes.handle_start(config, now);
         }
-        self.reconcile_arp_ignore(&state);
+        if self.reconcile_arp_ignore(&state) {
+            self.serving.request_audit();
+        }
         let theirs = self.links.iter().filter(|(_, link)| !link.ours);
         let machine = Machine {
-            name: &self.name,
+            name: &self.inputs.name,
             interfaces: &theirs.map(|(name, _)| name.as_str()).collect(),
             refuses_ipv6: &sysctl::refuses_ipv6,
-            answers_arp_on: self.answers_arp_on.as_deref(),
-            fenced: &self.fenced,
+            answers_arp_on: self.ability.answers_arp_on.as_deref(),
+            fenced: &self.ability.fenced,
         };
         let mut unable = obstacles(config, &machine);
-        self.probes.handle_config(config, now);
+        self.ability.probes.handle_config(config, now);
         // Read the latest state, because `Desired` is not updated when another director's lease
         // changes.
-        let newest = self.state.borrow().clone();
+        let newest = self.inputs.state.borrow().clone();
         let is_unheld = |name: &str| {
             let lease = newest.groups.get(name).and_then(|group| newest.leases.get(group));
             let both = newest.config.instances.get(name).zip(lease);
@@ -147,51 +184,55 @@ impl KernelThread {
                     lease.holder.is_none() && !is_left_to_others(instance, lease)
                 })
         };
-        self.probes.handle_unheld(is_unheld, now);
-        let is_served = |group: &GroupId| self.taken.contains_key(group);
-        let served = state.groups.iter().filter(|(_, group)| is_served(group));
-        for (name, _) in served.filter(|_| self.applied.is_some()) {
-            self.probes.handle_served(name);
+        self.ability.probes.handle_unheld(is_unheld, now);
+        let is_served = |group: &GroupId| self.serving.step(*group) == Some(Step::Serving);
+        for (name, _) in state.groups.iter().filter(|(_, group)| is_served(group)) {
+            self.ability.probes.handle_served(name);
         }
-        let untried = &self.probes.unprobed() | &self.uncleared(config);
-        for (name, why) in self.probes.list() {
+        let untried = &self.ability.probes.unprobed() | &self.uncleared(config);
+        for (name, why) in self.ability.probes.list() {
             unable.entry(name.clone()).or_insert_with(|| why.clone());
         }
         let own = self.kernel.own().iter().copied();
         let (vips, non_vips): (Vec<IpAddr>, Vec<IpAddr>) = {
-            let desired = self.desired.borrow();
+            let desired = self.inputs.desired.borrow();
             own.partition(|address| is_among(&desired.owned, address))
         };
-        for address in vips.iter().filter(|vip| !self.own_vips.contains(vip)) {
+        for address in vips.iter().filter(|vip| !self.ability.own_vips.contains(vip)) {
             tracing::error!(
                 "{address} is both a VIP and this machine's own address, so its traffic is \
                  blocked here while another director holds the VIP; remove the address from the \
                  configuration or from this machine"
             );
         }
-        self.own_vips = vips.iter().copied().collect();
+        self.ability.own_vips = vips.iter().copied().collect();
         let own_addresses = vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
-        self.report.send(Fact::Binding { failures: unable, untested: untried, own_addresses });
+        self.ability.has_doubts = !(unable.is_empty() && untried.is_empty());
+        self.inputs.report.send(Fact::Binding {
+            failures: unable,
+            untested: untried,
+            own_addresses,
+        });
     }
 
     /// Runs the bind probes that are due: binds the VIPs behind the closed fence, then unbinds
     /// them.
     pub(super) async fn run_bind_probes(&mut self) -> anyhow::Result<()> {
-        let (config, now) = (self.desired.borrow().state.config.clone(), boot_now());
-        let never_held = config.never_held_by(&self.name);
+        let (config, now) = (self.inputs.desired.borrow().state.config.clone(), boot_now());
+        let never_held = config.never_held_by(&self.inputs.name);
         let can_try = |name: &String| {
             let instance = config.instances.get(name).filter(|_| !never_held.contains(&**name));
             instance.is_some_and(|instance| {
-                interfaces(instance, &self.name)
+                interfaces(instance, &self.inputs.name)
                     .iter()
                     .all(|interface| self.links.contains_key(interface))
                     && !self.is_kept_off_wire(instance)
             })
         };
         let (due, later): (Vec<String>, Vec<String>) =
-            self.probes.due(now).into_iter().partition(can_try);
+            self.ability.probes.due(now).into_iter().partition(can_try);
         for name in later {
-            self.probes.postpone(&name, now);
+            self.ability.probes.postpone(&name, now);
         }
         if due.is_empty() {
             return Ok(());
@@ -199,21 +240,19 @@ impl KernelThread {
         let mut outcomes = self.probe_bind(&due).await?;
         for name in due {
             let Some(outcome) = outcomes.remove(&name) else {
-                self.probes.postpone(&name, now);
+                self.ability.probes.postpone(&name, now);
                 continue;
             };
             match &outcome {
                 Ok(()) => tracing::info!("bind probe passed: this director can serve {name}"),
-                Err(why) if self.probes.why(&name) == Some(why) => {}
+                Err(why) if self.ability.probes.why(&name) == Some(why) => {}
                 Err(why) => {
                     tracing::info!("bind probe failed: this director can't serve {name} yet: {why}")
                 }
             }
-            self.probes.handle_probe(&name, &config, outcome, boot_now());
+            self.ability.probes.handle_probe(&name, &config, outcome, boot_now());
         }
-        self.pass().await?;
-        self.report_eligibility();
-        Ok(())
+        self.audit(false).await
     }
 
     /// Binds the VIPs of the instances in `names`, and returns the result for each instance.
@@ -222,18 +261,18 @@ impl KernelThread {
     /// The result is empty if the fence was already updated for a desired state that this thread
     /// has not seen.
     async fn probe_bind(&mut self, names: &[String]) -> anyhow::Result<Outcomes> {
-        let desired = self.desired.borrow().clone();
+        let desired = self.inputs.desired.borrow().clone();
         let state = &desired.state;
         if self.kernel.fence.is_none() {
             // Without the fence, a probed VIP would reply to clients. Use the result of the last
-            // reconcile pass instead of a probe.
+            // pass instead of a probe.
             let why = "addresses can't be bound or unbound";
-            let outcome = self.applied.as_ref().map(drop).ok_or_else(|| why.to_owned());
+            let outcome = if self.serving.needs_pass() { Err(why.to_owned()) } else { Ok(()) };
             return Ok(names.iter().map(|name| (name.clone(), outcome.clone())).collect());
         }
         let retiring: BTreeSet<IpAddr> =
             state.retiring.iter().map(|entry| entry.vip.address).collect();
-        let (mut tried, untried) = (Vec::new(), self.probes.unprobed());
+        let (mut tried, untried) = (Vec::new(), self.ability.probes.unprobed());
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };
@@ -244,24 +283,25 @@ impl KernelThread {
             }
             // A new macvlan sends packets when it comes up. These would divert the traffic for the
             // virtual MAC address from the holder, so the probe binds on the parent interface.
-            let macvlan = Macvlan::of(instance, &self.name);
+            let macvlan = Macvlan::of(instance, &self.inputs.name);
             let macvlan = macvlan.as_ref().filter(|_| desired.open.contains_key(group));
             let vips = instance.vips().filter(|vip| !retiring.contains(&vip.address));
             // A routing daemon would announce the probed address, and draw clients to the closed
             // fence. So routed VIPs are probed only after a failure.
             let is_due = |binding: &Binding| !(untried.contains(name) && self.is_routed(binding));
-            let all = bindings(instance, macvlan, &self.name, *group, vips);
+            let all = bindings(instance, macvlan, &self.inputs.name, *group, vips);
             tried.extend(all.into_iter().filter(is_due));
         }
         // Skip new addresses of open leases: `pass` binds them once their services are programmed.
         let left_out = |binding: &Binding| {
-            desired.open.contains_key(&binding.group) && !self.bound.contains(&binding.vip())
+            desired.open.contains_key(&binding.group)
+                && !self.serving.bound().contains(&binding.vip())
         };
         let closed = tried.iter().filter(|binding| !desired.open.contains_key(&binding.group));
-        let all = desired.bindings.iter().chain(closed).filter(|binding| !left_out(binding));
+        let all = desired.bindings().chain(closed).filter(|binding| !left_out(binding));
         let all: Vec<Binding> =
             all.filter(|binding| !self.is_shared_on_wire(state, binding)).cloned().collect();
-        let homes = instances_of(&state.config, &self.name);
+        let homes = instances_of(&state.config, &self.inputs.name);
         let home = |binding: &Binding| homes.get(&binding.vip()).copied();
         let waiting: BTreeSet<&str> =
             tried.iter().filter(|binding| left_out(binding)).filter_map(home).collect();
@@ -278,6 +318,12 @@ impl KernelThread {
         outcomes.retain(|name, _| !waiting.contains(name.as_str()));
         Ok(outcomes)
     }
+}
+
+/// Whether `vips` contains `address` in any zone.
+fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
+    let at = |zone| Zoned { address: *address, zone };
+    vips.range(at(0)..=at(u32::MAX)).next().is_some()
 }
 
 /// The interfaces that an instance uses at the director `name`, not counting its macvlan.

@@ -41,12 +41,13 @@ impl AddressConflicts {
 
     /// Probes the next few VIPs in turn, and a few of those with a known conflict.
     pub(super) fn probe_next(&mut self, links: &BTreeMap<String, Link>) {
-        let bindings = self.desired.borrow().bindings.clone();
+        let desired = self.desired.borrow().clone();
         let known = self.record(&[], &BTreeMap::new());
-        let in_conflict = bindings.iter().filter(|binding| known.contains(&place(binding)));
-        let first = if self.next < bindings.len() { self.next } else { 0 };
+        let in_conflict = desired.bindings().take_while(|_| !known.is_empty());
+        let in_conflict = in_conflict.filter(|binding| known.contains(&place(binding)));
+        let first = if self.next < desired.bindings().count() { self.next } else { 0 };
         self.next = first + PROBES_PER_SCAN;
-        let others = bindings[first..].iter().take(PROBES_PER_SCAN);
+        let others = desired.bindings().skip(first).take(PROBES_PER_SCAN);
         let all: Vec<_> = in_conflict.take(PROBES_PER_SCAN).chain(others).cloned().collect();
         self.probe(&all, links);
     }
@@ -62,7 +63,7 @@ impl AddressConflicts {
         for (interface, bindings) in by_interface {
             let (this, interface) = (self.clone(), interface.to_owned());
             let (addresses, bindings): (Vec<_>, Vec<_>) = bindings.into_iter().unzip();
-            let before = self.desired.borrow().open.clone();
+            let before = self.desired.borrow().clone();
             // This machine's other interfaces on the same link may answer too.
             let own: Vec<_> = links.values().filter_map(|link| link.mac).collect();
             tokio::task::spawn_blocking(move || {
@@ -70,9 +71,9 @@ impl AddressConflicts {
                     return;
                 };
                 // If the lease has moved during the probe, the reply was the next holder's.
-                let now = this.desired.borrow().open.clone();
+                let now = this.desired.borrow().clone();
                 let stayed =
-                    |binding: &Binding| before.get(&binding.group) == now.get(&binding.group);
+                    |binding: &Binding| before.epoch(binding.group) == now.epoch(binding.group);
                 let macs = heard.into_iter().filter_map(|(address, macs)| {
                     let foreign = macs.iter().filter(|mac| !own.contains(mac));
                     let text = foreign
@@ -94,7 +95,7 @@ impl AddressConflicts {
         }
         // Clone: logging may be slow, and a held borrow would block the lease thread.
         let desired = self.desired.borrow().clone();
-        let held: BTreeSet<Place> = desired.bindings.iter().map(place).collect();
+        let held: BTreeSet<Place> = desired.bindings().map(place).collect();
         found.retain(|place, _| held.contains(place));
         for binding in probed.iter().filter(|binding| held.contains(&place(binding))) {
             let Binding { address, interface, group, .. } = binding;

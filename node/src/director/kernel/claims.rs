@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use leasehold_dataplane::Kernel;
 use leasehold_dataplane::plan::Bound;
-use leasehold_dataplane::{Event, Kernel};
-use leasehold_model::{Instance, Zoned};
-use leasehold_node_core::member::{Desired, yields};
+use leasehold_model::{Config, Instance, Zoned};
+use leasehold_node_core::member::yields;
+use leasehold_node_core::serving::Pass;
 use tokio::sync::watch;
 
 pub(super) struct Claims {
@@ -27,10 +28,15 @@ impl Claims {
         Self { published, free: BTreeSet::new() }
     }
 
-    /// Finds the VIPs that another program has bound, removes them from `desired`, and publishes
+    /// Finds the VIPs that another program has bound, removes them from the `audit`, and publishes
     /// them.
-    pub(super) async fn exclude_claimed(&mut self, desired: &mut Desired, kernel: &Kernel) {
-        let instances = desired.state.config.instances.values().filter(|instance| yields(instance));
+    pub(super) async fn exclude_claimed(
+        &mut self,
+        audit: &mut Pass,
+        config: &Config,
+        kernel: &Kernel,
+    ) {
+        let instances = config.instances.values().filter(|instance| yields(instance));
         let vips: BTreeSet<IpAddr> =
             instances.flat_map(Instance::vips).map(|vip| vip.address).collect();
         let mut bound = Vec::new();
@@ -47,7 +53,7 @@ impl Claims {
         }
         bound.retain(|entry| entry.own && vips.contains(&entry.address));
         // Announce newly unfenced VIPs: the fence dropped the program's own announcements.
-        let free = bound.iter().filter(|entry| !desired.owned.contains(&entry.vip()));
+        let free = bound.iter().filter(|entry| !audit.vips.contains(&entry.vip()));
         let unfenced = free.clone().filter(|entry| !self.free.contains(&entry.address));
         let unfenced = unfenced.map(|entry| (entry.interface.as_str(), entry.address));
         if let Err(error) = kernel.announcer.announce(unfenced).await {
@@ -55,9 +61,9 @@ impl Claims {
         }
         self.free = free.map(|entry| entry.address).collect();
         let theirs: BTreeSet<Zoned> = bound.iter().map(Bound::vip).collect();
-        desired.bindings.retain(|binding| !theirs.contains(&binding.vip()));
+        audit.bindings.retain(|binding| !theirs.contains(&binding.vip()));
         for vip in &theirs {
-            Arc::make_mut(&mut desired.owned).remove(vip);
+            Arc::make_mut(&mut audit.vips).remove(vip);
         }
         let claimed = bound.iter().map(|entry| entry.address).collect();
         self.published.send_if_modified(|published| {
@@ -65,10 +71,5 @@ impl Claims {
             *published = claimed;
             differs
         });
-    }
-
-    /// Whether `event` reports that one of the other program's VIPs was unbound.
-    pub(super) fn is_released_by(&self, event: &Event) -> bool {
-        matches!(event, Event::AddressRemoved { address } if self.published.borrow().contains(address))
     }
 }

@@ -10,16 +10,16 @@ use leasehold_node_core::member::Desired;
 use super::KernelThread;
 
 impl KernelThread {
-    /// Removes two kinds of bindings from `desired`: new VIPs that are not yet known to be free,
+    /// Removes two kinds of bindings from `bindings`: new VIPs that are not yet known to be free,
     /// and bound VIPs that another cluster turned out to use.
-    pub(super) fn withhold_uncleared(&mut self, desired: &mut Desired) {
-        let clearance = self.clearance.borrow_and_update().clone();
-        let Desired { bindings, macvlans, .. } = desired;
+    pub(super) fn withhold_uncleared(&self, bindings: &mut Vec<Binding>, desired: &Desired) {
+        let clearance = self.inputs.clearance.borrow().clone();
+        let macvlans = desired.open.values().flat_map(|plan| &plan.macvlans);
         let parents: BTreeMap<_, _> =
-            macvlans.iter().map(|macvlan| (&macvlan.name, &macvlan.parent)).collect();
+            macvlans.map(|macvlan| (&macvlan.name, &macvlan.parent)).collect();
         bindings.retain(|binding: &Binding| {
             let interface = parents.get(&binding.interface).copied().unwrap_or(&binding.interface);
-            if self.bound.contains(&binding.vip()) {
+            if self.serving.bound().contains(&binding.vip()) {
                 return !clearance.is_in_use(interface, binding.address);
             }
             !self.links.get(interface).is_some_and(|link| link.up && link.carries_hellos())
@@ -30,10 +30,10 @@ impl KernelThread {
     /// The instances with a VIP that is not yet known to be free. This director must not take these
     /// instances from a healthy holder.
     pub(super) fn uncleared(&self, config: &Config) -> BTreeSet<String> {
-        let clearance = self.clearance.borrow().clone();
+        let clearance = self.inputs.clearance.borrow().clone();
         let is_uncleared = |instance: &Instance| {
             instance.vips().any(|vip| {
-                let interface = instance.interface_of(vip, &self.name);
+                let interface = instance.interface_of(vip, &self.inputs.name);
                 self.links.get(interface).is_some_and(Link::carries_hellos)
                     && !clearance.allows(interface, vip.address)
             })

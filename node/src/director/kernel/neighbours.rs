@@ -1,32 +1,72 @@
-//! Which VIPs to announce to the neighbours, by gratuitous ARP or neighbour advertisement.
+//! Announces VIPs to the neighbours, by gratuitous ARP or neighbour advertisement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::{Announced, Binding};
-use leasehold_model::{Epoch, GroupId, Zoned};
+use leasehold_model::{GroupId, Zoned};
 use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
-/// The bindings to announce: the VIPs that were just `bound`, and the VIPs whose epoch differs from
-/// `before`. A different epoch means that another director may have held the VIP meanwhile.
-pub(super) fn taken(
-    desired: &Desired,
-    bound: &BTreeSet<Zoned>,
-    before: &BTreeMap<GroupId, Epoch>,
-) -> Vec<Binding> {
-    let same = |group: &GroupId| before.get(group) == desired.open.get(group);
-    let new = |binding: &&Binding| bound.contains(&binding.vip()) || !same(&binding.group);
-    desired.bindings.iter().filter(new).cloned().collect()
+use super::KernelThread;
+
+impl KernelThread {
+    /// Announces VIPs that were just taken over, schedules the repeats, and begins the checks.
+    pub(super) async fn announce_taken(&mut self, taken: Vec<Binding>, desired: &Desired) {
+        if taken.is_empty() {
+            return;
+        }
+        let taken = self.announce(taken, desired).await;
+        let repeated = announced(&desired.state, &self.inputs.name, &Vec::from_iter(&taken));
+        self.announcements.handle_taken(&repeated, boot_now());
+        self.checks.begin(&taken, &self.links);
+        self.conflicts.probe(&taken, &self.links);
+    }
+
+    pub(super) async fn announce_due(&mut self) {
+        let desired = self.inputs.desired.borrow().clone();
+        let due = self.announcements.take_due(self.serving.bound(), boot_now());
+        let held: BTreeMap<Zoned, &Binding> =
+            desired.bindings().map(|binding| (binding.vip(), binding)).collect();
+        let due = due.iter().filter_map(|vip| held.get(vip).copied());
+        self.announce(due.cloned().collect(), &desired).await;
+    }
+
+    /// Another router has advertised this instance: schedules new announcements of its VIPs.
+    pub(super) fn reannounce_instance(&mut self, name: &str) {
+        let config = self.inputs.desired.borrow().state.config.clone();
+        let Some(instance) = config.instances.get(name) else { return };
+        let vips: BTreeSet<Zoned> =
+            places(instance, &self.inputs.name).map(|(_, vip)| vip).collect();
+        self.reannounce(|binding| vips.contains(&binding.vip()));
+    }
+
+    pub(super) fn reannounce(&mut self, is_stale: impl Fn(&Binding) -> bool) {
+        let desired = self.inputs.desired.borrow().clone();
+        let stale: Vec<_> = desired.bindings().filter(|binding| is_stale(binding)).collect();
+        if !stale.is_empty() {
+            let stale = announced(&desired.state, &self.inputs.name, &stale);
+            self.announcements.handle_reannounce(&stale, boot_now());
+        }
+    }
+
+    /// Announces the bindings whose leases have time left, and returns them. Only a BPF fence would
+    /// drop the frames of the others.
+    async fn announce(&self, mut bindings: Vec<Binding>, desired: &Desired) -> Vec<Binding> {
+        let lasting = self.lifetimes(&bindings, desired);
+        bindings.retain(|binding| lasting.contains_key(&binding.group));
+        if let Err(error) = self.kernel.announce(&bindings).await {
+            // Announcements are repeated anyway.
+            tracing::warn!(%error, "could not announce VIPs to the network");
+        }
+        bindings
+    }
 }
 
 /// Pairs each binding with its configured announcement settings.
-pub(super) fn announced<'a>(
-    state: &State,
-    director: &str,
-    bindings: &[&'a Binding],
-) -> Vec<Announced<'a>> {
+fn announced<'a>(state: &State, director: &str, bindings: &[&'a Binding]) -> Vec<Announced<'a>> {
     let config = &state.config;
     let groups: BTreeSet<GroupId> = bindings.iter().map(|binding| binding.group).collect();
     let concerned = state.instances().filter(|(_, group, ..)| groups.contains(group));
@@ -52,36 +92,4 @@ pub(super) fn announced<'a>(
         }
     });
     all.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use leasehold_model::Scope;
-
-    use super::*;
-
-    /// If a lease is lost and regained during one pass, its addresses stay bound throughout.
-    #[test]
-    fn a_bound_vip_is_announced_again_under_a_new_epoch() {
-        let (group, address) = (GroupId(1), IpAddr::from([192, 0, 2, 1]));
-        let binding = Binding {
-            address,
-            prefix: 32,
-            interface: "eth0".to_owned(),
-            label: None,
-            broadcast: None,
-            scope: Scope::Global,
-            group,
-        };
-        let open = [(group, Epoch(9))].into();
-        let desired = Desired { bindings: vec![binding], open, ..Desired::default() };
-        let vip = desired.bindings[0].vip();
-        let to_announce = |bound: &[Zoned], before: u64| {
-            let bound = bound.iter().copied().collect();
-            taken(&desired, &bound, &[(group, Epoch(before))].into())
-        };
-        assert_eq!(to_announce(&[], 9), []);
-        assert_eq!(to_announce(&[], 5), desired.bindings);
-        assert_eq!(to_announce(&[vip], 9), desired.bindings);
-    }
 }

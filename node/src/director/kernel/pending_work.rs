@@ -1,42 +1,27 @@
-//! Decides which netlink events make the kernel thread reconcile.
+//! Decides which netlink events make the kernel thread run an audit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_dataplane::Event;
 use leasehold_dataplane::links::Link;
-use leasehold_model::Zoned;
 
-use super::is_among;
-
-/// The work that netlink events have requested: a reconcile pass, and rereading the interfaces.
+/// The work that netlink events have requested: an audit, and rereading the interfaces.
 #[derive(Default)]
 pub(super) struct PendingWork {
-    pub(super) reconcile: bool,
+    pub(super) audit: bool,
     pub(super) reread_links: bool,
 }
 
 impl PendingWork {
-    /// Records the work that `event` requires. Ignores the events caused by refreshing a VIP's
-    /// lifetime.
-    ///
-    /// `bound` holds the VIPs that the last pass left bound. `owned` returns whether an address is
-    /// a VIP.
-    pub(super) fn handle_event(
-        &mut self,
-        event: Event,
-        bound: &BTreeSet<Zoned>,
-        owned: impl Fn(&IpAddr) -> bool,
-    ) {
+    /// Records the work that `event` requires. `is_known` tells whether this thread takes an address
+    /// to be bound, so its own changes and renewals require nothing.
+    pub(super) fn handle_event(&mut self, event: Event, is_known: impl Fn(IpAddr) -> bool) {
         match event {
-            // A new non-VIP address may have become secondary to a VIP in the same subnet.
-            Event::AddressAdded { address } => self.reconcile |= !owned(&address),
-            Event::AddressRemoved { address } => self.reconcile |= is_among(bound, &address),
-            Event::Filters => self.reconcile = true,
-            Event::Link { .. } | Event::Resync => {
-                self.reconcile = true;
-                self.reread_links = true;
-            }
+            Event::AddressAdded { address, is_own } => self.audit |= is_own || !is_known(address),
+            Event::AddressRemoved { address } => self.audit |= is_known(address),
+            Event::Filters => self.audit = true,
+            Event::Link { .. } | Event::Resync => (self.audit, self.reread_links) = (true, true),
         }
     }
 }
@@ -113,20 +98,17 @@ mod tests {
     }
 
     #[test]
-    fn a_new_address_triggers_a_reconcile_but_a_renewed_vip_does_not() {
-        let vip = IpAddr::from([192, 0, 2, 1]);
-        let reconciles = |event: Event, bound: &[IpAddr]| {
+    fn only_the_changes_of_other_programs_trigger_an_audit() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let audits = |event: Event, is_known: bool| {
             let mut pending = PendingWork::default();
-            pending.handle_event(
-                event,
-                &bound.iter().map(|address| Zoned::new(*address, "eth0")).collect(),
-                |address| *address == vip,
-            );
-            pending.reconcile
+            pending.handle_event(event, |_| is_known);
+            pending.audit
         };
-        assert!(!reconciles(Event::AddressAdded { address: vip }, &[vip]));
-        assert!(reconciles(Event::AddressAdded { address: [192, 0, 2, 11].into() }, &[vip]));
-        assert!(reconciles(Event::AddressRemoved { address: vip }, &[vip]));
-        assert!(!reconciles(Event::AddressRemoved { address: vip }, &[]));
+        assert!(!audits(Event::AddressAdded { address, is_own: false }, true));
+        assert!(audits(Event::AddressAdded { address, is_own: false }, false));
+        assert!(audits(Event::AddressAdded { address, is_own: true }, true), "made permanent");
+        assert!(audits(Event::AddressRemoved { address }, true));
+        assert!(!audits(Event::AddressRemoved { address }, false));
     }
 }

@@ -1,11 +1,12 @@
 //! Renews the lifetimes of bound addresses, so that the kernel keeps them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::Binding;
-use leasehold_model::{Epoch, GroupId, Zoned};
+use leasehold_model::GroupId;
+use leasehold_node_core::member::Desired;
 use tokio::time::Instant;
 
 use super::lifetime::lifetime;
@@ -16,7 +17,7 @@ use super::{KernelThread, routed};
 /// death has no fence.
 const BEYOND_TTL: Duration = Duration::from_secs(2);
 
-/// How many addresses are renewed in one batch, without interruption.
+/// How many groups are renewed without interruption.
 const SLICE: usize = 64;
 
 /// Takeovers may interrupt a refresh only during this initial period. After that the refresh runs
@@ -26,8 +27,8 @@ const YIELDS_FOR: Duration = Duration::from_millis(300);
 impl KernelThread {
     /// Adopts the timing from the replicated state. Returns true if it changed.
     pub(super) fn update_timing(&mut self) -> bool {
-        let timing = self.state.borrow().longest_timing(self.timing);
-        std::mem::replace(&mut self.timing, timing) != timing
+        let timing = self.inputs.state.borrow().longest_timing(self.inputs.timing);
+        std::mem::replace(&mut self.inputs.timing, timing) != timing
     }
 
     pub(super) fn valid_lifetime(&self) -> Duration {
@@ -36,40 +37,47 @@ impl KernelThread {
 
     /// The short lifetime that routed VIPs get: see [`routed`].
     pub(super) fn short_lifetime(&self) -> Duration {
-        routed::lifetime(self.timing.ttl)
+        routed::lifetime(self.inputs.timing.ttl)
     }
 
     /// Renews all lifetimes in batches, so that a takeover waits for one batch at most, not for
     /// thousands of addresses.
     pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
-        let all: Vec<Zoned> = self.bound.iter().copied().collect();
+        let all: Vec<GroupId> = self.serving.desired().open.keys().copied().collect();
         for slice in all.chunks(SLICE) {
-            self.refresh(&slice.iter().copied().collect()).await;
-            let is_ready =
-                self.hold.is_some() && self.services_ready.has_changed().unwrap_or(false);
-            let is_new = self.desired.has_changed().unwrap_or(false);
+            let desired = self.inputs.desired.borrow().clone();
+            let plans = slice.iter().filter_map(|group| desired.open.get(group));
+            self.refresh(plans.flat_map(|plan| &plan.bindings), &desired).await;
+            let is_ready = self.inputs.services_ready.has_changed().unwrap_or(false);
+            let is_new = self.inputs.desired.has_changed().unwrap_or(false);
             if (is_ready || is_new) && begun.elapsed() < YIELDS_FOR {
-                self.handle_desired().await?;
+                self.handle_change().await?;
             }
         }
         Ok(())
     }
 
-    /// Renews the lifetimes of `vips`. Renewing an address also binds it, so only VIPs that are
-    /// both desired and already bound are renewed.
-    pub(super) async fn refresh(&self, vips: &BTreeSet<Zoned>) {
-        let (bindings, lifetimes) = {
-            let desired = self.desired.borrow();
-            let is_due = |vip: Zoned| vips.contains(&vip) && self.bound.contains(&vip);
-            let due = desired.bindings.iter().filter(|binding| is_due(binding.vip()));
-            let bindings: Vec<_> = due
-                .filter(|binding| !self.is_shared_on_wire(&desired.state, binding))
-                .cloned()
-                .collect();
-            let lifetimes = self.lifetimes(&bindings, &desired.open);
-            (bindings, lifetimes)
-        };
+    pub(super) async fn refresh_all(&self) {
+        let desired = self.inputs.desired.borrow().clone();
+        self.refresh(desired.bindings(), &desired).await;
+    }
+
+    pub(super) async fn refresh_short_lived(&self) {
+        let desired = self.inputs.desired.borrow().clone();
+        let due = desired.bindings().filter(|binding| self.short_lived.contains(&binding.vip()));
+        self.refresh(due, &desired).await;
+    }
+
+    /// Renews the lifetimes of `bindings`, which are from the latest `desired`. Renewing an address
+    /// also binds it, so VIPs that no pass has bound are left out.
+    async fn refresh(&self, bindings: impl Iterator<Item = &Binding>, desired: &Desired) {
+        let bindings = bindings.filter(|binding| {
+            self.serving.bound().contains(&binding.vip())
+                && !self.is_shared_on_wire(&desired.state, binding)
+        });
+        let bindings: Vec<Binding> = bindings.cloned().collect();
+        let lifetimes = self.lifetimes(&bindings, desired);
         let mut by_lifetime: BTreeMap<Duration, Vec<Binding>> = BTreeMap::new();
         for binding in bindings {
             if let Some(left) = lifetimes.get(&binding.group) {
@@ -89,20 +97,20 @@ impl KernelThread {
     }
 
     /// The address lifetime for each group. Groups with no time left are omitted. A lease is used
-    /// only if its epoch matches `open`, because a later lease may cover other addresses.
+    /// only if its epoch matches `desired`, because a later lease may cover other addresses.
     pub(super) fn lifetimes(
         &self,
         bindings: &[Binding],
-        open: &BTreeMap<GroupId, Epoch>,
+        desired: &Desired,
     ) -> BTreeMap<GroupId, Duration> {
         let groups = bindings.iter().map(|binding| binding.group);
-        let Some(leases) = &self.open else {
+        let Some(leases) = &self.inputs.open else {
             return groups.map(|group| (group, self.valid_lifetime())).collect();
         };
         let (leases, now) = (leases.borrow(), boot_now());
         let left = groups.filter_map(|group| {
             let lease =
-                leases.get(&group).filter(|lease| open.get(&group) == Some(&lease.epoch))?;
+                leases.get(&group).filter(|lease| desired.epoch(group) == Some(lease.epoch))?;
             Some((group, lifetime(lease.until, now)?))
         });
         left.collect()

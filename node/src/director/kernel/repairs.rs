@@ -1,26 +1,41 @@
 //! Reports what a pass had to repair: a VIP or the fence was removed, or another BPF program keeps
 //! attaching ahead of the fence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane::Report;
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
+use leasehold_dataplane::links::Link;
 use leasehold_model::Zoned;
+use leasehold_node_core::displacements::Displacements;
 use leasehold_node_core::report::Fact;
 use leasehold_raft::state::EventKind;
 
-use super::KernelThread;
+use super::Inputs;
 use crate::member::events::Reporter;
 
-impl KernelThread {
-    /// Logs and reports the repairs in `attached`. `was_attaching` is true if the previous pass ran
-    /// out of time while attaching the fence, and this pass continues that work.
-    pub(super) fn report_fence_repairs(&mut self, attached: &Attached, was_attaching: bool) {
-        let now = boot_now();
+#[derive(Default)]
+pub(super) struct FenceRepairs {
+    /// The indices of the interfaces that had the fence after the last pass.
+    guarded: BTreeSet<u32>,
+    /// The last pass ran out of time before it had attached the fence to all interfaces.
+    pub(super) is_attaching: bool,
+    displacements: Displacements,
+}
+
+impl FenceRepairs {
+    /// Logs and reports the repairs in `attached`.
+    pub(super) fn report(
+        &mut self,
+        attached: &Attached,
+        links: &BTreeMap<String, Link>,
+        to: &Inputs,
+    ) {
+        let (now, was_attaching) = (boot_now(), self.is_attaching);
         let mut repairs = Vec::new();
         // Attaching the fence to a new interface is normal, and is not reported as a repair.
         for name in &attached.lacking {
-            if self.links.get(name).is_some_and(|link| self.guarded.contains(&link.index)) {
+            if links.get(name).is_some_and(|link| self.guarded.contains(&link.index)) {
                 repairs.push(format!(
                     "the fence was detached from {name}, and has been attached again"
                 ));
@@ -28,7 +43,7 @@ impl KernelThread {
         }
         self.is_attaching = attached.is_unfinished;
         if !self.is_attaching {
-            let links = self.links.values().filter(|link| !link.ours);
+            let links = links.values().filter(|link| !link.ours);
             self.guarded = links.map(|link| link.index).collect();
         }
 
@@ -50,14 +65,14 @@ impl KernelThread {
         }
         for repair in repairs {
             tracing::warn!("{repair}");
-            self.reporter.report(|node| EventKind::Repaired { node, repair });
+            to.reporter.report(|node| EventKind::Repaired { node, repair });
         }
 
         let problem = self.displacements.problem().map(str::to_owned);
         if let Some(problem) = problem.as_ref().filter(|_| !is_known) {
             tracing::error!("{problem}");
         }
-        self.report.send(Fact::FenceDisplaced(problem));
+        to.report.send(Fact::FenceDisplaced(problem));
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::Zoned;
+use leasehold_node_core::member::Desired;
 
 use super::KernelThread;
 
@@ -24,15 +25,20 @@ pub(super) fn lifetime(ttl: Duration) -> Duration {
 }
 
 /// The VIPs that get the short [`lifetime`].
-pub(super) fn short_lived(
-    bindings: &[Binding],
+fn short_lived<'a>(
+    bindings: impl IntoIterator<Item = &'a Binding>,
     is_routed: impl Fn(&Binding) -> bool,
 ) -> BTreeSet<Zoned> {
-    let few = if bindings.len() <= MOST_BOUND { bindings } else { &[] };
-    few.iter().filter(|binding| is_routed(binding)).map(Binding::vip).collect()
+    let first: Vec<&Binding> = bindings.into_iter().take(MOST_BOUND + 1).collect();
+    let few = first.iter().filter(|_| first.len() <= MOST_BOUND);
+    few.filter(|binding| is_routed(binding)).map(|binding| binding.vip()).collect()
 }
 
 impl KernelThread {
+    pub(super) fn update_short_lived(&mut self, desired: &Desired) {
+        self.short_lived = short_lived(desired.bindings(), |binding| self.is_routed(binding));
+    }
+
     /// Whether clients reach the VIP by a route. True if the VIP's interface has no neighbours.
     /// Also true for a /32 or /128 on a veth whose addresses are all VIPs: such a veth is used as a
     /// dummy interface.

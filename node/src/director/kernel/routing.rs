@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::macvlan::Macvlans;
-use leasehold_dataplane::plan::{Binding, Macvlan, Routing, routing_diff};
+use leasehold_dataplane::plan::{Routing, local_networks, routing_diff};
 use leasehold_dataplane::route::{Refused, Routes};
-use leasehold_model::{GroupId, Zoned};
+use leasehold_dataplane::{DataplaneError, Kernel};
+use leasehold_node_core::member::Desired;
+use leasehold_node_core::serving::{Serving, Step};
 
 use super::subnet_routes::SubnetRoutes;
 
@@ -45,12 +46,13 @@ impl Router {
     /// caller must not bind addresses to these interfaces, which may belong to another program.
     pub(super) async fn reconcile_macvlans(
         &mut self,
-        wanted: &[Macvlan],
+        desired: &Desired,
     ) -> BTreeMap<String, String> {
+        let wanted: Vec<_> = desired.open.values().flat_map(|plan| plan.macvlans.clone()).collect();
         if self.has_no_macvlans && wanted.is_empty() {
             return BTreeMap::new();
         }
-        let outcome = self.macvlans.reconcile(wanted).await;
+        let outcome = self.macvlans.reconcile(&wanted).await;
         self.has_no_macvlans = wanted.is_empty() && outcome.as_ref().is_ok_and(Vec::is_empty);
         match outcome {
             Ok(failed) => failed.into_iter().map(|(name, why)| (name, why.to_string())).collect(),
@@ -65,8 +67,8 @@ impl Router {
     }
 
     /// Removes routes and rules that no open lease needs. Call it before addresses are unbound.
-    pub(super) async fn withdraw(&mut self, wanted: &BTreeMap<GroupId, Routing>) {
-        let mut wanted = merged(wanted.values());
+    pub(super) async fn withdraw(&mut self, desired: &Desired) {
+        let mut wanted = merged(desired.open.values().map(|plan| &plan.routing));
         wanted.routes.extend_from_slice(self.subnet_routes.routes());
         if self.has_no_routes && wanted.is_empty() {
             return;
@@ -82,19 +84,23 @@ impl Router {
         }
     }
 
+    /// Call this when the bound addresses may have changed.
+    pub(super) fn handle_addresses(&mut self, serving: &Serving, kernel: &Kernel) {
+        let vips = serving.desired().bindings().filter(|vip| serving.bound().contains(&vip.vip()));
+        let mut actual: Vec<_> = kernel.known_addresses().cloned().collect();
+        // A route's source is the primary address of its subnet.
+        actual.sort_by_key(|bound| bound.secondary);
+        self.subnet_routes.set_networks(local_networks(&Vec::from_iter(vips.cloned()), &actual));
+    }
+
     /// Adds missing routes and rules once all of a lease's VIPs are bound: a route may have a VIP
     /// as its source.
-    pub(super) async fn add_missing(
-        &mut self,
-        wanted: &BTreeMap<GroupId, Routing>,
-        bindings: &[Binding],
-        bound: &BTreeSet<Zoned>,
-    ) {
-        let late = bindings.iter().filter(|binding| !bound.contains(&binding.vip()));
-        let late: BTreeSet<GroupId> = late.map(|binding| binding.group).collect();
-        let ready = wanted.iter().filter(|(group, _)| !late.contains(group));
-        let mut ready = merged(ready.map(|(_, routing)| routing));
-        self.subnet_routes.check(bindings, bound).await;
+    pub(super) async fn add_missing(&mut self, serving: &Serving) {
+        let ready = serving.desired().open.iter().filter(|(group, plan)| {
+            !plan.routing.is_empty() && serving.step(**group) == Some(Step::Serving)
+        });
+        let mut ready = merged(ready.map(|(_, plan)| &plan.routing));
+        self.subnet_routes.check().await;
         ready.routes.extend_from_slice(self.subnet_routes.routes());
         if ready.is_empty() {
             return;

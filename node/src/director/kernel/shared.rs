@@ -6,19 +6,17 @@ use std::net::IpAddr;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::sysctl;
 use leasehold_model::Instance;
-use leasehold_node_core::member::Desired;
 use leasehold_raft::state::State;
 
 use super::KernelThread;
 
 impl KernelThread {
-    /// If neighbours would see a shared VIP, removes the VIP from `desired` and surrenders its
+    /// If neighbours would see a shared VIP, removes the VIP from `bindings` and surrenders its
     /// lease. The leader normally does not grant such a lease, but the link or the configuration
     /// may have just changed.
-    pub(super) fn refuse_shared_on_wire(&mut self, desired: &mut Desired) {
-        self.reconcile_arp_ignore(&desired.state);
-        let is_refused = |binding: &mut Binding| self.is_shared_on_wire(&desired.state, binding);
-        let refused: Vec<Binding> = desired.bindings.extract_if(.., is_refused).collect();
+    pub(super) fn refuse_shared_on_wire(&mut self, bindings: &mut Vec<Binding>, state: &State) {
+        let is_refused = |binding: &mut Binding| self.is_shared_on_wire(state, binding);
+        let refused: Vec<Binding> = bindings.extract_if(.., is_refused).collect();
         let why = "a shared VIP must not be visible to ARP or neighbour discovery; bind it to lo \
                    or a dummy interface";
         self.give_up(refused.iter().map(|binding| (binding, why)));
@@ -34,28 +32,33 @@ impl KernelThread {
         let mut vips = instance.vips();
         instance.shared
             && vips.any(|vip| {
-                self.is_visible_to_neighbours(vip.address, instance.interface_of(vip, &self.name))
+                self.is_visible_to_neighbours(
+                    vip.address,
+                    instance.interface_of(vip, &self.inputs.name),
+                )
             })
     }
 
     /// Whether neighbours could resolve `address` if it were bound to `interface`.
     fn is_visible_to_neighbours(&self, address: IpAddr, interface: &str) -> bool {
         self.links.get(interface).is_none_or(|link| link.has_neighbours)
-            || (address.is_ipv4() && self.answers_arp_on.is_some())
+            || (address.is_ipv4() && self.ability.answers_arp_on.is_some())
     }
 
     /// By default Linux replies to ARP on every link for every local address. If an IPv4 VIP is
     /// shared, this sets `arp_ignore`, and records any link on which the setting has no effect.
-    pub(super) fn reconcile_arp_ignore(&mut self, state: &State) {
+    /// Returns whether that link has changed.
+    pub(super) fn reconcile_arp_ignore(&mut self, state: &State) -> bool {
         let shared = state.shares.keys().filter_map(|name| state.config.instances.get(name));
         if !shared.flat_map(Instance::vips).any(|vip| vip.address.is_ipv4()) {
-            return;
+            return false;
         }
         if sysctl::raise_arp_ignore() {
             tracing::info!("set net.ipv4.conf.all.arp_ignore to 1, which shared VIPs require");
         }
         let mut wires = self.links.iter().filter(|(_, link)| link.has_neighbours);
         let answering = wires.find(|(name, _)| sysctl::answers_for_others(name));
-        self.answers_arp_on = answering.map(|(name, _)| name.clone());
+        let answering = answering.map(|(name, _)| name.clone());
+        std::mem::replace(&mut self.ability.answers_arp_on, answering.clone()) != answering
     }
 }

@@ -1,13 +1,10 @@
 //! Restores the route to a bound VIP's network if another program removes the route.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::plan::{Binding, KernelRoute, local_networks};
+use leasehold_dataplane::plan::{KernelRoute, LocalNetwork};
 use leasehold_dataplane::route_lookup::look_up;
-use leasehold_model::Zoned;
 use tokio::time::Instant;
 
 /// How often to check, since a route may be removed at any time. Slightly less than the one second
@@ -18,13 +15,20 @@ pub(super) struct SubnetRoutes {
     addresses: Addresses,
     /// The routes that the last check found missing.
     routes: Vec<KernelRoute>,
-    /// The VIPs that the last check covered, and when it ran.
-    last_check: Option<(BTreeSet<Zoned>, Instant)>,
+    /// The networks of the bound VIPs.
+    networks: Vec<LocalNetwork>,
+    /// When `networks` were last checked.
+    checked_at: Option<Instant>,
 }
 
 impl SubnetRoutes {
     pub(super) fn new(addresses: &Addresses) -> Self {
-        Self { addresses: addresses.clone(), routes: Vec::new(), last_check: None }
+        Self {
+            addresses: addresses.clone(),
+            routes: Vec::new(),
+            networks: Vec::new(),
+            checked_at: None,
+        }
     }
 
     /// The routes that are missing.
@@ -32,32 +36,19 @@ impl SubnetRoutes {
         &self.routes
     }
 
-    /// Checks for missing routes, if the `bound` VIPs have changed or the last check is old.
-    pub(super) async fn check(&mut self, bindings: &[Binding], bound: &BTreeSet<Zoned>) {
-        let fresh = |(of, at): &(_, Instant)| of == bound && at.elapsed() < CHECK_INTERVAL;
-        if self.last_check.as_ref().is_some_and(fresh) {
-            return;
+    pub(super) fn set_networks(&mut self, networks: Vec<LocalNetwork>) {
+        if self.networks != networks {
+            (self.networks, self.checked_at) = (networks, None);
         }
-        match self.missing(bindings, bound).await {
-            Ok(routes) => self.routes = routes,
-            // Keep the previous result.
-            Err(error) => tracing::debug!(%error, "could not check for missing routes"),
-        }
-        self.last_check = Some((bound.clone(), Instant::now()));
     }
 
-    async fn missing(
-        &self,
-        bindings: &[Binding],
-        bound: &BTreeSet<Zoned>,
-    ) -> Result<Vec<KernelRoute>, DataplaneError> {
-        if bound.is_empty() {
-            return Ok(Vec::new());
+    /// Checks for missing routes, if the networks have changed or the last check is old.
+    pub(super) async fn check(&mut self) {
+        if self.checked_at.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) {
+            return;
         }
-        let here = bindings.iter().filter(|binding| bound.contains(&binding.vip()));
-        let here: Vec<Binding> = here.cloned().collect();
         let mut missing = Vec::new();
-        for home in local_networks(&here, &self.addresses.read().await?) {
+        for home in &self.networks {
             // A failed route lookup may be caused by a deliberate blackhole route, so change
             // nothing.
             let way = look_up(self.addresses.handle(), home.neighbour).await;
@@ -79,6 +70,6 @@ impl SubnetRoutes {
             }
             missing.push(route);
         }
-        Ok(missing)
+        (self.routes, self.checked_at) = (missing, Some(Instant::now()));
     }
 }

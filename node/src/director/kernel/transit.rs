@@ -8,68 +8,72 @@ use std::net::IpAddr;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::fence::VipInterface;
-use leasehold_dataplane::plan::Binding;
 use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
-use leasehold_node_core::member::{ANNOUNCED_WITHIN, Desired};
-use tokio::time::Instant;
+use leasehold_node_core::serving::Pass;
 
 use super::KernelThread;
 
-/// The VIPs that were just unbound. Each entry expires [`ANNOUNCED_WITHIN`] after the unbinding.
+/// What the last audit has derived from the configuration and the links.
 #[derive(Default)]
-pub(super) struct JustUnbound(BTreeMap<Zoned, Instant>);
+pub(super) struct Transit {
+    is_allowed: bool,
+    homes: BTreeMap<Zoned, VipInterface>,
+}
 
-impl JustUnbound {
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.0.values().min().copied()
-    }
-
-    pub(super) fn handle_pass<'a>(&mut self, unbound: impl Iterator<Item = &'a Zoned>) {
-        let now = Instant::now();
-        self.0.retain(|_, until| now < *until);
-        self.0.extend(unbound.map(|vip| (*vip, now + ANNOUNCED_WITHIN)));
+impl Transit {
+    fn with_home(&self, vip: &Zoned) -> (Zoned, VipInterface) {
+        (*vip, self.homes.get(vip).copied().unwrap_or_default())
     }
 }
 
 impl KernelThread {
-    /// Updates the set of VIPs whose traffic is forwarded. Call it after a successful reconcile.
-    pub(super) fn reconcile_transit(&mut self, desired: &Desired) {
-        let wanted: BTreeSet<Zoned> = desired.bindings.iter().map(Binding::vip).collect();
-        let is_forwarded = !balances_unbound_vips(&desired.state.config);
-        let is_elsewhere = |vip: &&Zoned| {
-            is_forwarded && !wanted.contains(vip) && !self.just_unbound.0.contains_key(vip)
-        };
-        let elsewhere: Vec<Zoned> = desired.owned.iter().filter(is_elsewhere).copied().collect();
-        self.set_transit(elsewhere, &desired.state.config);
-    }
-
-    /// Allows forwarding for every VIP that is not bound. Called when the daemon stops. A stopping
-    /// daemon also removes its virtual servers.
-    pub(super) async fn leave_in_transit(&mut self) -> Result<(), DataplaneError> {
-        self.kernel.read().await?;
-        let desired = self.desired.borrow().clone();
-        self.set_transit(desired.owned.iter().copied().collect(), &desired.state.config);
-        Ok(())
-    }
-
-    fn set_transit(&mut self, vips: Vec<Zoned>, config: &Config) {
-        let drops_packets = self.may_translate_to_itself(config);
-        let mut homes = BTreeMap::new();
-        for instance in config.instances.values().filter(|_| !vips.is_empty()) {
-            for vip in instance.vips() {
-                let link = self.links.get(instance.interface_of(vip, &self.name));
-                let home = link.map(|link| VipInterface { interface: link.index, drops_packets });
-                homes.extend(home.map(|home| (instance.zoned_at(vip, &self.name), home)));
-            }
+    /// Of the VIPs of an applied `pass`, lets the traffic of `forward` be forwarded.
+    pub(super) fn update_transit(
+        &mut self,
+        pass: &Pass,
+        forward: &BTreeSet<Zoned>,
+        config: &Config,
+    ) {
+        if pass.is_audit {
+            self.transit =
+                Transit { is_allowed: !balances_unbound_vips(config), homes: self.homes(config) };
         }
-        let with_home = |vip| (vip, homes.get(&vip).copied().unwrap_or_default());
-        if let Err(error) = self.kernel.set_transit(vips.into_iter().map(with_home)) {
+        let vips = forward.iter().filter(|_| self.transit.is_allowed);
+        let vips = vips.map(|vip| self.transit.with_home(vip));
+        let written = if pass.is_audit {
+            self.kernel.set_transit(vips)
+        } else {
+            self.kernel.change_transit(&pass.vips, vips)
+        };
+        if let Err(error) = written {
             tracing::warn!(
                 %error,
                 "could not update the fence, so clients routed through this director may be \
                  unable to reach the VIPs"
             );
         }
+    }
+
+    /// Allows forwarding for every VIP that is not bound. Called when the daemon stops. A stopping
+    /// daemon also removes its virtual servers.
+    pub(super) async fn leave_in_transit(&mut self) -> Result<(), DataplaneError> {
+        self.kernel.read().await?;
+        let desired = self.inputs.desired.borrow().clone();
+        self.transit.homes = self.homes(&desired.state.config);
+        self.kernel.set_transit(desired.owned.iter().map(|vip| self.transit.with_home(vip)))
+    }
+
+    fn homes(&self, config: &Config) -> BTreeMap<Zoned, VipInterface> {
+        let (drops_packets, name) = (self.may_translate_to_itself(config), &self.inputs.name);
+        let mut homes = BTreeMap::new();
+        for instance in config.instances.values() {
+            for vip in instance.vips() {
+                let link = self.links.get(instance.interface_of(vip, name));
+                let home = link.map(|link| VipInterface { interface: link.index, drops_packets });
+                homes.extend(home.map(|home| (instance.zoned_at(vip, name), home)));
+            }
+        }
+        homes
     }
 
     /// Whether nftables may have translated (DNAT) connections to a real server on this machine.
@@ -80,7 +84,7 @@ impl KernelThread {
         let uses_nftables = match config.global.dataplane {
             Dataplane::Ipvs => false,
             Dataplane::Nftables => true,
-            Dataplane::Auto => self.report.borrow().ipvs != Some(true),
+            Dataplane::Auto => self.inputs.report.borrow().ipvs != Some(true),
         };
         let mut targets = config.virtual_servers.iter().flat_map(|server| {
             let real_servers = server.real_servers.iter().map(|real_server| real_server.address);

@@ -72,8 +72,9 @@ impl Host for Machine {
     fn execute(&mut self, command: KernelCommand) {
         match command {
             KernelCommand::Fence(vips) => self.write(|gate| gate.set_vips(&vips)),
-            KernelCommand::Open { group, lease } => {
-                self.write(|gate| gate.open_until(group, lease.until))
+            KernelCommand::Open(leases) => {
+                let deadlines = leases.iter().map(|(group, lease)| (*group, lease.until));
+                self.write(|gate| gate.open_each(deadlines));
             }
             KernelCommand::Close { group, .. } => self.write(|gate| gate.close(group)),
             KernelCommand::Show(open) => self.show(open),

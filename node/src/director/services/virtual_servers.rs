@@ -15,6 +15,7 @@ use leasehold_dataplane::{
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::ServiceFailures;
+use leasehold_raft::state::State;
 use tokio::sync::watch;
 
 use super::forwarding::Forwarding;
@@ -45,6 +46,8 @@ pub(crate) struct VirtualServers {
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
+    /// A configuration, and the groups that have virtual servers in it.
+    balanced_groups: (Arc<Config>, BTreeSet<GroupId>),
 }
 
 impl VirtualServers {
@@ -68,6 +71,7 @@ impl VirtualServers {
             table: Table::new(),
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
+            balanced_groups: Default::default(),
         })
     }
 
@@ -77,15 +81,14 @@ impl VirtualServers {
         self.rules.reconcile(&desired.state, is_periodic, &mut self.journal)
     }
 
-    /// The fast path: if only real servers have changed since `before`, programs just these
-    /// changes. Returns false if a full reconcile by [`put`](Self::put) is needed.
+    /// The fast path: if only real servers, and leases without services, have changed since `before`,
+    /// programs just these changes. Returns false if a full reconcile by [`put`](Self::put) is needed.
     pub(crate) fn amend(
         &mut self,
         (desired, health): &Facts,
         (before, health_before): &Facts,
     ) -> bool {
         let (state, old) = (&desired.state, &before.state);
-        let served = served_here(self.node, desired);
         let mut names = BTreeSet::new();
         let only_real_servers =
             state.config.virtual_servers.since(&old.config.virtual_servers).all(|change| {
@@ -95,14 +98,19 @@ impl VirtualServers {
             });
         if !only_real_servers
             || !state.config.has_same_dependencies(&old.config)
-            || (&state.groups, &desired.open) != (&old.groups, &before.open)
-            || served != served_here(self.node, before)
+            || state.groups != old.groups
+            || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
+            || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))
             || self.failures.list().next().is_some()
         {
             return false;
         }
         names.extend(health.changed_since(health_before));
         names.extend(overridden_since(&state.overrides, &old.overrides));
+        if names.is_empty() {
+            return true;
+        }
+        let served = served_here(self.node, desired);
         let excerpt = state.config.excerpt(&names);
         let mut table =
             service::desired(&excerpt, &state.groups, &served, health, &state.overrides);
@@ -113,6 +121,22 @@ impl VirtualServers {
                 .is_some_and(|(ops, (_, balancer))| balancer.amend(&ops));
         self.table.extend(table);
         is_done
+    }
+
+    /// Whether a move of `group` concerns the services. Connection sync follows every lease, and a
+    /// share's group can change without the configuration.
+    fn has_services(&mut self, state: &State, group: GroupId) -> bool {
+        let (config, groups) = &mut self.balanced_groups;
+        if !Arc::ptr_eq(config, &state.config) {
+            let homes = state.config.vip_index();
+            let all =
+                state.config.virtual_servers.iter().flat_map(|server| homes.of_server(server));
+            *groups = all.filter_map(|(_, name)| state.groups.get(name?)).copied().collect();
+            *config = state.config.clone();
+        }
+        groups.contains(&group)
+            || config.global.lvs_sync_daemon.is_some()
+            || !state.shares.is_empty()
     }
 
     /// Adds and repairs the services of the open groups. Call it before their addresses are bound.

@@ -4,6 +4,7 @@
 //! instance must yield to a foreign master, this thread asks the lease thread to surrender the
 //! lease.
 
+mod leases;
 mod routers;
 mod view;
 
@@ -15,7 +16,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Config, Eligibility, Epoch, ForeignRouter, GroupId, NodeId};
+use leasehold_model::{BootNanos, Config, Eligibility, ForeignRouter, GroupId, NodeId};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::REPORT_INTERVAL;
@@ -28,6 +29,7 @@ use tokio::sync::{mpsc, watch};
 use crate::director::adverts::{AdvertParams, Farewell, Sources};
 use crate::support::paced::Paced;
 use crate::support::wake;
+use leases::Seen;
 use routers::{Instance, Routers};
 
 pub(crate) use view::{InstanceView, VrrpView};
@@ -78,7 +80,7 @@ pub(crate) async fn run(inputs: Inputs) {
         routers: Routers::default(),
         joined: BTreeSet::new(),
         built_from: None,
-        epochs: Vec::new(),
+        seen: None,
         is_start_applied: false,
         unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
@@ -103,8 +105,8 @@ struct VrrpThread {
     /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
     built_from: Option<BuiltFrom>,
-    /// The open leases that were last passed to the routers.
-    epochs: Vec<(GroupId, Epoch)>,
+    /// `None` if the routers are new.
+    seen: Option<Seen>,
     /// Until this start is applied, the routers have the leases of the last run, and take a newer
     /// holder for a foreign master.
     is_start_applied: bool,
@@ -150,10 +152,7 @@ impl VrrpThread {
                         self.handle_leases();
                         return;
                     }
-                    // Most renewals only extend the deadlines.
-                    if epochs(&self.inputs.open.borrow()) != self.epochs {
-                        self.handle_leases();
-                    }
+                    self.handle_leases();
                 }
                 changed = self.inputs.state.changed() => {
                     if changed.is_err() { return }
@@ -258,12 +257,12 @@ impl VrrpThread {
         }
         // Instances that left the configuration stop being master.
         self.routers = Routers::new(before.into_values().collect());
-        self.routers.handle_standings(|_| LeaseState::Nobody, now);
+        self.routers.handle_standings(None, |_| LeaseState::Nobody, now);
         self.carry_out();
         let heard = self.foreigners.len();
         self.foreigners.retain(|name, _| own.contains_key(&**name));
         self.is_unreported |= self.foreigners.len() != heard;
-        self.routers = Routers::new(all);
+        (self.routers, self.seen) = (Routers::new(all), None);
         self.listen();
     }
 
@@ -290,45 +289,6 @@ impl VrrpThread {
         for error in self.receiver.refresh() {
             tracing::debug!(%error, "can't join the VRRP multicast group yet");
         }
-    }
-
-    /// Updates each router with the current state of its lease.
-    fn handle_leases(&mut self) {
-        let open = self.inputs.open.borrow_and_update().clone();
-        self.epochs = epochs(&open);
-        let state = self.inputs.state.borrow().clone();
-        let led = self.inputs.leadership.borrow_and_update().leader.is_some();
-        let claims = self.inputs.claims.borrow_and_update().clone();
-        let now = boot_now();
-        let node = self.inputs.node;
-        self.is_start_applied |= state.has_start(node, self.inputs.incarnation);
-        let standing = |instance: &mut Instance| {
-            let lease = state.leases.get(&instance.group);
-            match lease.map(|lease| (lease.holder, lease.epoch)) {
-                Some((Some(holder), epoch)) if holder == node => {
-                    let opened =
-                        open.get(&instance.group).is_some_and(|lease| lease.epoch == epoch);
-                    // A lease that was open and has closed is about to move to another director.
-                    let was_open = instance.opened == Some(epoch);
-                    match (opened, led && !was_open) {
-                        (true, _) => {
-                            instance.opened = Some(epoch);
-                            LeaseState::Open
-                        }
-                        (false, true) => LeaseState::Granted,
-                        (false, false) => LeaseState::Unknown,
-                    }
-                }
-                Some((Some(_), _)) => LeaseState::Another,
-                // With no leader the log may be stale: an advert may come from a newer holder.
-                Some((None, _)) | None if !led => LeaseState::Unknown,
-                Some((None, _)) | None => LeaseState::Nobody,
-            }
-        };
-        self.routers.handle_standings(standing, now);
-        self.routers.handle_claims(&claims, now);
-        self.carry_out();
-        self.publish_farewells(&open);
     }
 
     fn handle_arrival(&mut self, arrival: &Arrival) {
@@ -438,20 +398,6 @@ impl VrrpThread {
         self.inputs.report.send(Fact::ForeignRouters(self.foreigners.clone()));
     }
 
-    fn publish_farewells(&self, open: &OpenLeases) {
-        let mine = self.routers.all().iter().filter(|instance| open.contains_key(&instance.group));
-        let farewells: Vec<Farewell> = mine
-            .filter_map(|instance| instance.adverts.farewell(instance.sequence.highest()))
-            .collect();
-        self.inputs.farewells.send_if_modified(|published| {
-            let differs = !same(published, &farewells);
-            if differs {
-                *published = Arc::new(farewells);
-            }
-            differs
-        });
-    }
-
     fn show(&self) {
         let now = boot_now();
         let instances = self.routers.all().iter().map(|instance| {
@@ -475,15 +421,4 @@ impl VrrpThread {
             differs
         });
     }
-}
-
-/// Compares two lists, ignoring sequence numbers. The numbers rise with every advert, and the guard
-/// computes its own sequence numbers.
-fn same(old: &[Farewell], new: &[Farewell]) -> bool {
-    old.len() == new.len()
-        && old.iter().zip(new).all(|(before, after)| before.eq_ignoring_sequence(after))
-}
-
-fn epochs(open: &OpenLeases) -> Vec<(GroupId, Epoch)> {
-    open.iter().map(|(group, lease)| (*group, lease.epoch)).collect()
 }

@@ -36,6 +36,8 @@ pub(super) struct Routers {
     all: Vec<Instance>,
     /// Indices into `all`: by interface, then by address family and VRID.
     numbers: BTreeMap<String, BTreeMap<(Family, u8), Vec<usize>>>,
+    /// Each index into `all`, with the group of its instance.
+    groups: BTreeSet<(GroupId, usize)>,
     due: BTreeSet<(BootNanos, usize)>,
     /// The routers that have had an event, and may have commands to carry out.
     dirty: BTreeSet<usize>,
@@ -53,7 +55,9 @@ impl Routers {
         let due = all.iter().enumerate();
         let due =
             due.filter_map(|(index, instance)| Some((instance.router.poll_timeout()?, index)));
-        Self { due: due.collect(), dirty: (0..all.len()).collect(), numbers, all }
+        let groups =
+            all.iter().enumerate().map(|(index, instance)| (instance.group, index)).collect();
+        Self { due: due.collect(), dirty: (0..all.len()).collect(), numbers, groups, all }
     }
 
     pub(super) fn all(&self) -> &[Instance] {
@@ -75,13 +79,20 @@ impl Routers {
         }
     }
 
-    /// Passes each router the state of its lease, if that has changed.
+    /// Passes each router the state of its lease, if that has changed. With `only`, the other
+    /// groups are known to be unchanged.
     pub(super) fn handle_standings(
         &mut self,
+        only: Option<&BTreeSet<GroupId>>,
         mut standing: impl FnMut(&mut Instance) -> LeaseState,
         now: BootNanos,
     ) {
-        for index in 0..self.all.len() {
+        let of_group = |group: &GroupId| self.groups.range((*group, 0)..=(*group, usize::MAX));
+        let indices: Vec<usize> = match only {
+            Some(groups) => groups.iter().flat_map(of_group).map(|(_, index)| *index).collect(),
+            None => (0..self.all.len()).collect(),
+        };
+        for index in indices {
             let instance = &mut self.all[index];
             let current = standing(instance);
             if instance.standing.replace(current) != Some(current) {

@@ -171,7 +171,7 @@ impl World {
 
     pub(super) fn successor(&mut self, not: u64) -> Option<NodeId> {
         self.with(|_, directors, slots| {
-            let next = successors(directors, slots, LEADER, &[GroupId(0)].into(), NodeId(not));
+            let next = successors(directors, &slots[..1], LEADER, Load::new(), NodeId(not));
             next.get(&GroupId(0)).copied()
         })
     }

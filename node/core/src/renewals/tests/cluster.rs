@@ -137,8 +137,8 @@ impl Cluster {
         member.handle_timeout(now);
         while let Some(command) = member.poll_command() {
             match command {
-                MemberCommand::Kernel(KernelCommand::Open { lease, .. }) => {
-                    self.fences.insert(node, lease.until);
+                MemberCommand::Kernel(KernelCommand::Open(leases)) => {
+                    self.fences.extend(leases.iter().map(|(_, lease)| (node, lease.until)));
                 }
                 MemberCommand::Kernel(KernelCommand::Close { .. }) => _ = self.fences.remove(&node),
                 MemberCommand::Renew { renewal, voters } => {
