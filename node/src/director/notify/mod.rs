@@ -238,6 +238,12 @@ impl NotifyThread {
         if !Arc::ptr_eq(&before, &self.config) {
             self.never_served = self.config.never_served_by(&self.inputs.name);
             self.sinks.reconcile(&self.config, &before).await;
+            for (old, new) in renames(&before.instances, &self.config) {
+                let group = group_of(&state, &self.inputs.name, &new);
+                if group.is_some_and(|group| self.epochs.contains_key(group)) {
+                    self.notifier.handle_rename(old, new);
+                }
+            }
         }
         self.update_silence();
         let held = |name: &str| {
@@ -246,11 +252,6 @@ impl NotifyThread {
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)
         };
-        for (old, new) in renames(&before.instances, &state.config) {
-            if held(&new).is_some() {
-                self.notifier.handle_rename(old, new);
-            }
-        }
         let facts = Facts::gather(&state.config, &self.inputs.name, &report, held);
         self.notifier.handle_facts(&facts);
         while let Some(transition) = self.notifier.poll_transition() {
