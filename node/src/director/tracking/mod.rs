@@ -9,6 +9,8 @@ mod events;
 mod files;
 pub(crate) mod preflight;
 mod processes;
+#[cfg(test)]
+mod rename_tests;
 mod scripts;
 #[cfg(test)]
 mod tests;
