@@ -52,6 +52,8 @@ pub struct Nftables {
     connections: Counters,
     /// The counters of the kernel's table that `connections` includes.
     counted: Counters,
+    /// Whether a failed partial change was logged. Every later change may fail in the same way.
+    has_logged_rewrite: bool,
 }
 
 type Counters = BTreeMap<(Key, SocketAddr), u64>;
@@ -74,6 +76,7 @@ impl Nftables {
             conntrack: Conntrack::spawn().map_err(NftError::Run)?,
             connections: Counters::new(),
             counted: Counters::new(),
+            has_logged_rewrite: false,
         })
     }
 
@@ -177,10 +180,19 @@ impl Nftables {
                 None | Some(_) => {}
             }
         }
-        // Older kernels refuse to delete a chain in the transaction that drops the last map to it.
-        if change.is_none_or(|change| nft(&["-f", "-"], &change).is_err()) {
+        // Writing the whole table does not depend on its contents, so it may work if a change fails.
+        let changed = change.map(|change| nft(&["-f", "-"], &change));
+        if !matches!(changed, Some(Ok(_))) {
             nft(&["-f", "-"], &ruleset(TABLE, table))?;
             self.counted.clear();
+        }
+        if let Some(Err(error)) = changed
+            && !std::mem::replace(&mut self.has_logged_rewrite, true)
+        {
+            tracing::info!(
+                "rewrote the whole nftables table, because a partial change failed (this is logged \
+                 only once): {error}"
+            );
         }
         self.conntrack.handle_table(table.clone());
         // List the table now, before another program can change it.
