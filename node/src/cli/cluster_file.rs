@@ -112,6 +112,17 @@ pub(super) fn note_omitted_settings(export: &ExportResponse) {
     }
 }
 
+/// If this host has a cluster file, says that a rollback has left it as it was.
+pub(super) fn note_rollback(target: &Target) {
+    if let Some(path) = locate(target, None).ok().filter(|path| path.exists()) {
+        out::note(&format!(
+            "a rollback does not change {}; on each director whose file still has the edit, undo \
+             it or run `leasehold export --to-cluster-file`",
+            path.display()
+        ));
+    }
+}
+
 /// Makes this host's file match the export. The file keeps its own members, and gains no setting.
 pub(super) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
     let path = locate(target, None)?;

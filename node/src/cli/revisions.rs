@@ -220,7 +220,11 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         request.if_revision = Some(planned.get_ref().revision);
     }
     let answer = send(request)?.into_inner();
-    print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)
+    print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)?;
+    if answer.changed && !dry_run && !args.json {
+        cluster_file::note_rollback(target);
+    }
+    Ok(())
 }
 
 /// The numbers of the first two revisions of `history`, which is ordered newest first.
