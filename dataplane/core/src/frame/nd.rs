@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 
 use super::ethernet::{self, Ethernet, Mac};
+use crate::vrrp::checksum::Sum;
 
 /// A neighbour solicitation: a request for the MAC address of `target`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,16 +153,9 @@ pub(super) fn packet(source: Ipv6Addr, destination: Ipv6Addr, kind: u8, body: &[
 /// The checksum over the pseudo-header and the message (RFC 8200, 8.1). The result is 0 if the
 /// message already contains a correct checksum.
 fn checksum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 {
-    let mut sum = u32::try_from(message.len()).unwrap_or(u32::MAX) + u32::from(ICMPV6);
-    let addresses = [source.octets(), destination.octets()];
-    let pairs = addresses.iter().flat_map(|octets| octets.chunks(2)).chain(message.chunks(2));
-    for pair in pairs {
-        sum += u32::from(pair[0]) << 8 | pair.get(1).map_or(0, |low| u32::from(*low));
-    }
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).expect("folded to sixteen bits")
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let addresses = Sum::default().add(&source.octets()).add(&destination.octets());
+    addresses.add(&length).add(&[0, ICMPV6]).add(message).finish()
 }
 
 /// The solicited-node multicast group of `address` (RFC 4291, 2.7.1).
