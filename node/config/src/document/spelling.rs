@@ -29,25 +29,8 @@ const FAR: usize = 3;
 
 /// The edit distance, counting insertions, deletions, replacements and swaps of neighbours.
 pub(crate) fn distance(a: &str, b: &str) -> usize {
-    let (a, b) = (a.as_bytes(), b.as_bytes());
-    let least = a.len().abs_diff(b.len());
-    if least > FAR {
-        return least;
-    }
-    let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let replace = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut best = replace.min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
+    let least = a.chars().count().abs_diff(b.chars().count());
+    if least > FAR { least } else { strsim::osa_distance(a, b) }
 }
 
 #[cfg(test)]
