@@ -27,6 +27,7 @@ pub mod renames;
 pub mod renewals;
 pub mod report;
 pub mod serving;
+pub mod status;
 pub mod timers;
 pub mod timing_measurement;
 pub mod tracking;

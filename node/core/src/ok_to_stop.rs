@@ -3,13 +3,11 @@
 //! The input is the status document, because every version writes it. So the answer is available in
 //! the middle of an upgrade, whichever version leads.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use leasehold_model::{Code, Role, Severity};
-use serde::Deserialize;
 
-use crate::cluster_health::{CONDITIONS_MAX, ClusterHealth, ListedCondition, PENDING};
+use crate::cluster_health::{CONDITIONS_MAX, ListedCondition, PENDING};
 use crate::placement::QUORUM_NEEDS;
+use crate::status::{Instance, Member, Priority, Status};
 
 /// A member with one of these conditions can't be counted on to vote.
 const NOT_VOTING: [Code; 4] =
@@ -35,62 +33,10 @@ const DOUBTFUL: [Code; 6] = [
     Code::Lagging,
 ];
 
-/// The part of the status document that decides.
-#[derive(Debug, Deserialize)]
-pub struct Status {
-    cluster: Cluster,
-    node: AskedMember,
-    nodes: Vec<Member>,
-    instances: Vec<Instance>,
-    health: ClusterHealth,
-}
-
-#[derive(Debug, Deserialize)]
-struct Cluster {
-    quorum: String,
-    voters_settled: bool,
-    moving: Option<bool>,
-}
-
-#[derive(Debug, Deserialize)]
-struct AskedMember {
-    name: String,
-    started: bool,
-}
-
-#[derive(Debug, Deserialize)]
-struct Member {
-    name: String,
-    role: Role,
-    /// The member has a vote, or takes turns with the member that has the only vote.
-    voter: bool,
-    has_vote: bool,
-    checking: Option<bool>,
-    unreached_voters: Option<BTreeSet<String>>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Instance {
-    name: String,
-    holder: Option<String>,
-    /// Only a shared instance has this.
-    holders: Option<BTreeSet<String>>,
-    next: Option<String>,
-    no_next: Option<String>,
-    #[serde(default)]
-    priorities: BTreeMap<String, Priority>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Priority {
-    configured: Option<u8>,
-    effective: Option<u8>,
-}
-
 impl Instance {
     /// What tracking is known to subtract from the director's priority.
     fn penalty(&self, director: &str) -> u8 {
-        let of = |priority: &Priority| priority.configured?.checked_sub(priority.effective?);
+        let of = |priority: &Priority| priority.configured.checked_sub(priority.effective?);
         self.priorities.get(director).and_then(of).unwrap_or(0)
     }
 }
@@ -122,7 +68,7 @@ impl Status {
     /// The member that wrote the status.
     #[must_use]
     pub fn own_name(&self) -> &str {
-        &self.node.name
+        self.node.name.as_deref().unwrap_or_default()
     }
 
     #[must_use]
@@ -136,7 +82,7 @@ impl Status {
         let name = self.own_name();
         let reason = match self.member_fault(name, &UNINFORMED) {
             Some(condition) => condition.line(),
-            None if self.node.started => return None,
+            None if self.node.started && self.health.is_some() => return None,
             None => format!("{name} has not caught up with the log yet"),
         };
         Some(Objection::transient(reason))
@@ -148,7 +94,7 @@ impl Status {
         if let Some(uncertainty) = self.uncertainty() {
             return vec![uncertainty];
         }
-        let conditions = &self.health.conditions;
+        let conditions = self.conditions();
         // An outage that only this member causes ends when another director takes over.
         let is_own = |found: &ListedCondition| found.members.iter().eq([node]);
         let outages = conditions.iter().filter(|found| {
@@ -172,8 +118,8 @@ impl Status {
         let others = || self.nodes.iter().filter(|member| member.voter && member.name != node);
         let fault = |member: &Member| self.member_fault(&member.name, &NOT_VOTING);
         let working: Vec<_> = others().filter(|member| fault(member).is_none()).collect();
-        let votes = self.nodes.iter().filter(|member| member.has_vote).count();
-        let left = || working.iter().filter(|member| member.has_vote);
+        let votes = self.nodes.iter().filter(|member| member.has_vote == Some(true)).count();
+        let left = || working.iter().filter(|member| member.has_vote == Some(true));
         if left().count() > votes / 2 {
             // The stopping member may be the only link between the others.
             return working.iter().find_map(|member| {
@@ -186,8 +132,8 @@ impl Status {
             });
         }
         // With a dynamic quorum, the stop waits until another director has the vote.
-        if self.cluster.quorum == "dynamic"
-            && working.iter().any(|member| member.role == Role::Director)
+        if self.cluster.quorum.as_deref() == Some("dynamic")
+            && working.iter().any(|member| member.role == Some(Role::Director))
         {
             return None;
         }
@@ -211,7 +157,7 @@ impl Status {
             self.conditions_for(member, name).any(|found| found.severity >= Severity::Ineligible)
         };
         let successors = self.nodes.iter().filter(|member| match holders {
-            _ if member.name == node || member.role != Role::Director => false,
+            _ if member.name == node || member.role != Some(Role::Director) => false,
             Some(holders) => holders.contains(&member.name),
             None if lacks_only_vote => !is_barred(&member.name),
             None => next.as_ref() == Some(&member.name),
@@ -276,7 +222,7 @@ impl Status {
     }
 
     fn conditions_of(&self, member: &str) -> impl Iterator<Item = &ListedCondition> {
-        self.health.conditions.iter().filter(move |found| found.members.contains(member))
+        self.conditions().iter().filter(move |found| found.members.contains(member))
     }
 }
 

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use anyhow::ensure;
+use leasehold_node_core::status::{Instance, Status};
 use leasehold_proto::control::{ExplainRequest, ExplainResponse};
-use serde_json::Value;
 use tonic::Code;
 
 use super::args::Explain;
 use super::client::{CallError, Target};
-use super::overview::each;
 use super::progress::with_elapsed_time;
 use super::sheet::Sheet;
 use super::show;
@@ -65,16 +64,17 @@ fn fetch(target: &Target, names: Vec<String>) -> anyhow::Result<Vec<ExplainRespo
 
 /// The names of the instances that have `vip`, or of all instances. The instances of a sync group
 /// share one explanation, so only the first is listed.
-fn instances(status: &Value, vip: Option<IpAddr>) -> Vec<String> {
+fn instances(status: &Status, vip: Option<IpAddr>) -> Vec<String> {
     let mut groups = BTreeSet::new();
-    let has_vip = |instance: &&Value| {
-        let mut vips = each(&instance["vips"]).filter_map(Value::as_str);
-        vip.is_none() || vips.any(|text| address(text) == vip)
+    let has_vip = |instance: &&Instance| {
+        vip.is_none() || instance.vips.iter().any(|text| address(text) == vip)
     };
-    each(&status["instances"])
+    status
+        .instances
+        .iter()
         .filter(has_vip)
-        .filter(|instance| groups.insert(instance["group"].to_string()))
-        .filter_map(|instance| instance["name"].as_str().map(str::to_owned))
+        .filter(|instance| groups.insert(instance.group))
+        .map(|instance| instance.name.clone())
         .collect()
 }
 
@@ -89,13 +89,14 @@ mod tests {
 
     use super::*;
 
-    fn status() -> Value {
-        json!({"instances": [
+    fn status() -> Status {
+        let document = json!({"instances": [
             {"name": "front", "group": 1, "vips": ["192.168.1.100/24"]},
             {"name": "back", "group": 1, "vips": ["10.0.0.1/24"]},
             {"name": "six", "group": 2, "vips": ["192.168.1.10/24", "2001:db8::1/64"]},
             {"name": "empty", "group": 3, "vips": []},
-        ]})
+        ]});
+        crate::support::status::decode(&document.to_string()).unwrap()
     }
 
     #[test]

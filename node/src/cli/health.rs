@@ -5,49 +5,56 @@ use std::process::ExitCode;
 use anyhow::Context;
 use leasehold_model::Severity;
 use leasehold_node_core::cluster_health::{ClusterHealth, HealthVerdict};
-use serde::Deserialize;
-use serde_json::Value;
+use leasehold_node_core::status::Status;
 
 use super::args::Output;
 use super::client::Target;
 use super::sheet::{Sheet, Tone};
-use super::show;
+use super::show::{self, Part};
 use crate::support::out;
+use crate::support::status::decode;
 
 /// The exit status if the daemon gives no verdict.
 const UNKNOWN: u8 = 3;
 
 pub(super) fn health(target: &Target, output: Output) -> ExitCode {
-    let health = show::fetch(target).and_then(|status| of_status(&status));
-    let mut sheet = Sheet::for_stdout();
-    let text = match (&health, output.json) {
-        (Ok(health), true) => serde_json::json!(health).to_string(),
-        (Err(error), true) => {
-            let headline = format!("UNKNOWN: {error:#}");
-            serde_json::json!({"verdict": "unknown", "headline": headline}).to_string()
-        }
-        (_, false) => {
-            render(&mut sheet, &health, usize::MAX);
-            sheet.text
-        }
-    };
-    match (out::data(&text), health) {
-        (Ok(()), Ok(health)) => ExitCode::from(health.verdict.number()),
-        (Err(_), _) | (_, Err(_)) => ExitCode::from(UNKNOWN),
-    }
+    let (text, code) = describe(target, output).unwrap_or_else(|error| {
+        let mut sheet = Sheet::for_stdout();
+        let headline = unknown(&error);
+        sheet.line(Tone::Warning, &headline);
+        let json = serde_json::json!({"verdict": "unknown", "headline": headline});
+        (if output.json { json.to_string() } else { sheet.text }, UNKNOWN)
+    });
+    ExitCode::from(out::data(&text).map_or(UNKNOWN, |()| code))
 }
 
-pub(super) fn of_status(status: &Value) -> anyhow::Result<ClusterHealth> {
-    ClusterHealth::deserialize(&status["health"])
-        .ok()
-        .context("the daemon runs an older version, which gives no verdict; restart it")
+/// The output and the exit status.
+fn describe(target: &Target, output: Output) -> anyhow::Result<(String, u8)> {
+    let text = show::fetch_text(target)?;
+    let status = decode(&text)?;
+    let code = of_status(&status)?.verdict.number();
+    if output.json {
+        return Ok((show::part(&text, Part::Health)?.to_string(), code));
+    }
+    let mut sheet = Sheet::for_stdout();
+    render(&mut sheet, &status, usize::MAX);
+    Ok((sheet.text, code))
+}
+
+pub(super) fn of_status(status: &Status) -> anyhow::Result<&ClusterHealth> {
+    let health = status.health.as_ref();
+    health.context("the daemon runs an older version, which gives no verdict; restart it")
+}
+
+fn unknown(error: &anyhow::Error) -> String {
+    format!("UNKNOWN: {error:#}")
 }
 
 /// Adds the verdict, and the worst conditions up to `limit`.
-pub(super) fn render(sheet: &mut Sheet, health: &anyhow::Result<ClusterHealth>, limit: usize) {
-    let health = match health {
+pub(super) fn render(sheet: &mut Sheet, status: &Status, limit: usize) {
+    let health = match of_status(status) {
         Ok(health) => health,
-        Err(error) => return sheet.line(Tone::Warning, &format!("UNKNOWN: {error:#}")),
+        Err(error) => return sheet.line(Tone::Warning, &unknown(&error)),
     };
     sheet.line(tone(health.verdict), &health.headline);
     let shown = || health.conditions.iter().take(limit);

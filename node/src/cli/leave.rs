@@ -12,20 +12,20 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use leasehold_model::Role;
 use leasehold_proto::control::change_member_request::Change;
-use leasehold_proto::control::{ChangeMemberRequest, DrainRequest, StatusRequest};
+use leasehold_proto::control::{ChangeMemberRequest, DrainRequest};
 use leasehold_raft::identity::{Directory, Error, Identity, Settings};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
 
 use super::args::{Arguments, Command};
 use super::client::Target;
 use super::recover::{is_mount_point, path_to_keep};
-use super::{close, units};
+use super::{close, show, units};
 use crate::director::leftovers;
 use crate::member::cluster_file::ClusterFile;
 use crate::support::out;
 use crate::support::paths::pin_dir;
+use crate::support::status::decode;
 
 /// Enough time for a daemon to hand over, run its notify scripts, send mail and exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -135,26 +135,23 @@ enum Membership {
 }
 
 fn fetch_membership(target: &Target, name: &str) -> anyhow::Result<Membership> {
-    let status =
-        target.call(async |mut client| client.status(StatusRequest { members_only: true }).await);
-    let status = status.with_context(|| {
+    let text = show::fetch_membership_text(target).with_context(|| {
         format!(
             "{name} can't leave without its daemon (instead, run `leasehold member remove {name}` \
              on another member, and `leasehold close --all` here)"
         )
     })?;
-    let status: Value = serde_json::from_str(&status.into_inner().json)?;
-    if status["node"]["removed"] == true {
+    let status = decode(&text)?;
+    if status.node.removed {
         return Ok(Membership::Removed);
     }
-    let nodes: Vec<_> = status["nodes"].as_array().into_iter().flatten().collect();
-    if !nodes.iter().any(|node| node["name"] == name) {
+    if !status.member_names().contains(&name) {
         bail!(
             "{name} has not received the member list yet; run `leasehold member remove {name}` on \
              another member, then stop the daemon here and run `leasehold close --all`"
         );
     }
-    Ok(if nodes.len() > 1 { Membership::OneOfMany } else { Membership::Last })
+    Ok(if status.nodes.len() > 1 { Membership::OneOfMany } else { Membership::Last })
 }
 
 /// Drains and removes this node. VIPs that no other director can hold go out of service.

@@ -70,8 +70,7 @@ pub(super) fn drain(
 }
 
 fn own_name(target: &Target) -> anyhow::Result<String> {
-    let status = show::fetch(target)?;
-    Ok(status["node"]["name"].as_str().context("the daemon's status lacks its name")?.to_owned())
+    show::fetch(target)?.node.name.context("the daemon's status lacks its name")
 }
 
 /// Begins a pause, or ends it if `seconds` is 0.
@@ -99,23 +98,21 @@ pub(super) fn quorum(
     output: Output,
 ) -> anyhow::Result<()> {
     let Some(kind) = kind else {
-        let status = show::fetch(target)?;
-        let kind = status["cluster"]["quorum"].as_str().unwrap_or("fixed");
-        if status["cluster"]["quorum_auto"] == true
-            && !output.json
-            && out::terminal_rows().is_some()
-        {
+        let cluster = show::fetch(target)?.cluster;
+        let kind = cluster.quorum.as_deref().unwrap_or("fixed");
+        let is_auto = cluster.quorum_auto == Some(true);
+        if is_auto && !output.json && out::terminal_rows().is_some() {
             return out::data(&format!("{kind}, by the setting auto"));
         }
         return out::data(&if output.json {
-            json!({ "quorum": kind, "auto": status["cluster"]["quorum_auto"] == true }).to_string()
+            json!({ "quorum": kind, "auto": is_auto }).to_string()
         } else {
             kind.into()
         });
     };
     let automatic = matches!(kind, QuorumKind::Auto);
     // An earlier version would take the request for `fixed`.
-    if automatic && show::fetch(target)?["cluster"]["quorum_auto"].is_null() {
+    if automatic && show::fetch(target)?.cluster.quorum_auto.is_none() {
         anyhow::bail!(
             "the daemon runs an earlier version, which lacks `quorum auto`; upgrade it first"
         );

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
-use leasehold_node_core::ok_to_stop::{Objection, Status};
+use anyhow::{bail, ensure};
+use leasehold_node_core::ok_to_stop::Objection;
+use leasehold_node_core::status::Status;
 use serde_json::json;
 
 use super::args::OkToStop;
@@ -48,9 +49,9 @@ pub(super) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> 
 }
 
 fn fetch(target: &Target) -> anyhow::Result<Status> {
-    serde_json::from_value(show::fetch(target)?)
-        .ok()
-        .context("the daemon's version is too old to tell")
+    let status = show::fetch(target)?;
+    ensure!(status.health.is_some(), "the daemon's version is too old to tell");
+    Ok(status)
 }
 
 fn judge(status: &Status, node: &str) -> anyhow::Result<Vec<Objection>> {

@@ -1,8 +1,11 @@
-//! Renders the status JSON as text: the verdict first, then the tables.
+//! Renders the status as text: the verdict first, then the tables.
 
+use leasehold_model::Code;
 use leasehold_node_core::events::time_of_day;
+use leasehold_node_core::status::{
+    Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
+};
 use leasehold_raft::state::FORMAT;
-use serde_json::Value;
 
 use super::health;
 use super::sheet::{Cell, Sheet, Tone, heading, plain};
@@ -10,30 +13,29 @@ use super::sheet::{Cell, Sheet, Tone, heading, plain};
 /// Without `--all`, each list has at most this many lines, so that the status fits a screen.
 const LINES_MAX: usize = 12;
 
-pub(super) fn status(sheet: &mut Sheet, status: &Value, shows_all: bool) {
+pub(super) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     let limit = if shows_all { usize::MAX } else { LINES_MAX };
-    health::render(sheet, &health::of_status(status), limit / 2);
+    health::render(sheet, status, limit / 2);
     sheet.gap();
-    let cluster = &status["cluster"];
+    let cluster = &status.cluster;
     let (shown, hidden) =
-        shorten(&status["instances"], limit, |_| 1, |instance| instance["unserved"].is_string());
+        shorten(&status.instances, limit, |_| 1, |instance| instance.unserved.is_some());
     instances(sheet, &shown, cluster);
     note_hidden(sheet, hidden, "instances");
     adverts(sheet, &shown, status);
     sheet.gap();
-    nodes(sheet, status);
-    let rows = |server: &Value| 1 + each(&server["real_servers"]).count();
-    let has_fault = |server: &Value| {
-        server["quorum"] != true || each(&server["real_servers"]).any(|real| real["state"] != "up")
+    nodes(sheet, &status.nodes);
+    let rows = |server: &VirtualServer| 1 + server.real_servers.len();
+    let has_fault = |server: &VirtualServer| {
+        !server.quorum || server.real_servers.iter().any(|real| real.state != "up")
     };
-    let (shown, hidden) = shorten(&status["virtual_servers"], limit, rows, has_fault);
-    let stated = each(&status["health"]["conditions"]).take(limit / 2);
-    let stated: Vec<_> = stated.filter_map(|condition| condition["reason"].as_str()).collect();
-    virtual_servers(sheet, shown, &stated);
+    let (shown, hidden) = shorten(&status.virtual_servers, limit, rows, has_fault);
+    let stated = status.conditions().iter().take(limit / 2);
+    let stated: Vec<_> = stated.map(|condition| condition.reason.as_str()).collect();
+    virtual_servers(sheet, &shown, &stated);
     note_hidden(sheet, hidden, "virtual servers");
     sheet.gap();
-    let (id, term, revision) =
-        (str_or_dash(&cluster["id"]), &cluster["term"], &cluster["revision"]);
+    let Cluster { id, term, revision, .. } = cluster;
     let leader = leader(cluster);
     let line = format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}");
     sheet.line(Tone::Dim, &line);
@@ -41,16 +43,16 @@ pub(super) fn status(sheet: &mut Sheet, status: &Value, shows_all: bool) {
 
 /// The items of `list` that fit into `limit` rows, and the number of the others. If not all fit,
 /// the items with a fault come first. The first item is always shown.
-fn shorten(
-    list: &Value,
+fn shorten<T>(
+    list: &[T],
     limit: usize,
-    rows: impl Fn(&Value) -> usize,
-    has_fault: impl Fn(&Value) -> bool,
-) -> (Vec<&Value>, usize) {
-    let mut items: Vec<&Value> = each(list).collect();
-    let total = items.len();
-    if items.iter().map(|item| rows(item)).sum::<usize>() > limit {
-        items.sort_by_key(|item| !has_fault(item));
+    rows: fn(&T) -> usize,
+    has_fault: fn(&T) -> bool,
+) -> (Vec<&T>, usize) {
+    let mut items: Vec<&T> = list.iter().collect();
+    if list.iter().map(rows).sum::<usize>() > limit {
+        items.retain(|item| has_fault(item));
+        items.extend(list.iter().filter(|item| !has_fault(item)));
         let mut used = 0;
         let fitting = items.iter().take_while(|item| {
             used += rows(item);
@@ -58,7 +60,7 @@ fn shorten(
         });
         items.truncate(fitting.count().max(1));
     }
-    let hidden = total - items.len();
+    let hidden = list.len() - items.len();
     (items, hidden)
 }
 
@@ -69,12 +71,12 @@ fn note_hidden(sheet: &mut Sheet, count: usize, noun: &str) {
 }
 
 /// The leader's name. If there is no leader, says so and names the last known leader.
-fn leader(cluster: &Value) -> String {
-    if let Some(leader) = cluster["leader"].as_str() {
-        return leader.to_owned();
+fn leader(cluster: &Cluster) -> String {
+    if let Some(leader) = &cluster.leader {
+        return leader.clone();
     }
     let none = "none: no quorum, or an election in progress";
-    match (cluster["last_leader"].as_str(), cluster["leader_heard_ms_ago"].as_u64()) {
+    match (&cluster.last_leader, cluster.leader_heard_ms_ago) {
         (Some(last), Some(ago)) => {
             format!("{none} (last {last}, {}.{} s ago)", ago / 1000, ago % 1000 / 100)
         }
@@ -82,36 +84,35 @@ fn leader(cluster: &Value) -> String {
     }
 }
 
-pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
+pub(super) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
     let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
-    for node in each(&status["nodes"]) {
-        let absent = &node["absent"];
-        let state = match str_or_dash(&node["state"]) {
-            _ if absent["stopped"] == true => "stopped",
+    for node in nodes {
+        let absent = node.absent.as_ref();
+        let state = match node.state.as_str() {
+            _ if absent.is_some_and(|absent| absent.stopped) => "stopped",
             "silent" => "unreachable",
             state => state,
         };
-        let since =
-            absent["since_unix_ms"].as_u64().map(|at| format!("  since {}", time_of_day(at)));
-        let version = match (node["version"].as_str(), node["format"].as_u64()) {
+        let since = absent.map(|absent| format!("  since {}", time_of_day(absent.since_unix_ms)));
+        let version = match (node.version.as_deref(), node.format) {
             (Some(version), _) => version,
-            (None, Some(format)) if format < u64::from(FORMAT) => "older",
+            (None, Some(format)) if format < FORMAT => "older",
             (None, _) => "-",
         };
         rows.push([
-            plain(str_or_dash(&node["name"])),
-            plain(node["id"].to_string()),
-            plain(str_or_dash(&node["role"])),
-            plain(match (node["voter"].as_bool(), node["has_vote"].as_bool()) {
-                (Some(true), Some(false)) => "not now",
-                (Some(true), _) => "yes",
-                (Some(false) | None, _) => "no",
+            plain(&node.name),
+            plain(node.id.to_string()),
+            plain(node.role.map_or_else(|| "-".to_owned(), |role| role.to_string())),
+            plain(match (node.voter, node.has_vote) {
+                (true, Some(false)) => "not now",
+                (true, _) => "yes",
+                (false, _) => "no",
             }),
-            match state == "up" && each(&node["troubles"]).next().is_some() {
+            match state == "up" && node.troubles.as_ref().is_some_and(|all| !all.is_empty()) {
                 true => (Tone::Warning, state.to_owned()),
                 false => state_cell(state),
             },
-            plain(str_or_dash(&node["address"])),
+            plain(&node.address),
             // One cell for both, so that the row fits the table's width.
             plain(format!("{version}{}", since.unwrap_or_default())),
         ]);
@@ -119,26 +120,26 @@ pub(super) fn nodes(sheet: &mut Sheet, status: &Value) {
     sheet.table(&rows);
 }
 
-fn instances(sheet: &mut Sheet, instances: &[&Value], cluster: &Value) {
+fn instances(sheet: &mut Sheet, instances: &[&Instance], cluster: &Cluster) {
     // Such a member can't tell who serves.
-    let is_cut_off = cluster["no_quorum"]["others_may_serve"] == true;
+    let is_cut_off = cluster.no_quorum.as_ref().is_some_and(|lost| lost.others_may_serve);
     let mut rows = vec![heading(["INSTANCE", "HOLDER", "STATE", "PRIORITIES", "VIPS"])];
     for instance in instances {
-        let holders = each(&instance["holders"]).map(|holder| str_or_dash(holder).to_owned());
-        let holders = holders.reduce(|all, holder| format!("{all},{holder}"));
+        let holders = instance.holders.as_ref().filter(|all| !all.is_empty());
+        let holders = holders.map(|all| all.join(",")).or_else(|| instance.holder.clone());
         let (tone, mut state) = state_cell(if is_cut_off { "unknown" } else { state(instance) });
-        match instance["pin"].as_str() {
-            Some(pin) if instance["holder"] == pin => state += ", pinned",
+        match &instance.pin {
+            Some(_) if instance.holder == instance.pin => state += ", pinned",
             Some(pin) => state += &format!(", pinned to {pin}"),
             None => {}
         }
-        state.extend(cluster["pause"].is_object().then_some(", paused"));
+        state.extend(cluster.pause.is_some().then_some(", paused"));
         rows.push([
-            plain(str_or_dash(&instance["name"])),
-            plain(holders.unwrap_or_else(|| str_or_dash(&instance["holder"]).to_owned())),
+            plain(&instance.name),
+            plain(holders.as_deref().unwrap_or("-")),
             (tone, state),
             plain(priorities(instance)),
-            plain(each(&instance["vips"]).map(str_or_dash).collect::<Vec<_>>().join(" ")),
+            plain(instance.vips.join(" ")),
         ]);
     }
     sheet.table(&rows);
@@ -146,39 +147,39 @@ fn instances(sheet: &mut Sheet, instances: &[&Value], cluster: &Value) {
 
 /// An instance's state. The holder reports `held` and the other members `assigned`, and both are
 /// shown as `served`.
-fn state(instance: &Value) -> &str {
-    match str_or_dash(&instance["state"]) {
-        _ if instance["unserved"].is_string() && instance["holder"].is_string() => "unserved",
+fn state(instance: &Instance) -> &str {
+    match instance.state.as_str() {
+        _ if instance.unserved.is_some() && instance.holder.is_some() => "unserved",
         "held" | "assigned" => "served",
         state => state,
     }
 }
 
 /// The directors that have a priority, with what tracking adds: `ds1=150-60 ds2=100`.
-fn priorities(instance: &Value) -> String {
-    let describe = |(director, priority): (&String, &Value)| {
-        let configured = priority["configured"].as_i64().filter(|number| *number > 0)?;
-        Some(match priority["effective"].as_i64().map_or(0, |effective| effective - configured) {
+fn priorities(instance: &Instance) -> String {
+    let describe = |(director, priority): (&String, &Priority)| {
+        let configured = Some(i16::from(priority.configured)).filter(|number| *number > 0)?;
+        Some(match priority.effective.map_or(0, |effective| i16::from(effective) - configured) {
             0 => format!("{director}={configured}"),
             delta => format!("{director}={configured}{delta:+}"),
         })
     };
-    let all = instance["priorities"].as_object().into_iter().flatten().filter_map(describe);
+    let all = instance.priorities.iter().filter_map(describe);
     all.reduce(|all, next| format!("{all} {next}")).unwrap_or_else(|| "-".to_owned())
 }
 
 /// Lists problems with the VRRP adverts that this node receives and sends.
-fn adverts(sheet: &mut Sheet, instances: &[&Value], status: &Value) {
+fn adverts(sheet: &mut Sheet, instances: &[&Instance], status: &Status) {
     for instance in instances {
-        let (name, vrrp) = (str_or_dash(&instance["name"]), &instance["vrrp"]);
-        let is_explained = each(&status["health"]["conditions"]).any(|condition| {
-            condition["code"] == "interface_down"
-                && each(&condition["members"]).any(|member| *member == status["node"]["name"])
-                && each(&condition["instances"]).any(|affected| affected == name)
+        let Instance { name, vrrp: Some(vrrp), .. } = instance else { continue };
+        let is_explained = status.conditions().iter().any(|condition| {
+            condition.code == Code::InterfaceDown
+                && condition.members.contains(status.own_name())
+                && condition.instances.contains(name)
         });
-        let unsent = vrrp["unsent"].as_str().filter(|_| !is_explained);
+        let unsent = vrrp.unsent.as_ref().filter(|_| !is_explained);
         let unsent = unsent.map(|why| format!("adverts are not being sent: {why}"));
-        let dropped = vrrp["dropped"].as_object().into_iter().flatten();
+        let dropped = vrrp.dropped.iter();
         let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
         for text in unsent.into_iter().chain(dropped) {
             sheet.gap();
@@ -189,38 +190,32 @@ fn adverts(sheet: &mut Sheet, instances: &[&Value], status: &Value) {
 
 /// Adds the table of virtual servers, each followed by one row per real server. It does not repeat
 /// the faults that are `stated` above it.
-pub(super) fn virtual_servers<'a>(
-    sheet: &mut Sheet,
-    servers: impl IntoIterator<Item = &'a Value>,
-    stated: &[&str],
-) {
+pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], stated: &[&str]) {
     let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
-    let count = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let count = |value: Option<u32>| value.map_or_else(|| "-".to_owned(), |n| n.to_string());
     let bare = |name: String, state: &str, note: &str| {
         [plain(name), plain(""), plain(""), state_cell(state), plain(""), plain(note)]
     };
     for server in servers {
-        let name =
-            format!("{} {}", str_or_dash(&server["name"]), str_or_dash(&server["scheduler"]));
-        rows.push(if server["quorum"] == true {
+        let name = format!("{} {}", server.name, server.scheduler);
+        rows.push(if server.quorum {
             bare(name, "up", "")
         } else {
             bare(name, "down", "too few real servers")
         });
-        for real in each(&server["real_servers"]) {
+        for real in &server.real_servers {
             rows.push([
-                plain(format!("  -> {}", str_or_dash(&real["address"]))),
-                plain(str_or_dash(&real["forward"])),
-                plain(count(&real["weight"])),
-                state_cell(str_or_dash(&real["state"])),
-                plain(format!("{}/{}", count(&real["active"]), count(&real["inactive"]))),
+                plain(format!("  -> {}", real.address)),
+                plain(&real.forward),
+                plain(real.weight.to_string()),
+                state_cell(&real.state),
+                plain(format!("{}/{}", count(real.active), count(real.inactive))),
                 plain(note(real, stated)),
             ]);
         }
-        if let Some(sorry) = server["sorry_server"]["address"].as_str() {
-            let is_serving = server["sorry_server"]["serves"] == true;
-            let state = if is_serving { "serving" } else { "unused" };
-            rows.push(bare(format!("  -> {sorry}"), state, "(sorry server)"));
+        if let Some(sorry) = &server.sorry_server {
+            let state = if sorry.serves { "serving" } else { "unused" };
+            rows.push(bare(format!("  -> {}", sorry.address), state, "(sorry server)"));
         }
     }
     if rows.len() > 1 {
@@ -231,19 +226,17 @@ pub(super) fn virtual_servers<'a>(
 
 /// The NOTE column: why a real server is down, any override, and which directors disagree on its
 /// health.
-fn note(real: &Value, stated: &[&str]) -> String {
-    let subject = format!("real server {} ", str_or_dash(&real["address"]));
+fn note(real: &RealServer, stated: &[&str]) -> String {
+    let subject = format!("real server {} ", real.address);
     let is_new =
         |why: &&str| !stated.iter().any(|line| line.starts_with(&subject) && line.ends_with(why));
-    let mut notes = Vec::from_iter(real["why"].as_str().filter(is_new).map(str::to_owned));
-    if let Some(setting) = real["override"].as_str() {
+    let mut notes = Vec::from_iter(real.why.as_deref().filter(is_new).map(str::to_owned));
+    if let Some(setting) = &real.r#override {
         notes.push(format!("override: {setting}"));
     }
-    let down: Vec<_> =
-        each(&real["down_for"]).map(|report| str_or_dash(&report["director"])).collect();
-    let up: Vec<_> = each(&real["up_for"]).map(str_or_dash).collect();
-    if !down.is_empty() && !up.is_empty() {
-        notes.push(format!("down for {}, up for {}", down.join(" "), up.join(" ")));
+    let down: Vec<_> = real.down_for.iter().map(|failed| failed.director.as_str()).collect();
+    if !down.is_empty() && !real.up_for.is_empty() {
+        notes.push(format!("down for {}, up for {}", down.join(" "), real.up_for.join(" ")));
     }
     notes.join("; ")
 }
@@ -258,26 +251,22 @@ fn state_cell(state: &str) -> Cell {
     (tone, state.to_owned())
 }
 
-pub(super) fn each(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn str_or_dash(value: &Value) -> &str {
-    value.as_str().unwrap_or("-")
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
+        serde_json::from_value(json).unwrap()
+    }
 
     #[test]
     fn an_unreachable_leader_is_shown_as_the_last_leader() {
         let shown = |leader: Value, last: Value, ago: Value| {
             let cluster =
                 json!({"leader": leader, "last_leader": last, "leader_heard_ms_ago": ago});
-            super::leader(&cluster)
+            super::leader(&typed(cluster))
         };
         assert_eq!(shown(json!("ds1"), json!("ds1"), json!(80)), "ds1");
         let none = "none: no quorum, or an election in progress";
@@ -304,13 +293,13 @@ mod tests {
             "real_servers": real_servers,
         });
         let mut sheet = Sheet::default();
-        virtual_servers(&mut sheet, [&server], &[]);
+        virtual_servers(&mut sheet, &[&typed(server)], &[]);
         assert_eq!(
             sheet.text,
             "\
 VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
 192.168.1.100:53/udp wlc               up
-  -> 10.0.0.7:53          DR   -       down   -/-        refused
+  -> 10.0.0.7:53          DR   0       down   -/-        refused
   -> 10.0.0.8:53          DR   1       up     0/-
      override: weight 5; down for ds1, up for ds2 ds3
   -> 10.0.0.9:53          DR   1       up     0/-        override: drain
@@ -327,7 +316,7 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
             (json!({"state": "unassigned", "unserved": "why"}), "unassigned"),
         ];
         for (instance, shown) in cases {
-            assert_eq!(state(&instance), shown);
+            assert_eq!(state(&typed(instance)), shown);
         }
     }
 
@@ -338,7 +327,8 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
             json!({"name": format!("VI_{nth}"), "state": "assigned", "unserved": unserved})
         };
         let nodes = [json!({}), json!({}), json!({})];
-        let document = json!({"nodes": nodes, "instances": Vec::from_iter((0..200).map(instance))});
+        let document =
+            typed(json!({"nodes": nodes, "instances": Vec::from_iter((0..200).map(instance))}));
         let text = |shows_all| {
             let mut sheet = Sheet::default();
             status(&mut sheet, &document, shows_all);
@@ -353,7 +343,7 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     #[test]
     fn a_member_that_does_not_respond_is_unreachable() {
         let mut sheet = Sheet::default();
-        nodes(&mut sheet, &json!({"nodes": [{"name": "ds2", "state": "silent"}]}));
+        nodes(&mut sheet, &[typed(json!({"name": "ds2", "state": "silent"}))]);
         assert!(sheet.text.contains("unreachable"), "{}", sheet.text);
     }
 
@@ -361,7 +351,7 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
     fn a_virtual_server_with_too_few_real_servers_is_down() {
         let server = json!({"name": "192.168.1.100:80", "scheduler": "rr", "quorum": false});
         let mut sheet = Sheet::default();
-        virtual_servers(&mut sheet, [&server], &[]);
+        virtual_servers(&mut sheet, &[&typed(server)], &[]);
         let text = sheet.text;
         assert!(text.contains("down") && text.contains("too few real servers"), "{text}");
         assert!(!text.contains("quorum"), "{text}");

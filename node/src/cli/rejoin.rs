@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use leasehold_node_config::document::to_toml;
+use leasehold_node_core::status::Status;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Identity, Settings};
 use leasehold_raft::state::State;
 use leasehold_raft::store;
-use serde_json::Value;
 
 use super::client::Target;
 use super::{close, leave, show};
@@ -28,7 +28,7 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
     let data_dir = target.data_dir();
     let (Settings { name, .. }, _) = Identity::read(data_dir)?;
     let status = show::fetch(target).context("only the daemon knows whether it has lost a fork")?;
-    if status["node"]["fork_lost"] != true {
+    if !status.node.fork_lost {
         bail!(
             "{name} has not lost a fork, so nothing was changed; `leasehold status` names any \
              member that has"
@@ -60,12 +60,11 @@ pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
 }
 
 /// Whether the member has a leader or reaches a majority of several voters, but does not renew yet.
-fn is_about_to_have_quorum(status: &Value) -> bool {
-    let (cluster, lost) = (&status["cluster"], &status["cluster"]["no_quorum"]);
-    let voters = lost["voters"].as_u64().unwrap_or(0);
-    let silent = lost["silent"].as_array().map_or(0, Vec::len) as u64;
-    let has_majority = voters > 1 && silent * 2 < voters;
-    status["node"]["has_quorum"] != true && (has_majority || !cluster["leader"].is_null())
+fn is_about_to_have_quorum(status: &Status) -> bool {
+    let lost = status.cluster.no_quorum.as_ref();
+    let has_majority =
+        lost.is_some_and(|lost| lost.voters > 1 && lost.silent.len() * 2 < lost.voters);
+    !status.node.has_quorum && (has_majority || status.cluster.leader.is_some())
 }
 
 /// Writes the configuration to a new file beside the data directory. It may contain passwords.

@@ -4,20 +4,22 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::ensure;
+use leasehold_node_core::status::Status;
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::clock::unix_ms;
 use serde_json::Value;
 
-use super::args::Status;
+use super::args;
 use super::client::Target;
 use super::overview;
 use super::sheet::{Sheet, Tone};
 use crate::support::out;
+use crate::support::status::decode;
 use crate::support::utc::utc;
 
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn status(target: &Target, args: &Status) -> anyhow::Result<()> {
+pub(super) fn status(target: &Target, args: &args::Status) -> anyhow::Result<()> {
     loop {
         match (args.json, args.watch) {
             (true, _) => out::data(&fetch_text(target)?)?,
@@ -52,50 +54,93 @@ fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
 }
 
 pub(super) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
-    let status = fetch(target)?;
     if json {
-        return out::data(&status["nodes"].to_string());
+        return out::data(&part(&fetch_text(target)?, Part::Nodes)?.to_string());
     }
     let mut sheet = Sheet::for_stdout();
-    overview::nodes(&mut sheet, &status);
+    overview::nodes(&mut sheet, &fetch(target)?.nodes);
     out::data(&sheet.text)
 }
 
 /// Lists the real servers of the virtual server `name`, or all real servers if `name` is empty.
 pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::Result<()> {
-    let status = fetch(target)?;
-    let all = overview::each(&status["virtual_servers"]);
-    let servers: Vec<&Value> =
-        all.filter(|server| name.is_empty() || server["name"] == name).collect();
+    let text = fetch_text(target)?;
+    let all = decode(&text)?.virtual_servers;
+    let listed: Vec<_> =
+        (0..all.len()).filter(|nth| name.is_empty() || all[*nth].name == name).collect();
     ensure!(
-        name.is_empty() || !servers.is_empty(),
+        name.is_empty() || !listed.is_empty(),
         "no virtual server is called {name}; `leasehold rs list` shows their names"
     );
     if json {
-        return out::data(&serde_json::to_string(&servers)?);
+        let mut all = part(&text, Part::VirtualServers)?;
+        return out::data(&Value::from_iter(listed.iter().map(|nth| all[nth].take())).to_string());
     }
-    if servers.is_empty() {
+    if listed.is_empty() {
         out::note("none configured");
     }
     let mut sheet = Sheet::for_stdout();
-    overview::virtual_servers(&mut sheet, servers, &[]);
+    overview::virtual_servers(
+        &mut sheet,
+        &Vec::from_iter(listed.iter().map(|nth| &all[*nth])),
+        &[],
+    );
     out::text(&sheet.text)
 }
 
 /// Prints the name of each item in the status document's `list`.
 pub(super) fn names(target: &Target, list: &str) -> anyhow::Result<()> {
     let status = fetch(target)?;
-    let names = overview::each(&status[list]).filter_map(|item| item["name"].as_str());
-    out::text(&names.collect::<Vec<_>>().join("\n"))
+    let names: Vec<&str> = match list {
+        "instances" => status.instances.iter().map(|instance| instance.name.as_str()).collect(),
+        "nodes" => status.member_names(),
+        "virtual_servers" => {
+            status.virtual_servers.iter().map(|server| server.name.as_str()).collect()
+        }
+        _ => Vec::new(),
+    };
+    out::text(&names.join("\n"))
 }
 
-pub(super) fn fetch(target: &Target) -> anyhow::Result<Value> {
-    Ok(serde_json::from_str(&fetch_text(target)?)?)
+pub(super) fn fetch(target: &Target) -> anyhow::Result<Status> {
+    decode(&fetch_text(target)?)
 }
 
-fn fetch_text(target: &Target) -> anyhow::Result<String> {
-    let answer = target.call(async |mut client| client.status(StatusRequest::default()).await)?;
+pub(super) fn fetch_text(target: &Target) -> anyhow::Result<String> {
+    request(target, false)
+}
+
+/// The status without verdict, instances and virtual servers, for which the daemon asks no leader.
+pub(super) fn fetch_membership_text(target: &Target) -> anyhow::Result<String> {
+    request(target, true)
+}
+
+fn request(target: &Target, members_only: bool) -> anyhow::Result<String> {
+    let answer =
+        target.call(async |mut client| client.status(StatusRequest { members_only }).await)?;
     Ok(answer.into_inner().json)
+}
+
+/// The parts of the status that commands print with `--json`.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Health,
+    Nodes,
+    Timing,
+    VirtualServers,
+}
+
+/// A part as the daemon wrote it. [`Status`] would drop a newer daemon's fields, and add those that
+/// an older daemon lacks.
+pub(super) fn part(status: &str, part: Part) -> anyhow::Result<Value> {
+    let pointer = match part {
+        Part::Health => "/health",
+        Part::Nodes => "/nodes",
+        Part::Timing => "/cluster/timing",
+        Part::VirtualServers => "/virtual_servers",
+    };
+    let mut whole: Value = serde_json::from_str(status)?;
+    Ok(whole.pointer_mut(pointer).map(Value::take).unwrap_or_default())
 }
 
 pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> String {
@@ -112,4 +157,30 @@ pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> String {
         text.push('\n');
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_node_core::cluster_health::ClusterHealth;
+    use leasehold_node_core::status::Timing;
+
+    use super::*;
+
+    #[test]
+    fn every_part_is_in_the_status() {
+        let health = Some(ClusterHealth::new(Vec::new(), None, 0));
+        let mut status: Status = Status { health, ..Status::default() };
+        status.cluster.timing = Some(Timing::default());
+        let text = serde_json::to_string(&status).unwrap();
+        for wanted in [Part::Health, Part::Nodes, Part::Timing, Part::VirtualServers] {
+            assert!(!part(&text, wanted).unwrap().is_null());
+        }
+    }
+
+    #[test]
+    fn a_part_has_exactly_the_fields_that_the_daemon_wrote() {
+        let nodes = r#"[{"name":"ds1","zone":"west"}]"#;
+        let text = format!(r#"{{"nodes":{nodes}}}"#);
+        assert_eq!(part(&text, Part::Nodes).unwrap().to_string(), nodes);
+    }
 }

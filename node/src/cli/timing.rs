@@ -1,16 +1,17 @@
 //! `timing`: shows, measures and changes the cluster's timing.
 
-use anyhow::ensure;
+use anyhow::Context;
+use leasehold_node_core::status;
 use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
-use leasehold_proto::control::{SetTimingRequest, StatusRequest, SurveyRequest};
-use serde_json::Value;
+use leasehold_proto::control::{SetTimingRequest, SurveyRequest};
 
 use super::args::Timing;
 use super::client::Target;
 use super::members::request_change;
 use super::progress::with_elapsed_time;
-use super::show::align;
+use super::show::{self, Part, align};
 use crate::support::out;
+use crate::support::status::decode;
 
 pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let named = args.profile.map(|profile| profile.to_string());
@@ -29,12 +30,13 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
             table(&serde_json::from_str(&json)?)
         });
     }
-    let status = target
-        .call(async |mut client| client.status(StatusRequest { members_only: true }).await)?;
-    let status: Value = serde_json::from_str(&status.get_ref().json)?;
-    let timing = &status["cluster"]["timing"];
-    ensure!(timing.is_object(), "the running daemon is an older version; restart it first");
-    out::data(&if args.output.json { timing.to_string() } else { describe(timing) })
+    let text = show::fetch_membership_text(target)?;
+    let timing = decode(&text)?.cluster.timing;
+    let timing = timing.context("the running daemon is an older version; restart it first")?;
+    out::data(&match args.output.json {
+        true => show::part(&text, Part::Timing)?.to_string(),
+        false => describe(&timing),
+    })
 }
 
 pub(super) fn measure(target: &Target) -> anyhow::Result<String> {
@@ -44,15 +46,15 @@ pub(super) fn measure(target: &Target) -> anyhow::Result<String> {
     Ok(answer?.into_inner().json)
 }
 
-fn describe(timing: &Value) -> String {
-    let auto = if timing["auto"] == true { " (automatic)" } else { "" };
+fn describe(timing: &status::Timing) -> String {
+    let auto = if timing.auto { " (automatic)" } else { "" };
     let mut text = format!(
         "profile {}{auto}: ttl {} ms, renewals every {} ms",
-        timing["profile"].as_str().unwrap_or("custom"),
-        timing["ttl_ms"],
-        timing["renew_ms"]
+        timing.profile.as_deref().unwrap_or("custom"),
+        timing.ttl_ms,
+        timing.renew_ms
     );
-    if let Some(longer) = timing["longer_ttl_ms"].as_u64() {
+    if let Some(longer) = timing.longer_ttl_ms {
         text += &format!(
             "\nthe previous ttl of {longer} ms applies until every holder uses the new ttl"
         );

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use leasehold_model::{Code, Severity};
 use leasehold_node_core::cluster_health::ListedCondition;
+use leasehold_node_core::status::Member;
 
 use super::args::Output;
 use super::client::Target;
@@ -46,8 +47,9 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
     let status = show::fetch(target)?;
     let health = health::of_status(&status)?;
     // A leader of an earlier version lists no conditions, so a rolling upgrade relies on `nodes`.
-    let cluster = &status["cluster"];
-    let is_upgrading = cluster["timing"]["renews_with"] == "leader" && !cluster["leader"].is_null();
+    let cluster = &status.cluster;
+    let is_upgrading = cluster.leader.is_some()
+        && cluster.timing.as_ref().is_some_and(|timing| timing.renews_with == "leader");
     let is_obstacle = |condition: &&ListedCondition| {
         condition.severity == Severity::Down
             || NOT_READY.contains(&condition.code)
@@ -56,12 +58,11 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
     if let Some(condition) = health.conditions.iter().find(is_obstacle) {
         bail!("{}", condition.line());
     }
-    for node in status["nodes"].as_array().into_iter().flatten() {
-        let is_up = node["state"] == "up" || node["state"] == "drained";
-        ensure!(is_up, "member {} is {}", node["name"], node["state"]);
+    for Member { name, state, .. } in &status.nodes {
+        ensure!(state == "up" || state == "drained", "member {name:?} is {state:?}");
     }
-    ensure!(status["node"]["started"] == true, "this member has not caught up with the log yet");
-    ensure!(cluster["voters_settled"] == true, "the voters are still changing");
-    ensure!(cluster["moving"] != true, "an instance or the vote is still moving");
-    Ok(health.headline)
+    ensure!(status.node.started, "this member has not caught up with the log yet");
+    ensure!(cluster.voters_settled, "the voters are still changing");
+    ensure!(cluster.moving != Some(true), "an instance or the vote is still moving");
+    Ok(health.headline.clone())
 }

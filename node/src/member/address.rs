@@ -19,7 +19,6 @@ use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::identity::{Directory, Error, Identity, Settings};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, FORMAT, Outcome, State};
-use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -29,6 +28,7 @@ use super::{certificate, dns, incarnation, listen};
 use crate::member::dial::Dialer;
 use crate::member::own_address;
 use crate::support::paced::{Paced, paced};
+use crate::support::status;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -85,7 +85,7 @@ impl Handle {
         with_directory(&self.directory, |dir| dir.save_host_addresses()).await
     }
 
-    pub(super) async fn save_timing(&self, timing: Value) -> anyhow::Result<()> {
+    pub(super) async fn save_timing(&self, timing: serde_json::Value) -> anyhow::Result<()> {
         let save = |dir: &mut Directory| match dir.settings().timing == timing {
             true => Ok(()),
             false => dir.update(|settings| settings.timing = timing),
@@ -317,17 +317,15 @@ impl Reconciler {
             let asked = async {
                 let mut client = ControlClient::new(self.connect(*peer, address).await.ok()?);
                 let answer = client.status(StatusRequest { members_only: true }).await.ok()?;
-                serde_json::from_str::<Value>(&answer.into_inner().json).ok()
+                status::decode(&answer.into_inner().json).ok()
             };
             let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };
-            let cluster = &status["cluster"];
             // Skip a peer that lags or has no leader: its record may be outdated.
-            if cluster["applied"].as_u64() < Some(state.applied) || cluster["leader"].is_null() {
+            if status.cluster.applied < state.applied || status.cluster.leader.is_none() {
                 continue;
             }
-            let mut nodes = status["nodes"].as_array()?.iter();
-            let own = nodes.find(|entry| entry["id"].as_u64() == Some(self.node.0))?;
-            return own["address"].as_str().map(str::to_owned);
+            let own = status.nodes.into_iter().find(|member| member.id == self.node)?;
+            return Some(own.address);
         }
         None
     }

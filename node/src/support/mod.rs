@@ -8,6 +8,7 @@ pub(crate) mod panics;
 pub(crate) mod paths;
 pub(crate) mod priority;
 pub(crate) mod signals;
+pub(crate) mod status;
 pub(crate) mod sys;
 pub(crate) mod thread;
 pub(crate) mod utc;

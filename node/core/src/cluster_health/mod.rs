@@ -47,15 +47,15 @@ impl HealthVerdict {
 }
 
 /// A condition with its scope and remedy. Equal conditions of several members and instances are
-/// listed once.
+/// listed once. The fields are in the order of the [status document](crate::status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedCondition {
     pub code: Code,
-    pub severity: Severity,
-    pub members: BTreeSet<String>,
     pub instances: BTreeSet<String>,
+    pub members: BTreeSet<String>,
     pub reason: String,
     pub remedy: String,
+    pub severity: Severity,
     pub since_unix_ms: Option<u64>,
 }
 
@@ -169,15 +169,16 @@ pub struct LeaderFindings {
     pub spare_directors: Option<usize>,
 }
 
+/// The fields are in the order of the [status document](crate::status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterHealth {
-    pub verdict: HealthVerdict,
+    pub conditions: Vec<ListedCondition>,
+    /// The verdict and its figures, on one line.
+    pub headline: String,
     /// How many more members may fail, whichever they are, with every instance still served.
     /// `None` if that is unknown.
     pub survives: Option<usize>,
-    /// The verdict and its figures, on one line.
-    pub headline: String,
-    pub conditions: Vec<ListedCondition>,
+    pub verdict: HealthVerdict,
 }
 
 impl ClusterHealth {

@@ -4,7 +4,7 @@ use leasehold_model::Condition;
 use serde_json::json;
 
 use super::*;
-use crate::cluster_health::Collector;
+use crate::cluster_health::{ClusterHealth, Collector};
 
 /// Two directors and a witness, with only the fields that 0.2.0 writes. ds1 holds `web`.
 fn healthy() -> Status {
@@ -31,7 +31,7 @@ impl Status {
     ) -> Self {
         let mut found = Collector::default();
         found.add(Some(member), instance, Condition::new(code, "why").with_severity(severity));
-        self.health.conditions.extend(found.into_list());
+        self.health.as_mut().unwrap().conditions.extend(found.into_list());
         self
     }
 
@@ -87,6 +87,7 @@ fn what_is_unknown_or_changing_is_an_objection() {
         status.stoppable()
     };
     assert_eq!(stoppable(|status| status.node.started = false), "");
+    assert_eq!(stoppable(|status| status.health = None), "");
     assert_eq!(stoppable(|status| status.cluster.moving = Some(true)), "");
     assert_eq!(stoppable(|status| status.cluster.voters_settled = false), "");
     assert_eq!(stoppable(|status| status.nodes[1].checking = Some(true)), "ds2 w");
@@ -106,7 +107,7 @@ fn the_voter_of_a_pair_may_stop_if_the_standby_can_take_the_vote() {
     let mut pair = healthy().without_next("the quorum needs ds1");
     pair.nodes.pop();
     assert_eq!(pair.stoppable(), "", "a fixed quorum");
-    (pair.cluster.quorum, pair.nodes[1].has_vote) = ("dynamic".to_owned(), false);
+    (pair.cluster.quorum, pair.nodes[1].has_vote) = (Some("dynamic".to_owned()), Some(false));
     assert_eq!(pair.stoppable(), "ds1 ds2");
     pair.nodes[1].voter = false;
     assert_eq!(pair.stoppable(), "ds2", "a demoted standby");
@@ -128,7 +129,7 @@ fn a_shared_instance_needs_another_director_that_serves_already() {
 #[test]
 fn a_priority_that_tracking_has_lowered_is_a_fault_of_the_successor() {
     let mut status = healthy();
-    let lowered = Priority { configured: Some(100), effective: Some(1) };
+    let lowered = Priority { configured: 100, effective: Some(1) };
     status.instances[0].priorities.insert("ds2".to_owned(), lowered);
     assert_eq!(status.stoppable(), "ds2 w");
 }
@@ -137,8 +138,9 @@ fn a_priority_that_tracking_has_lowered_is_a_fault_of_the_successor() {
 fn an_unnamed_successor_can_be_any_eligible_director() {
     let stoppable = |instance, code: Code| {
         let mut status = healthy().without_next("the quorum needs ds1");
-        (status.cluster.quorum, status.nodes[2].role) = ("dynamic".to_owned(), Role::Director);
-        status.nodes[1..].iter_mut().for_each(|member| member.has_vote = false);
+        (status.cluster.quorum, status.nodes[2].role) =
+            (Some("dynamic".to_owned()), Some(Role::Director));
+        status.nodes[1..].iter_mut().for_each(|member| member.has_vote = Some(false));
         status.with("ds2", instance, code, code.severity()).stoppable()
     };
     assert_eq!(stoppable(Some("web"), Code::TrackingWarning), "ds2 w");

@@ -5,15 +5,15 @@ use std::fmt::Display;
 
 use anyhow::{anyhow, bail};
 use leasehold_node_config::redact::Redactor;
+use leasehold_node_core::status::Status;
 use leasehold_proto::control::{
     EventsRequest, ExplainRequest, ExportRequest, HistoryRequest, HostReportRequest,
     KernelTableRequest,
 };
 use serde_json::{Value, json};
 
-use super::members::{Client, in_time, reply};
+use super::members::{Client, Opened, in_time, reply};
 use crate::api::grpc::status::host_report::HostReport;
-use crate::cli::overview::each;
 use crate::support::utc::utc;
 
 /// The latest revisions are included. The others are read only to learn their secrets.
@@ -51,23 +51,24 @@ impl Bundle {
         }
     }
 
-    pub(super) async fn add_member(&mut self, name: &str, mut client: Client, status: Value) {
+    pub(super) async fn add_member(&mut self, name: &str, opened: Opened) {
+        let Opened { mut client, status, json } = opened;
         match self.history(&mut client).await {
             Ok(history) => self.add(name, "history", Ok(history)),
             // Without the configurations, their secrets could not be found in the rest.
             Err(error) => return self.lacks(name, "all", &error),
         }
         self.add(name, "events", in_time(events(&mut client)).await.flatten());
-        if status["cluster"]["leader"] == name {
+        if status.cluster.leader.as_deref() == Some(name) {
             self.add(name, "explain", explanations(&mut client, &status).await);
         }
         // A witness and a kernel without IPVS have no table.
-        if each(&status["virtual_servers"]).next().is_some()
+        if !status.virtual_servers.is_empty()
             && let Ok(table) = reply(client.kernel_table(KernelTableRequest {})).await
         {
             self.add(name, "ipvs", serde_json::from_str(&table.json).map_err(Into::into));
         }
-        self.add(name, "status", Ok(status));
+        self.add(name, "status", serde_json::from_str(&json).map_err(Into::into));
         let host = reply(client.host_report(HostReportRequest {})).await;
         match host.and_then(|host| Ok(serde_json::from_str(&host.json)?)) {
             Ok(host) => self.add_host(name, host),
@@ -153,11 +154,13 @@ async fn events(client: &mut Client) -> anyhow::Result<Value> {
 }
 
 /// Explains the first instances, beginning with those that nobody serves.
-async fn explanations(client: &mut Client, status: &Value) -> anyhow::Result<Value> {
-    let (mut instances, mut lines) = (Vec::from_iter(each(&status["instances"])), Vec::new());
-    instances.sort_by_key(|instance| instance["unserved"].is_null());
-    for name in instances.iter().filter_map(|found| found["name"].as_str()).take(EXPLANATIONS_MAX) {
-        let explained = reply(client.explain(ExplainRequest { instance: name.to_owned() })).await?;
+async fn explanations(client: &mut Client, status: &Status) -> anyhow::Result<Value> {
+    let (all, mut lines) = (status.instances.iter(), Vec::new());
+    let unserved = all.clone().filter(|instance| instance.unserved.is_some());
+    let served = all.filter(|instance| instance.unserved.is_none());
+    for instance in unserved.chain(served).take(EXPLANATIONS_MAX) {
+        let request = ExplainRequest { instance: instance.name.clone() };
+        let explained = reply(client.explain(request)).await?;
         lines.extend(explained.text.lines().map(str::to_owned));
     }
     Ok(lines.into())

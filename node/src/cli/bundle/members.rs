@@ -4,21 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use leasehold_node_core::status::{Member, Status};
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::{Identity, Settings};
-use serde_json::Value;
 use tonic::transport::Channel;
 
 use crate::cli::client::{CallError, RESPONSE_LIMIT, Target};
-use crate::cli::overview::each;
 use crate::member::cluster_file::ClusterFile;
 use crate::member::dial;
+use crate::support::status::decode;
 
 /// How long a member may take for a connection, or for a reply.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) type Client = ControlClient<Channel>;
+
+/// A member that has replied.
+pub(super) struct Opened {
+    pub(super) client: Client,
+    pub(super) status: Status,
+    /// The status as the member wrote it, with any fields that this version does not know.
+    pub(super) json: String,
+}
 
 pub(super) struct Members {
     /// Each member's address, by name.
@@ -40,11 +48,10 @@ impl Members {
     }
 
     /// The first status that lists members replaces what was known.
-    pub(super) fn learn(&mut self, status: &Value) {
-        let text = |value: &Value| value.as_str().map(str::to_owned);
-        let entry = |node: &Value| text(&node["name"]).zip(text(&node["address"]));
-        let listed: BTreeMap<_, _> = each(&status["nodes"]).filter_map(entry).collect();
-        self.asked.extend(text(&status["node"]["name"]));
+    pub(super) fn learn(&mut self, status: &Status) {
+        let entry = |member: &Member| (member.name.clone(), member.address.clone());
+        let listed: BTreeMap<_, _> = status.nodes.iter().map(entry).collect();
+        self.asked.extend(status.node.name.clone());
         if !self.is_complete && !listed.is_empty() {
             (self.known, self.is_complete) = (listed, true);
         }
@@ -62,7 +69,7 @@ pub(super) async fn dial(
     target: &Target,
     identity: Option<&Identity>,
     address: &str,
-) -> anyhow::Result<(Client, Value)> {
+) -> anyhow::Result<Opened> {
     if let Some(remote) = target.redirected(address) {
         return open(remote.channel()).await;
     }
@@ -72,14 +79,13 @@ pub(super) async fn dial(
     opened.map_err(|error| anyhow!("{address}: {error}; run `leasehold bundle` there"))
 }
 
-/// Returns a client, and the member's status.
 pub(super) async fn open(
     channel: impl Future<Output = anyhow::Result<Channel>>,
-) -> anyhow::Result<(Client, Value)> {
+) -> anyhow::Result<Opened> {
     let mut client =
         Client::new(in_time(channel).await??).max_decoding_message_size(RESPONSE_LIMIT);
-    let status = reply(client.status(StatusRequest::default())).await?;
-    Ok((client, serde_json::from_str(&status.json)?))
+    let json = reply(client.status(StatusRequest::default())).await?.json;
+    Ok(Opened { client, status: decode(&json)?, json })
 }
 
 pub(super) async fn reply<T>(

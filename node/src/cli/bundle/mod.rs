@@ -38,7 +38,7 @@ pub(super) fn bundle(target: &Target, cluster_file: Option<PathBuf>) -> anyhow::
     document["created"] = json!(utc(unix_ms()));
     document["version"] = json!(env!("CARGO_PKG_VERSION"));
     out::data(&serde_json::to_string_pretty(&document)?)?;
-    for gap in super::overview::each(&document["missing"]).filter_map(Value::as_str) {
+    for gap in document["missing"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         out::note(&format!("missing: {}", gap.replace(char::is_control, " ")));
     }
     out::note(
@@ -55,10 +55,10 @@ async fn gather(target: &Target, cluster_file: Option<&Path>) -> anyhow::Result<
         (Bundle::default(), Members::new(settings.as_ref(), file.as_ref()));
     let mut own = settings.map_or_else(|| "this host".to_owned(), |settings| settings.name);
     match members::open(target.channel()).await {
-        Ok((client, status)) => {
-            own = status["node"]["name"].as_str().map_or(own, str::to_owned);
-            members.learn(&status);
-            bundle.add_member(&own, client, status).await;
+        Ok(opened) => {
+            own = opened.status.node.name.clone().unwrap_or(own);
+            members.learn(&opened.status);
+            bundle.add_member(&own, opened).await;
         }
         Err(error) if target.is_remote() => return Err(error),
         Err(error) => bundle.lacks(&own, "daemon", &error),
@@ -68,9 +68,9 @@ async fn gather(target: &Target, cluster_file: Option<&Path>) -> anyhow::Result<
             round.values().map(|address| members::dial(target, identity.as_ref(), address));
         for (name, opened) in round.keys().zip(join_all(dialled).await) {
             match opened {
-                Ok((client, status)) => {
-                    members.learn(&status);
-                    bundle.add_member(name, client, status).await;
+                Ok(opened) => {
+                    members.learn(&opened.status);
+                    bundle.add_member(name, opened).await;
                 }
                 Err(error) => bundle.lacks(name, "all", &error),
             }

@@ -2,19 +2,19 @@
 
 use leasehold_model::Code;
 use leasehold_node_core::cluster_health::{HealthVerdict, ListedCondition};
-use serde_json::Value;
+use leasehold_node_core::status::Status;
 
 use super::{Finding, Verdict};
 use crate::cli::health;
 
-pub(super) fn examine(status: &Value) -> Vec<Finding> {
+pub(super) fn examine(status: &Status) -> Vec<Finding> {
     let health = match health::of_status(status) {
         Ok(health) => health,
         Err(error) => return vec![Finding::warning("cluster", error.to_string())],
     };
     // The conditions carry the failures, so that the error line names a cause.
     let verdict = if health.verdict == HealthVerdict::Ok { Verdict::Ok } else { Verdict::Warning };
-    let headline = Finding::new(verdict, "cluster", health.headline);
+    let headline = Finding::new(verdict, "cluster", &health.headline);
     std::iter::once(headline).chain(health.conditions.iter().map(finding)).collect()
 }
 

@@ -13,6 +13,7 @@ use crate::cli::doctor::{self, DaemonReport, Finding};
 use crate::cli::sheet::Sheet;
 use crate::support::out;
 use crate::support::paths::{PINS, pin_dir};
+use crate::support::status::decode;
 
 pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
     if !nix::unistd::geteuid().is_root() {
@@ -32,11 +33,7 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
             // Older daemons do not support the timing measurement, so ignore a failure.
             let survey =
                 crate::cli::timing::measure(target).ok().map(|json| serde_json::from_str(&json));
-            Ok(DaemonReport {
-                status: serde_json::from_str(&status)?,
-                toml,
-                survey: survey.transpose()?,
-            })
+            Ok(DaemonReport { status: decode(&status)?, toml, survey: survey.transpose()? })
         }
         Err(error) => Err(error.to_string()),
     };

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use leasehold_dataplane::firewall;
 use leasehold_model::{Config, Forward, Protocol, ServiceMatch};
+use leasehold_node_core::status::{Instance, Status};
 use leasehold_raft::identity::Settings;
-use serde_json::Value;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ const MAX_PROBES: usize = 64;
 /// The VIP that clients connect to, and one of its NAT real servers.
 type Pair = (IpAddr, SocketAddr);
 
-pub(super) async fn examine(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
+pub(super) async fn examine(settings: &Settings, config: &Config, status: &Status) -> Vec<Finding> {
     let pairs = pairs(config);
     if pairs.is_empty() {
         return Vec::new();
@@ -62,11 +62,10 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
     pairs
 }
 
-fn held(settings: &Settings, status: &Value) -> BTreeSet<IpAddr> {
-    let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let ours = instances.iter().filter(|instance| instance["holder"] == settings.name);
-    let vips = ours.filter_map(|instance| instance["vips"].as_array()).flatten();
-    vips.filter_map(|vip| vip.as_str()?.split('/').next()?.parse().ok()).collect()
+fn held(settings: &Settings, status: &Status) -> BTreeSet<IpAddr> {
+    let is_ours = |instance: &&Instance| instance.holder.as_ref() == Some(&settings.name);
+    let vips = status.instances.iter().filter(is_ours).flat_map(|instance| &instance.vips);
+    vips.filter_map(|vip| vip.split('/').next()?.parse().ok()).collect()
 }
 
 /// Finds forward chains whose policy is drop. If such a chain has rules, the finding is only a

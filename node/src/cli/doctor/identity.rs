@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use leasehold_node_core::status::Status;
 use leasehold_raft::identity::{Expiry, Identity, NodeRights, Settings};
-use serde_json::Value;
 
 use super::{Finding, Verdict};
 use crate::member::own_address;
@@ -12,10 +12,10 @@ use crate::support::utc::utc;
 
 /// Checks that this machine has the address that its peers connect to. Prefers the running daemon's
 /// result, because the daemon knows the current members.
-pub(super) fn address(settings: &Settings, status: Option<&Value>) -> Finding {
+pub(super) fn address(settings: &Settings, status: Option<&Status>) -> Finding {
     let Settings { name, listen, peers, node, .. } = settings;
     let notice = match status {
-        Some(status) => status["node"]["notice"].as_str().map(str::to_owned),
+        Some(status) => status.node.notice.clone(),
         None => {
             let peers = peers.iter().filter(|peer| peer.id != *node);
             own_address::notice(

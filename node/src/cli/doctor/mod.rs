@@ -18,10 +18,10 @@ use std::time::SystemTime;
 
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
+use leasehold_node_core::status::Status;
 use leasehold_node_core::timing_measurement::TimingMeasurement;
 use leasehold_raft::identity::{Error, Identity, Settings};
 use serde::Serialize;
-use serde_json::Value;
 
 use super::sheet::{Sheet, Tone};
 use super::units;
@@ -84,7 +84,7 @@ impl Finding {
 
 /// The data fetched from a running daemon.
 pub(crate) struct DaemonReport {
-    pub(crate) status: Value,
+    pub(crate) status: Status,
     /// The current configuration, as TOML.
     pub(crate) toml: String,
     pub(crate) survey: Option<TimingMeasurement>,
@@ -158,8 +158,8 @@ fn interfaces(settings: &Settings, config: &Config) -> BTreeSet<String> {
     vips.collect()
 }
 
-fn daemon(status: &Value) -> Finding {
-    match status["cluster"]["leader"].as_str() {
+fn daemon(status: &Status) -> Finding {
+    match &status.cluster.leader {
         Some(leader) => Finding::ok("daemon", format!("running; the leader is {leader}")),
         None => Finding::failure(
             "daemon",
@@ -170,8 +170,8 @@ fn daemon(status: &Value) -> Finding {
 }
 
 /// Confirms that nothing is missing on the way to clients. What is missing is among the conditions.
-fn connectivity(status: &Value) -> Option<Finding> {
-    let is_whole = status["node"]["lacks"].as_array()?.is_empty();
+fn connectivity(status: &Status) -> Option<Finding> {
+    let is_whole = status.node.lacks.as_ref()?.is_empty();
     is_whole
         .then(|| Finding::ok("clients", "the links, addresses and routes to clients are present"))
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane::probe;
 use leasehold_model::{Config, NodeId};
+use leasehold_node_core::status::Status;
 use leasehold_raft::identity::{Identity, Settings};
-use serde_json::Value;
 
 use super::Finding;
 use crate::member::dial;
@@ -19,7 +19,7 @@ const LISTEN: Duration = Duration::from_millis(500);
 pub(super) async fn probe_peers(
     settings: &Settings,
     identity: &Identity,
-    status: Option<&Value>,
+    status: Option<&Status>,
 ) -> Vec<Finding> {
     let mut found = Vec::new();
     for (id, name, address) in peers(settings, status) {
@@ -53,29 +53,23 @@ pub(super) async fn probe_peers(
 
 /// The other members, from the daemon's status. Without a daemon, uses the list that this node
 /// saved when it joined.
-fn peers(settings: &Settings, status: Option<&Value>) -> Vec<(NodeId, String, String)> {
+fn peers(settings: &Settings, status: Option<&Status>) -> Vec<(NodeId, String, String)> {
     let Some(status) = status else {
         let known = settings.peers.iter().filter(|peer| peer.id != settings.node);
         return known.map(|peer| (peer.id, peer.name.clone(), peer.address.clone())).collect();
     };
-    let nodes = status["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let others = nodes.iter().filter_map(|member| {
-        let id = NodeId(member["id"].as_u64()?);
-        let word = |key: &str| member[key].as_str().map(str::to_owned);
-        (id != settings.node).then_some((id, word("name")?, word("address")?))
-    });
-    others.collect()
+    let others = status.nodes.iter().filter(|member| member.id != settings.node);
+    others.map(|member| (member.id, member.name.clone(), member.address.clone())).collect()
 }
 
 /// Sends ARP or neighbour solicitations for each VIP. At most one other machine may reply, and none
 /// if this node holds the VIP.
-pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Value) -> Vec<Finding> {
+pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) -> Vec<Finding> {
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();
-    let instances = status["instances"].as_array().map(Vec::as_slice).unwrap_or_default();
     for (name, instance) in config.instances_at(&settings.name) {
-        let holder = instances.iter().find(|entry| entry["name"] == **name);
-        let ours = holder.is_some_and(|entry| entry["holder"] == settings.name);
+        let holder = status.instances.iter().find(|entry| entry.name == **name);
+        let ours = holder.is_some_and(|entry| entry.holder.as_ref() == Some(&settings.name));
         for vip in instance.vips() {
             let address = vip.address;
             // On a node that is not the holder, the fence drops solicitations for an IPv6 VIP.

@@ -1,16 +1,14 @@
 //! Lists the working paths from this node to the voters. A failed path is among the conditions.
 
-use serde_json::Value;
+use leasehold_node_core::status::Status;
 
 use super::Finding;
 
 const CHECK: &str = "paths";
 
-pub(super) fn examine(status: &Value) -> Vec<Finding> {
-    let paths = status["node"]["paths"].as_array().into_iter().flatten();
-    let working = paths.filter(|path| path["up"] == true).filter_map(|path| {
-        Some(format!("{} over {}", path["voter"].as_str()?, path["path"].as_str()?))
-    });
+pub(super) fn examine(status: &Status) -> Vec<Finding> {
+    let working = status.node.paths.iter().filter(|path| path.up);
+    let working = working.map(|path| format!("{} over {}", path.voter, path.path));
     let list = working.reduce(|all, next| format!("{all}, {next}"));
     list.map(|list| Finding::ok(CHECK, format!("renewals reach {list}"))).into_iter().collect()
 }

@@ -7,17 +7,18 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use futures::future::join_all;
 use leasehold_model::{NodeId, Role};
+use leasehold_node_core::status::Status;
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::lease::reached_by_quorum;
 use leasehold_raft::network::fetch_state;
 use leasehold_raft::state::{Comparison, Member, State};
-use serde_json::Value;
 use tonic::transport::Channel;
 
 use super::OtherMembers;
 use crate::member::dial;
+use crate::support::status::decode;
 
 /// The timeout of the TLS handshake that tests whether a member is up.
 const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -48,9 +49,8 @@ pub(super) async fn ask(
     let has_yielded = own.yielded_to.is_some();
     for (node, member @ Member { name, .. }, channel) in &answering {
         let status = fetch_status(channel.clone()).await.with_context(|| still_running(member))?;
-        let has_quorum =
-            !status["cluster"]["leader"].is_null() || status["node"]["has_quorum"] == true;
-        if has_quorum && !(has_yielded && status["node"]["fork_lost"] == true) {
+        let has_quorum = status.cluster.leader.is_some() || status.node.has_quorum;
+        if has_quorum && !(has_yielded && status.node.fork_lost) {
             bail!(still_running(member));
         }
         let verifier = (member.role == Role::Witness).then_some(identity);
@@ -66,7 +66,7 @@ pub(super) async fn ask(
             Err(why) => findings.notes.push(format!(
                 "{name} has revision {}, but its log can't be used ({}). If that revision is \
                  newer, it is lost: first save it there with `leasehold export --local`.",
-                status["cluster"]["revision"],
+                status.cluster.revision,
                 why.message()
             )),
         }
@@ -110,8 +110,8 @@ async fn connect(identity: &Identity, node: NodeId, member: &Member) -> Option<C
     tokio::time::timeout(HANDSHAKE, dial::from_command(endpoint)).await.ok()?.ok()
 }
 
-async fn fetch_status(channel: Channel) -> anyhow::Result<Value> {
+async fn fetch_status(channel: Channel) -> anyhow::Result<Status> {
     let reply = ControlClient::new(channel).status(StatusRequest { members_only: true }).await;
     let reply = reply.map_err(|refusal| anyhow::anyhow!("{}", refusal.message()))?;
-    Ok(serde_json::from_str(&reply.into_inner().json)?)
+    decode(&reply.into_inner().json)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
-use serde_json::{Value, json};
+use leasehold_node_core::status::{self, Bucket};
 
 /// The upper bounds of the histogram's buckets, in microseconds. One more bucket counts all later
 /// wake-ups.
@@ -42,14 +42,14 @@ impl Lateness {
     }
 
     /// For `status`: the maximum, and the cumulative count of each bucket.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn status(&self) -> status::Lateness {
         let mut sum = 0;
         let up_to = BUCKETS_US.iter().zip(&self.counts).map(|(end, count)| {
             sum += count;
-            json!({ "le_us": end, "count": sum })
+            Bucket { count: sum, le_us: *end }
         });
-        let up_to: Vec<Value> = up_to.collect();
-        json!({ "max_ns": self.max_ns, "count": self.counts.iter().sum::<u64>(), "up_to": up_to })
+        let (count, max_ns) = (self.counts.iter().sum(), self.max_ns);
+        status::Lateness { count, max_ns, up_to: up_to.collect() }
     }
 }
 
@@ -73,14 +73,9 @@ mod tests {
         for us in [0, 10, 11, 99_999, 100_001] {
             lateness.count(Duration::from_micros(us), BootNanos(0));
         }
-        let json = lateness.json();
-        assert_eq!((&json["max_ns"], &json["count"]), (&json!(100_001_000), &json!(5)));
-        let counts: Vec<u64> = json["up_to"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|bucket| bucket["count"].as_u64())
-            .collect();
+        let status = lateness.status();
+        assert_eq!((status.max_ns, status.count), (100_001_000, 5));
+        let counts: Vec<u64> = status.up_to.iter().map(|bucket| bucket.count).collect();
         assert_eq!(counts, [2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4]);
     }
 }

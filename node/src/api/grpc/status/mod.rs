@@ -24,11 +24,10 @@ impl ControlService {
         &self,
         request: StatusRequest,
     ) -> Result<Response<StatusResponse>, Status> {
-        if request.members_only {
-            return Ok(Response::new(StatusResponse { json: self.view.members() }));
-        }
-        let outlook = self.fetch_failover_preview().await;
-        let json = self.view.status(outlook.as_ref());
+        let json = match request.members_only {
+            true => self.view.members(),
+            false => self.view.status(self.fetch_failover_preview().await.as_ref()),
+        };
         let json = json.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(StatusResponse { json }))
     }

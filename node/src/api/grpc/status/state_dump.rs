@@ -1,20 +1,21 @@
 //! Logs the state on SIGUSR1 and SIGUSR2, the signals at which keepalived dumps its own.
 
-use serde_json::Value;
+use leasehold_node_core::status::Status;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::grpc::control::ControlService;
 use crate::support::log::REQUESTED;
+use crate::support::status::decode;
 
 /// The most lines for each list, so that the log's queue drops none.
 const LINES_MAX: usize = 1000;
 
-/// Each list in the status document, with the noun and the logged fields of its items.
-const LISTS: [(&str, &str, &str); 3] = [
-    ("nodes", "member", "role state version address holds"),
-    ("instances", "instance", "holder holders state epoch vips priorities pin unserved vrrp"),
-    ("virtual_servers", "virtual server", "scheduler quorum real_servers"),
-];
+/// These fields of an item in the status, as `key=value`.
+macro_rules! fields {
+    ($item:expr, $($key:ident)*) => {
+        join(&[$((stringify!($key), serde_json::to_string(&$item.$key).ok())),*])
+    };
+}
 
 pub(crate) async fn on_signal(control: ControlService) {
     let signals = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(signal);
@@ -31,9 +32,9 @@ pub(crate) async fn on_signal(control: ControlService) {
         let health = view.cluster_health(&view.presence(), preview.as_ref());
         let mut lines = vec![health.headline];
         lines.extend(health.conditions.iter().map(|condition| condition.line()));
-        match view.status(preview.as_ref()).and_then(|json| serde_json::from_str(&json)) {
+        match view.status(preview.as_ref()).map_err(Into::into).and_then(|json| decode(&json)) {
             Ok(status) => lines.extend(describe(&status)),
-            Err(error) => lines.push(format!("the rest can't be read: {error}")),
+            Err(error) => lines.push(format!("the rest can't be read: {error:#}")),
         }
         for line in lines {
             tracing::info!(target: REQUESTED, "state: {}", line.replace(char::is_control, " "));
@@ -41,25 +42,37 @@ pub(crate) async fn on_signal(control: ControlService) {
     }
 }
 
-fn describe(status: &Value) -> Vec<String> {
-    let cluster = fields(&status["cluster"], "id leader term revision applied quorum");
+fn describe(status: &Status) -> Vec<String> {
+    let cluster = fields!(status.cluster, id leader term revision applied quorum);
     let mut lines = vec![format!("cluster {cluster}")];
-    for (list, noun, keys) in LISTS {
-        let items = status[list].as_array().map(Vec::as_slice).unwrap_or_default();
-        let line = |item: &Value| format!("{noun} {} {}", plain(&item["name"]), fields(item, keys));
-        lines.extend(items.iter().take(LINES_MAX).map(line));
-        if items.len() > LINES_MAX {
+    let mut add = |noun: &str, items: &mut dyn Iterator<Item = (&String, String)>| {
+        lines.extend(items.take(LINES_MAX).map(|(name, fields)| format!("{noun} {name} {fields}")));
+        if items.next().is_some() {
             lines.push(format!("and more {noun}s: see `leasehold status --all`"));
         }
-    }
+    };
+    let mut members = status
+        .nodes
+        .iter()
+        .map(|member| (&member.name, fields!(member, role state version address holds)));
+    add("member", &mut members);
+    let mut instances = status.instances.iter().map(|item| {
+        (&item.name, fields!(item, holder holders state epoch vips priorities pin unserved vrrp))
+    });
+    add("instance", &mut instances);
+    let mut servers = status
+        .virtual_servers
+        .iter()
+        .map(|server| (&server.name, fields!(server, scheduler quorum real_servers)));
+    add("virtual server", &mut servers);
     lines
 }
 
-fn fields(item: &Value, keys: &str) -> String {
-    let present = keys.split(' ').filter(|key| !item[key].is_null());
-    present.map(|key| format!("{key}={}", plain(&item[key]))).collect::<Vec<_>>().join(" ")
-}
-
-fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+/// Takes keys with their values as JSON. Leaves out nulls, and the quotes of strings.
+fn join(fields: &[(&str, Option<String>)]) -> String {
+    let present = fields.iter().filter_map(|(key, json)| {
+        let json = json.as_ref().filter(|json| *json != "null")?;
+        Some(format!("{key}={}", serde_json::from_str::<String>(json).as_ref().unwrap_or(json)))
+    });
+    present.collect::<Vec<_>>().join(" ")
 }

@@ -1,6 +1,7 @@
 //! Builds the output of `status` and `explain`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
@@ -12,12 +13,12 @@ use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_core::renewals::{Liveness, PathStatus};
+use leasehold_node_core::status::{self, Membership, Priority};
 use leasehold_node_core::votes::{share_a_vote, wanted_voters};
 use leasehold_node_lease::governor;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -53,25 +54,18 @@ pub(crate) struct View {
     pub(crate) address: address::Handle,
 }
 
-#[derive(serde::Serialize)]
-struct Document<'a> {
-    #[serde(flatten)]
-    rest: Value,
-    virtual_servers: virtual_servers::StatusInputs<'a>,
-}
-
 impl View {
-    fn timing(&self, state: &State) -> Value {
+    fn timing(&self, state: &State) -> status::Timing {
         let timing = state.timing(self.raft.timing());
         let longer = state.retimed.and_then(|retimed| retimed.longer);
-        json!({
-            "profile": timing.name(),
-            "auto": state.retimed.is_some_and(|retimed| retimed.auto),
-            "ttl_ms": timing.ttl.as_millis(),
-            "renew_ms": timing.renew_interval.as_millis(),
-            "longer_ttl_ms": longer.map(|longer| longer.ttl.as_millis()),
-            "renews_with": if state.renews_with_voters() { "voters" } else { "leader" },
-        })
+        status::Timing {
+            auto: state.retimed.is_some_and(|retimed| retimed.auto),
+            longer_ttl_ms: longer.map(|longer| millis(longer.ttl)),
+            profile: timing.name().map(|profile| profile.to_string()),
+            renew_ms: millis(timing.renew_interval),
+            renews_with: if state.renews_with_voters() { "voters" } else { "leader" }.to_owned(),
+            ttl_ms: millis(timing.ttl),
+        }
     }
 
     /// The status document as JSON. The fields that only the leader can compute are empty if there
@@ -96,17 +90,23 @@ impl View {
             name: &self.name,
             never_served: names.map(|name| (name, state.config.never_served_by(name))).collect(),
         };
-        let mut rest = self.membership(&presence, &witnesses, outlook);
-        rest["instances"] = self.instances(&presence, &vrrp, outlook).into();
-        rest["health"] = json!(self.cluster_health(&presence, outlook));
-        rest["vrrp_unknown"] = json!(by_reason(&vrrp.unknown));
-        serde_json::to_string(&Document { rest, virtual_servers })
+        let Membership { cluster, node, nodes } = self.membership(&presence, &witnesses, outlook);
+        serde_json::to_string(&status::Status {
+            cluster,
+            health: Some(self.cluster_health(&presence, outlook)),
+            instances: self.instances(&presence, &vrrp, outlook),
+            node,
+            nodes,
+            vrrp_unknown: by_reason(&vrrp.unknown),
+            virtual_servers,
+        })
     }
 
     /// The status document without instances and virtual servers.
-    pub(super) fn members(&self) -> String {
+    pub(super) fn members(&self) -> serde_json::Result<String> {
         let presence = self.presence();
-        self.membership(&presence, &self.health_reports(&presence.state), None).to_string()
+        let witnesses = self.health_reports(&presence.state);
+        serde_json::to_string(&self.membership(&presence, &witnesses, None))
     }
 
     fn membership(
@@ -114,53 +114,86 @@ impl View {
         presence: &Presence,
         witnesses: &[DirectorReport<'_>],
         outlook: Option<&FailoverPreview>,
-    ) -> Value {
-        let state = &presence.state;
+    ) -> Membership {
         let leadership = self.raft.leadership().borrow().clone();
+        Membership {
+            cluster: self.cluster(presence, &leadership, outlook),
+            node: self.own_node(presence, &leadership),
+            nodes: self.nodes(presence, witnesses, outlook),
+        }
+    }
+
+    fn cluster(
+        &self,
+        presence: &Presence,
+        leadership: &Leadership,
+        outlook: Option<&FailoverPreview>,
+    ) -> status::Cluster {
+        let state = &presence.state;
         let last_leader = leadership.leader.and_then(|id| state.members.get(&id));
-        let last_leader = last_leader.map(|member| &member.name);
-        let heard_ms = self.raft.since_leader_contact().map(|ago| ago.as_millis());
-        let no_quorum = presence.no_quorum.as_ref().map(|NoQuorum { since_unix_ms, voters }| {
-            json!({
-                "since_unix_ms": since_unix_ms, "voters": voters.voters, "silent": voters.silent,
-                "text": voters.to_string(), "leases_renewed": presence.liveness.has_quorum,
-                "others_may_serve": presence.others_may_serve(),
-            })
-        });
+        let last_leader = last_leader.map(|member| member.name.clone());
+        status::Cluster {
+            applied: state.applied,
+            id: state.cluster.clone(),
+            leader: last_leader.clone().filter(|_| self.raft.has_leader()),
+            last_leader,
+            leader_heard_ms_ago: self.raft.since_leader_contact().map(millis),
+            moving: outlook.map(|outlook| outlook.moving),
+            no_quorum: presence.no_quorum.as_ref().map(|lost| status::NoQuorum {
+                leases_renewed: presence.liveness.has_quorum,
+                others_may_serve: presence.others_may_serve(),
+                silent: lost.voters.silent.clone(),
+                since_unix_ms: lost.since_unix_ms,
+                text: lost.voters.to_string(),
+                voters: lost.voters.voters,
+            }),
+            pause: state.pause.as_ref().map(|pause| status::Pause {
+                author: pause.author.clone(),
+                index: pause.index,
+                left_ms: pause.left_ms,
+                message: pause.message.clone(),
+                until_unix_ms: pause.until_unix_ms,
+            }),
+            quorum: Some(if state.dynamic_quorum { "dynamic" } else { "fixed" }.to_owned()),
+            quorum_auto: Some(state.auto_quorum),
+            revision: state.revision,
+            silence: state.silence_at(unix_ms()).map(|silence| status::Silence {
+                author: silence.author.clone(),
+                message: silence.message.clone(),
+                until_unix_ms: silence.until_unix_ms,
+            }),
+            term: leadership.term,
+            timing: Some(self.timing(state)),
+            voters_settled: self.raft.voters_are_settled()
+                && state.voters == [wanted_voters(state, &presence.liveness.failed_members())],
+            warnings: outlook.map(|outlook| outlook.warnings.clone()),
+        }
+    }
+
+    fn own_node(&self, presence: &Presence, leadership: &Leadership) -> status::Node {
+        let state = &presence.state;
         let name =
             |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
         let own = self.eligibility.borrow().clone();
         let faults = own.ways.as_ref().map(|ways| placement::complaints(ways, name));
-        json!({
-            "cluster": {
-                "id": state.cluster, "leader": last_leader.filter(|_| self.raft.has_leader()),
-                "last_leader": last_leader, "leader_heard_ms_ago": heard_ms,
-                "term": leadership.term, "revision": state.revision, "applied": state.applied,
-                "quorum": if state.dynamic_quorum { "dynamic" } else { "fixed" },
-                "quorum_auto": state.auto_quorum,
-                "voters_settled": self.raft.voters_are_settled()
-                    && state.voters == [wanted_voters(state, &presence.liveness.failed_members())],
-                "no_quorum": no_quorum, "timing": self.timing(state),
-                "silence": state.silence_at(unix_ms()),
-                "pause": state.pause,
-                "warnings": outlook.map(|outlook| &outlook.warnings),
-                "moving": outlook.map(|outlook| outlook.moving),
-            },
-            "node": {
-                "id": self.node, "name": self.name, "removed": *self.raft.removed().borrow(),
-                "fork_lost": self.has_lost_fork(),
-                "has_quorum": presence.liveness.has_quorum,
-                "started": state.members.get(&self.node).map(|own| own.incarnation)
-                    == Some(self.incarnation),
-                "unreached": self.is_unreached(&leadership),
-                "lease_thread_late": self.lateness.borrow().json(),
-                "notice": self.lost_address(), "disk_full": own.full_disk(),
-                "paths": self.paths(state),
-                // `lacks` is the old name of `connectivity_faults`.
-                "connectivity_faults": faults, "lacks": faults,
-            },
-            "nodes": self.nodes(presence, witnesses, outlook),
-        })
+        let removed = *self.raft.removed().borrow();
+        let lease_thread_late = self.lateness.borrow().status();
+        status::Node {
+            connectivity_faults: faults.clone(),
+            disk_full: own.full_disk().map(str::to_owned),
+            fork_lost: self.has_lost_fork(),
+            has_quorum: presence.liveness.has_quorum,
+            id: self.node,
+            lacks: faults,
+            lease_thread_late,
+            name: Some(self.name.clone()),
+            notice: self.lost_address(),
+            paths: self.paths(state),
+            removed,
+            started: state.members.get(&self.node).map(|own| own.incarnation)
+                == Some(self.incarnation),
+            unreached: self.is_unreached(leadership),
+        }
     }
 
     pub(crate) fn has_lost_fork(&self) -> bool {
@@ -173,13 +206,13 @@ impl View {
         own.conditions.find(None, Code::AddressLost).map(|lost| lost.reason.clone())
     }
 
-    fn paths(&self, state: &State) -> Vec<Value> {
+    fn paths(&self, state: &State) -> Vec<status::Path> {
         let all = self.paths.borrow().clone();
-        let describe = |status: &PathStatus| {
-            json!({
-                "voter": state.name_of(status.voter), "path": datagrams::describe(status.path),
-                "up": status.is_up, "degraded": status.is_degraded(&all),
-            })
+        let describe = |path: &PathStatus| status::Path {
+            degraded: path.is_degraded(&all),
+            path: datagrams::describe(path.path),
+            up: path.is_up,
+            voter: state.name_of(path.voter),
         };
         all.iter().map(describe).collect()
     }
@@ -189,7 +222,7 @@ impl View {
         presence: &Presence,
         witnesses: &[DirectorReport<'_>],
         outlook: Option<&FailoverPreview>,
-    ) -> Vec<Value> {
+    ) -> Vec<status::Member> {
         let voters = self.raft.members().voters;
         // Both members of a pair count as voters, because scripts wait for that after a join.
         let take_turns = share_a_vote(&presence.state);
@@ -200,18 +233,28 @@ impl View {
                 true => Some(env!("CARGO_PKG_VERSION")),
                 false => outlook.and_then(|all| all.versions.get(&member.name)).map(String::as_str),
             };
-            json!({
-                "id": id, "name": member.name, "address": member.address,
-                "version": version, "format": (member.incarnation > 0).then_some(member.format),
-                "spare_addresses": presence.state.spare_addresses_of(*id),
-                "role": member.role, "voter": is_voter, "has_vote": has_vote,
-                "state": presence.state_name(*id, member), "absent": presence.absence(*id, member),
-                "drained": member.drained, "holds": presence.held_by(*id),
-                "real_servers_down": down_count(witnesses, &member.name),
-                "checking": outlook.map(|outlook| outlook.checking.contains(id)),
-                "unreached_voters": outlook.and_then(|outlook| outlook.unreached_voters.get(id)),
-                "troubles": outlook.and_then(|outlook| outlook.troubles.get(&member.name)),
-            })
+            status::Member {
+                absent: presence.absence(*id, member).map(|absence| status::Absence {
+                    since_unix_ms: absence.since_unix_ms,
+                    stopped: absence.stopped,
+                }),
+                address: member.address.clone(),
+                checking: outlook.map(|outlook| outlook.checking.contains(id)),
+                drained: member.drained,
+                format: (member.incarnation > 0).then_some(member.format),
+                has_vote: Some(has_vote),
+                holds: presence.held_by(*id),
+                id: *id,
+                name: member.name.clone(),
+                real_servers_down: down_count(witnesses, &member.name),
+                role: Some(member.role),
+                spare_addresses: presence.state.spare_addresses_of(*id).to_vec(),
+                state: presence.state_name(*id, member).to_owned(),
+                troubles: outlook.and_then(|all| all.troubles.get(&member.name)).cloned(),
+                unreached_voters: outlook.and_then(|all| all.unreached_voters.get(id)).cloned(),
+                version: version.map(str::to_owned),
+                voter: is_voter,
+            }
         };
         presence.state.members.iter().map(node).collect()
     }
@@ -221,7 +264,7 @@ impl View {
         presence: &Presence,
         vrrp: &VrrpView,
         outlook: Option<&FailoverPreview>,
-    ) -> Vec<Value> {
+    ) -> Vec<status::Instance> {
         let state = &presence.state;
         let directors = state.members.values().filter(|member| member.role == Role::Director);
         let directors: Vec<_> = directors
@@ -235,35 +278,39 @@ impl View {
             let (held, left) = self.lease_state(group, lease);
             let prospect = prospects.get(&group).copied();
             let holder = lease.holder.and_then(|id| state.members.get(&id));
-            let mut described = json!({
-                "name": name, "group": group, "epoch": lease.epoch, "vips": vips,
-                "holder": holder.map(|member| &member.name),
-                "pin": state.pins.get(&group).map(|node| state.name_of(*node)),
-                "priorities": priorities(&directors, (name, instance), outlook),
-                "state": held, "lease_ms_left": left,
-                "unserved": presence.unserved(lease, prospect),
-                "since_unix_ms": lease.since_unix_ms, "cause": lease.cause,
-                "vrrp": vrrp.instances.get(name).map(adverts),
-                "tracking": tracking.remove(name).unwrap_or_default(),
-            });
-            if let Some(holders) = presence.holders(name) {
-                described["holders"] = json!(holders);
+            let (next, no_next) = match prospect.filter(|_| !instance.shared) {
+                Some(Successor::Next(next)) => (Some(next.clone()), None),
+                Some(Successor::Nobody(why)) => (None, Some(why.clone())),
+                None => (None, None),
+            };
+            status::Instance {
+                cause: Some(lease.cause),
+                epoch: lease.epoch,
+                group,
+                holder: holder.map(|member| member.name.clone()),
+                holders: presence.holders(name),
+                lease_ms_left: left,
+                name: name.to_owned(),
+                next,
+                no_next,
+                pin: state.pins.get(&group).map(|node| state.name_of(*node)),
+                priorities: priorities(&directors, (name, instance), outlook),
+                since_unix_ms: lease.since_unix_ms,
+                state: held.to_owned(),
+                tracking: tracking.remove(name).unwrap_or_default(),
+                unserved: presence.unserved(lease, prospect),
+                vips,
+                vrrp: vrrp.instances.get(name).map(adverts),
             }
-            match prospect.filter(|_| !instance.shared) {
-                Some(Successor::Next(next)) => described["next"] = json!(next),
-                Some(Successor::Nobody(why)) => described["no_next"] = json!(why),
-                None => {}
-            }
-            described
         });
         instances.collect()
     }
 
     /// The faults and remarks from tracking, by instance and director. A follower has only its own
     /// entries; the leader has every director's.
-    fn tracking<'a>(&self, state: &'a State) -> BTreeMap<String, BTreeMap<&'a str, Vec<String>>> {
+    fn tracking(&self, state: &State) -> BTreeMap<String, BTreeMap<String, Vec<String>>> {
         let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
-        let mut all: BTreeMap<String, BTreeMap<&str, Vec<String>>> = BTreeMap::new();
+        let mut all: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
         for (id, member) in state.members.iter() {
             let report: &Eligibility = match reports.get(*id) {
                 _ if *id == self.node => &own,
@@ -273,7 +320,7 @@ impl View {
             let tracking = report.conditions.iter().filter(|(_, found)| found.code.is_tracking());
             for (instance, condition) in tracking {
                 let directors = all.entry(instance.unwrap_or_default().to_owned()).or_default();
-                directors.entry(&member.name).or_default().push(condition.reason.clone());
+                directors.entry(member.name.clone()).or_default().push(condition.reason.clone());
             }
         }
         all
@@ -295,7 +342,7 @@ impl View {
     }
 
     /// A lease's `state` and its remaining milliseconds. Only the holder knows the remaining time.
-    fn lease_state(&self, group: GroupId, lease: &Lease) -> (&'static str, Option<u128>) {
+    fn lease_state(&self, group: GroupId, lease: &Lease) -> (&'static str, Option<u64>) {
         match lease.holder {
             None => ("unassigned", None),
             Some(holder) if holder != self.node => ("assigned", None),
@@ -303,7 +350,7 @@ impl View {
                 let open = self.open.borrow();
                 let mine = open.get(&group).filter(|held| held.epoch == lease.epoch);
                 match mine.map(|held| held.until.since(boot_now())) {
-                    Some(left) if !left.is_zero() => ("held", Some(left.as_millis())),
+                    Some(left) if !left.is_zero() => ("held", Some(millis(left))),
                     Some(_) | None => ("waiting", Some(0)),
                 }
             }
@@ -382,17 +429,18 @@ fn priorities(
     directors: &[(&str, BTreeSet<&str>)],
     (name, instance): (&str, &Instance),
     outlook: Option<&FailoverPreview>,
-) -> Value {
+) -> BTreeMap<String, Priority> {
     let candidates =
         directors.iter().filter(|(_, never)| !instance.shared && !never.contains(name));
-    let describe = |director: &str| {
+    let mut priorities = BTreeMap::new();
+    for &(director, _) in candidates {
         let configured = instance.priority_of(director);
         let deltas = outlook.and_then(|outlook| outlook.priority_deltas.get(director));
         let delta = deltas.map(|deltas| deltas.get(name).copied().unwrap_or(0));
         let effective = delta.map(|delta| placement::effective(configured, delta));
-        (director.to_owned(), json!({ "configured": configured, "effective": effective }))
-    };
-    candidates.map(|(director, _)| describe(director)).collect()
+        priorities.insert(director.to_owned(), Priority { configured, effective });
+    }
+    priorities
 }
 
 /// How many real servers fail the checks of the director `name`. `None` if the local node has no
@@ -402,16 +450,25 @@ fn down_count(witnesses: &[DirectorReport<'_>], name: &str) -> Option<usize> {
 }
 
 /// This node's VRRP advert counters for one instance.
-fn adverts(instance: &InstanceView) -> Value {
-    json!({
-        "sent": instance.sent, "heard": instance.heard, "dropped": by_reason(&instance.dropped),
-        "unsent": instance.unsent,
-        "foreign_master": instance.foreign.map(|(source, priority)| {
-            json!({ "address": source, "priority": priority })
+fn adverts(instance: &InstanceView) -> status::Adverts {
+    status::Adverts {
+        dropped: by_reason(&instance.dropped),
+        foreign_master: instance.foreign.map(|(source, priority)| status::ForeignMaster {
+            address: source.to_string(),
+            priority,
         }),
-    })
+        heard: instance.heard,
+        sent: instance.sent,
+        unsent: instance.unsent.clone(),
+    }
 }
 
-fn by_reason(counts: &BTreeMap<Reason, u64>) -> Value {
-    counts.iter().map(|(reason, count)| (reason.name().to_owned(), json!(count))).collect()
+fn by_reason(counts: &BTreeMap<Reason, u64>) -> BTreeMap<String, u64> {
+    let mut named = BTreeMap::new();
+    named.extend(counts.iter().map(|(reason, count)| (reason.name().to_owned(), *count)));
+    named
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -10,8 +10,8 @@ use leasehold_model::{
     VirtualServer,
 };
 use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, health_of};
+use leasehold_node_core::status::{self, FailedCheck, SorryServer};
 use serde::{Serialize, Serializer};
-use serde_json::{Value, json};
 
 use crate::director::health::summary::Reasons;
 use crate::director::services::Loads;
@@ -39,8 +39,8 @@ impl StatusInputs<'_> {
     }
 }
 
-/// Serializes one virtual server at a time. A JSON tree of all servers would take ten times as much
-/// memory as the text.
+/// Serializes one virtual server at a time. A list of all servers would take more memory than the
+/// text.
 impl Serialize for StatusInputs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let homes = self.config.vip_index();
@@ -54,10 +54,16 @@ impl Serialize for StatusInputs<'_> {
     }
 }
 
-fn server(facts: &StatusInputs<'_>, homes: &VipIndex<'_>, server: &VirtualServer) -> Value {
+fn server(
+    facts: &StatusInputs<'_>,
+    homes: &VipIndex<'_>,
+    server: &VirtualServer,
+) -> status::VirtualServer {
     let entrances = homes.of_server(server);
     let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server)).collect();
-    let instances: Vec<_> = entrances.iter().filter_map(|(_, instance)| *instance).collect();
+    let mut instances: Vec<_> =
+        entrances.iter().filter_map(|(_, name)| name.map(str::to_owned)).collect();
+    instances.dedup();
     let quorum = facts.health.has_quorum(server);
     let real = |real: &RealServer| {
         real_server(facts, server, real, load(&keys, server.destination(real.address), facts.loads))
@@ -66,24 +72,23 @@ fn server(facts: &StatusInputs<'_>, homes: &VipIndex<'_>, server: &VirtualServer
         Service::Fwmark(_) => "fwmark",
         Service::Address(_) | Service::Group(_) => server.protocol.name(),
     };
-    let mut described = json!({
-        "name": server.name(),
-        "address": address(&server.service),
-        "protocol": protocol,
-        "instances": dedup(instances),
-        "scheduler": server.lb_algo.name(),
-        "forward": forward(server.lb_kind),
-        "quorum": quorum,
-        "sorry_server": server.sorry_server.as_ref().map(|sorry| json!({
-            "address": sorry.address.to_string(), "serves": !quorum,
-        })),
-    });
-    if let Some(set) = server.port_set() {
-        described["ports"] = set.ports.iter().map(ToString::to_string).collect();
-        described["protocols"] = json!(set.protocols);
+    let set = server.port_set();
+    status::VirtualServer {
+        address: address(&server.service),
+        forward: forward(server.lb_kind).to_owned(),
+        instances,
+        name: server.name(),
+        ports: set.as_ref().map(|set| set.ports.iter().map(ToString::to_string).collect()),
+        protocol: protocol.to_owned(),
+        protocols: set.map(|set| set.protocols.iter().map(|of| of.name().to_owned()).collect()),
+        quorum,
+        real_servers: server.real_servers.iter().map(real).collect(),
+        scheduler: server.lb_algo.name().to_owned(),
+        sorry_server: server
+            .sorry_server
+            .as_ref()
+            .map(|sorry| SorryServer { address: sorry.address.to_string(), serves: !quorum }),
     }
-    described["real_servers"] = server.real_servers.iter().map(real).collect();
-    described
 }
 
 fn real_server(
@@ -91,7 +96,7 @@ fn real_server(
     server: &VirtualServer,
     real: &RealServer,
     load: Option<Load>,
-) -> Value {
+) -> status::RealServer {
     let name = RealName::new(server, real.address);
     let word = facts.overrides.get(&name).copied();
     let effective = facts.health.effective(server, real, facts.overrides);
@@ -101,26 +106,31 @@ fn real_server(
     for witness in witnesses.iter().filter(|witness| facts.concerns(witness.name, server)) {
         match health_of(witness.down.as_ref(), &name) {
             RealServerHealth::Down(why) => {
-                down_for.push(json!({ "director": witness.name, "why": why }))
+                down_for
+                    .push(FailedCheck { director: witness.name.to_owned(), why: why.to_owned() });
             }
-            RealServerHealth::Up => up_for.push(witness.name),
+            RealServerHealth::Up => up_for.push(witness.name.to_owned()),
             RealServerHealth::Unknown => {}
         }
     }
-    json!({
-        "address": real.address.to_string(),
-        "weight": effective.weight,
-        "configured_weight": real.weight,
-        "state": effective.state.name(),
-        "why": facts.reasons.get(&name).filter(|_| effective.state == RealServerState::Failed),
-        "override": word.map(|word| word.to_string()),
-        "down_for": down_for,
-        "up_for": up_for,
-        "checks": real.checks.len(),
-        "forward": forward(real.lb_kind.unwrap_or(server.lb_kind)),
-        "active": load.map(|load| load.active),
-        "inactive": load.map(|load| load.inactive),
-    })
+    status::RealServer {
+        active: load.map(|load| load.active),
+        address: real.address.to_string(),
+        checks: real.checks.len(),
+        configured_weight: real.weight,
+        down_for,
+        forward: forward(real.lb_kind.unwrap_or(server.lb_kind)).to_owned(),
+        inactive: load.map(|load| load.inactive),
+        r#override: word.map(|word| word.to_string()),
+        state: effective.state.name().to_owned(),
+        up_for,
+        weight: effective.weight,
+        why: facts
+            .reasons
+            .get(&name)
+            .filter(|_| effective.state == RealServerState::Failed)
+            .cloned(),
+    }
 }
 
 fn address(service: &Service) -> String {
@@ -140,11 +150,6 @@ pub(crate) fn forward(forward: Forward) -> &'static str {
             TunnelKind::Gre => "TUN gre",
         },
     }
-}
-
-fn dedup(mut names: Vec<&str>) -> Vec<&str> {
-    names.dedup();
-    names
 }
 
 /// A real server's load, summed over the services `keys`. `None` if this node serves none of these

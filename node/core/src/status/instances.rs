@@ -1,0 +1,123 @@
+//! The instances and virtual servers of the status document.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::{Cause, Epoch, GroupId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Instance {
+    #[serde(deserialize_with = "super::if_known")]
+    pub cause: Option<Cause>,
+    pub epoch: Epoch,
+    pub group: GroupId,
+    pub holder: Option<String>,
+    /// The directors that serve a shared instance. Other instances lack the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holders: Option<Vec<String>>,
+    /// Only the holder knows this.
+    pub lease_ms_left: Option<u64>,
+    pub name: String,
+    /// The director that would take over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// Why no director would take over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_next: Option<String>,
+    pub pin: Option<String>,
+    /// By director.
+    pub priorities: BTreeMap<String, Priority>,
+    pub since_unix_ms: u64,
+    /// `held` or `waiting` on the holder, `assigned` on other members, or `unassigned`.
+    pub state: String,
+    /// The faults and remarks from tracking, by director.
+    pub tracking: BTreeMap<String, Vec<String>>,
+    /// Why nobody serves the instance.
+    pub unserved: Option<String>,
+    /// Each address with its prefix length.
+    pub vips: Vec<String>,
+    pub vrrp: Option<Adverts>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Priority {
+    pub configured: u8,
+    /// After tracking, if the leader has said so.
+    pub effective: Option<u8>,
+}
+
+/// One member's counters of an instance's VRRP adverts.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Adverts {
+    /// By reason.
+    pub dropped: BTreeMap<String, u64>,
+    pub foreign_master: Option<ForeignMaster>,
+    pub heard: u64,
+    pub sent: u64,
+    /// Why the last advert could not be sent.
+    pub unsent: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ForeignMaster {
+    pub address: String,
+    pub priority: u8,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VirtualServer {
+    pub address: String,
+    pub forward: String,
+    pub instances: Vec<String>,
+    pub name: String,
+    /// Only a server with a port set has this key and `protocols`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ports: Option<Vec<String>>,
+    pub protocol: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protocols: Option<Vec<String>>,
+    /// Whether enough real servers are up.
+    pub quorum: bool,
+    pub real_servers: Vec<RealServer>,
+    pub scheduler: String,
+    pub sorry_server: Option<SorryServer>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RealServer {
+    /// The connections. `None`, like `inactive`, if this member does not serve the virtual server.
+    pub active: Option<u32>,
+    pub address: String,
+    pub checks: usize,
+    pub configured_weight: u16,
+    pub down_for: Vec<FailedCheck>,
+    pub forward: String,
+    pub inactive: Option<u32>,
+    pub r#override: Option<String>,
+    pub state: String,
+    /// The directors whose checks pass.
+    pub up_for: Vec<String>,
+    pub weight: u16,
+    /// Why this member's checks fail.
+    pub why: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailedCheck {
+    pub director: String,
+    pub why: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SorryServer {
+    pub address: String,
+    pub serves: bool,
+}
