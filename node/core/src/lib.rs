@@ -4,6 +4,7 @@
 //! arguments, and results are return values.
 
 pub mod bootstrap;
+pub mod catch_up;
 pub mod cluster_file;
 pub mod cluster_health;
 pub mod displacements;

@@ -1,59 +1,132 @@
-//! The handover thread: when this director gives up a group, sends the group's IPVS connections to
-//! the other directors.
+//! The handover thread: sends IPVS connections to the other directors, when this director gives up
+//! a group and after another director has started.
 //!
-//! The VIPs are down during a handover, so this work must not queue behind the services thread.
+//! The VIPs are down during a handover, so this work must not queue behind the services thread, and
+//! it interrupts a catch-up.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::handover::{self, Leaving};
+use leasehold_dataplane::handover::{self, Scope};
 use leasehold_dataplane::service::Key;
-use leasehold_model::{BootNanos, GroupId};
-use leasehold_node_core::member::Handover;
+use leasehold_model::GroupId;
+use leasehold_node_core::catch_up::CatchUp;
+use leasehold_node_core::member::{Handover, OpenLeases};
+use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 
+/// The longest catch-up. On older kernels, reading a huge table keeps a processor busy for minutes.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(300);
+
+pub(crate) struct Inputs {
+    pub(crate) name: String,
+    /// The initial timing, used until the log sets another.
+    pub(crate) timing: Timing,
+    pub(crate) state: watch::Receiver<Arc<State>>,
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) asked: watch::Receiver<Handover>,
+    pub(crate) done: watch::Sender<u64>,
+}
+
 /// Runs until the lease thread ends.
-pub(crate) async fn run(
-    director: String,
-    mut asked: watch::Receiver<Handover>,
-    done: watch::Sender<u64>,
-) {
-    while asked.changed().await.is_ok() {
-        let (request, begun) = (asked.borrow_and_update().clone(), boot_now());
-        let groups = request.remaining(*done.borrow(), begun);
-        let leaving = leaving(&request.state, &groups);
-        if let Some(daemon) = &request.state.config.global.lvs_sync_daemon
-            && let Some(until) = groups.into_values().min()
-            && !leaving.services.is_empty()
-        {
-            match handover::send(&daemon.at(&director), &leaving, until) {
-                Ok(count) => {
-                    let took = boot_now().since(begun);
-                    tracing::info!(count, ?took, "connections were sent to the other directors");
-                }
-                Err(error) => tracing::warn!(
-                    "could not send connections to the other directors, so recent connections may \
-                     be reset: {error}"
-                ),
+pub(crate) async fn run(mut inputs: Inputs) {
+    let mut catch_up = CatchUp::default();
+    let mut is_asked = false;
+    loop {
+        let state = inputs.state.borrow_and_update().clone();
+        catch_up.handle_applied(&state, state.timing(inputs.timing).ttl, boot_now());
+        if std::mem::take(&mut is_asked) {
+            inputs.hand_over(&catch_up);
+        }
+        let wait = catch_up.due().map(|due| due.since(boot_now()));
+        tokio::select! {
+            biased;
+            changed = inputs.asked.changed() => match changed {
+                Ok(()) => is_asked = true,
+                Err(_) => return,
+            },
+            Ok(()) = inputs.state.changed() => {}
+            () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {
+                inputs.catch_up(&state, &mut catch_up);
             }
         }
-        done.send_replace(request.serial);
     }
 }
 
-fn leaving(state: &State, groups: &BTreeMap<GroupId, BootNanos>) -> Leaving {
-    let leaves =
+impl Inputs {
+    fn hand_over(&mut self, catch_up: &CatchUp) {
+        let (request, begun) = (self.asked.borrow_and_update().clone(), boot_now());
+        let groups = request.remaining(*self.done.borrow(), begun);
+        let scope = scope_of(&request.state, &groups);
+        if let Some(daemon) = &request.state.config.global.lvs_sync_daemon
+            && let Some(until) = groups.into_values().min()
+            && !scope.services.is_empty()
+        {
+            match handover::finish(&daemon.at(&self.name), &scope, catch_up.copies(), until) {
+                Ok(sent) => {
+                    let took = boot_now().since(begun);
+                    tracing::info!(?sent, ?took, "connections were sent to the other directors");
+                }
+                Err(error) => tracing::warn!(
+                    "could not send all connections to the other directors, so some may be reset: \
+                     {error}"
+                ),
+            }
+        }
+        self.done.send_replace(request.serial);
+    }
+
+    /// Sends the connections of the open leases. If that is interrupted, the catch-up stays due.
+    fn catch_up(&self, state: &State, catch_up: &mut CatchUp) {
+        let (held, begun) = (self.open.borrow().clone(), boot_now());
+        let scope = scope_of(state, &held);
+        // Once a lease has ended, the next holder's entries must not be overwritten.
+        let is_interrupted = || {
+            let (open, now) = (self.open.borrow(), boot_now());
+            let has_ended = held.iter().any(|(group, lease)| {
+                open.get(group).is_none_or(|is| is.epoch != lease.epoch || is.until <= now)
+            });
+            has_ended || self.asked.has_changed().unwrap_or(true)
+        };
+        if let Some(daemon) = &state.config.global.lvs_sync_daemon
+            && !scope.services.is_empty()
+        {
+            let may_go_on = || !is_interrupted() && boot_now().since(begun) < CATCH_UP_WITHIN;
+            match handover::resend(&daemon.at(&self.name), &scope, may_go_on) {
+                Ok(count) => {
+                    let took = boot_now().since(begun);
+                    tracing::info!(
+                        count,
+                        ?took,
+                        "the other directors have caught up on connections"
+                    );
+                }
+                Err(_) if is_interrupted() => return catch_up.handle_interrupted(boot_now()),
+                Err(error) => tracing::warn!(
+                    "could not send all connections to the other directors, so a move may reset \
+                     idle ones: {error}"
+                ),
+            }
+        }
+        catch_up.handle_sent();
+    }
+}
+
+fn scope_of<T>(state: &State, groups: &BTreeMap<GroupId, T>) -> Scope {
+    let is_sent =
         |name: &str| state.groups.get(name).is_some_and(|group| groups.contains_key(group));
-    let (config, mut leaving) = (&state.config, Leaving::default());
-    for (_, instance) in config.instances.iter().filter(|(name, _)| leaves(name)) {
-        leaving.vips.extend(instance.vips().map(|vip| vip.address));
+    let (config, mut scope) = (&state.config, Scope::default());
+    for (_, instance) in config.instances.iter().filter(|(name, _)| is_sent(name)) {
+        scope.vips.extend(instance.vips().map(|vip| vip.address));
     }
     let homes = config.vip_index();
     for server in config.virtual_servers.iter() {
-        let own = homes.of_server(server).into_iter().filter(|(_, name)| name.is_some_and(leaves));
-        leaving.services.extend(own.map(|(entrance, _)| Key::new(entrance, server)));
-        leaving.port_sets.extend(server.port_set_mark().zip(server.port_set()));
+        let own = homes.of_server(server).into_iter().filter(|(_, name)| name.is_some_and(is_sent));
+        scope.services.extend(own.map(|(entrance, _)| Key::new(entrance, server)));
+        scope.port_sets.extend(server.port_set_mark().zip(server.port_set()));
     }
-    leaving
+    scope
 }

@@ -1,8 +1,11 @@
 //! With connection sync, a planned handover also keeps the connections that the kernel has not
 //! synced yet.
 
+mod busy;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::Cluster;
 use leasehold_lab::site::{LATER, Mode, NatSite, RealServer, ask};
@@ -44,8 +47,7 @@ fn wait_for_sync(cluster: &Cluster, index: usize, listens: bool) -> Result<()> {
 }
 
 /// Connects to each VIP, runs `change` to move the VIPs, and only then sends the requests. The
-/// kernel syncs a connection at its third packet, and each connection has had only two packets
-/// before the move.
+/// connections are too young for the kernel to have sent them.
 fn survive(
     cluster: &mut Cluster,
     what: &str,
@@ -94,8 +96,38 @@ fn connections_survive_a_move_a_drain_and_a_stop() -> Result<()> {
             cluster.stop(holder)?;
             let daemons = sync_daemons(cluster, holder)?;
             assert_eq!(daemons, "", "it would collect connections without their real servers");
+            let pace = ["-n", "net.ipv4.vs.sync_threshold", "net.ipv4.vs.sync_refresh_period"];
+            assert_eq!(cluster.nodes()[holder].host.run("sysctl", &pace)?.trim(), "3\t50\n0");
             Ok(())
         })
+    })
+}
+
+#[test]
+fn a_director_that_starts_gets_the_idle_connections() -> Result<()> {
+    with_module("ip_vs", || {
+        let mut site = NatSite::start()?;
+        let cluster = &mut site.cluster;
+        cluster.apply("toml", &config())?;
+        let holder = cluster.settled(INSTANCE)?;
+        let (late, other) = ((holder + 1) % 3, (holder + 2) % 3);
+        wait_for_sync(cluster, other, true)?;
+        cluster.stop(late)?;
+        let stream = cluster.client.enter(|| TcpStream::connect((NatSite::VIP, 80)))?;
+        let stream = stream.expect("a connection");
+        let client = format!("{} ", stream.local_addr().expect("an address"));
+        let has_copy = |cluster: &Cluster, index: usize| {
+            let table = cluster.nodes()[index].host.run("ipvsadm", &["-Lnc"]);
+            table.ok()?.contains(&client).then_some(())
+        };
+        until("the kernel's sync", LATER, || has_copy(cluster, other))?;
+        assert_eq!(has_copy(cluster, late), None);
+        cluster.run(late)?;
+        // nginx closes an idle connection after a minute, and the kernel would sync that.
+        let started = Instant::now();
+        until("the catch-up", LATER, || has_copy(cluster, late))?;
+        assert!(started.elapsed() < Duration::from_secs(40), "only its end was synced");
+        Ok(())
     })
 }
 

@@ -139,9 +139,15 @@ impl Daemon {
     /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
     fn start_services(&self) -> anyhow::Result<Thread> {
         let channels = &self.channels;
-        let (asked, done) = (channels.handover.reader(), channels.handed_over.writer());
-        let name = self.settings.name.clone();
-        thread::spawn("handover", move || handover::run(name, asked, done))?;
+        let inputs = handover::Inputs {
+            name: self.settings.name.clone(),
+            timing: self.timing,
+            state: self.raft.state(),
+            open: channels.open.reader(),
+            asked: channels.handover.reader(),
+            done: channels.handed_over.writer(),
+        };
+        thread::spawn("handover", move || handover::run(inputs))?;
         let journal = paths::services_journal(&self.dialer.identity);
         let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
         let inputs = services::Inputs {

@@ -41,3 +41,8 @@ fn the_named_instance_decides_alone() {
     assert!(!sends(Some("left"), &[2]));
     assert!(sends(Some("left"), &[1]));
 }
+
+#[test]
+fn the_master_daemon_outlasts_the_handover_of_the_named_instance() {
+    assert!(sends(Some("left"), &[]));
+}

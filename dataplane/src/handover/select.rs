@@ -1,107 +1,35 @@
-//! When a director gives up VIPs, sends their connections to the other directors.
-//!
-//! The kernel's own sync is not enough for a handover. The kernel sends a connection only from the
-//! third packet on, and in batches that wait for up to three seconds. The next holder would reset
-//! every connection that was not synced yet.
+//! Picks the entries of the connection table that are sent, and adds what the table does not show.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use leasehold_dataplane_core::service::{Existing, ExistingServer, Key};
-use leasehold_ipvs::{Connection, Kind, SyncSender, SyncState, Synced, TcpState};
-use leasehold_model::{BootNanos, Family, Forward, PortSet, Protocol, SyncDaemon};
+use leasehold_ipvs::{Connection, Kind, Synced, TcpState};
+use leasehold_model::{Family, Forward, Protocol};
 
-use crate::fence::boot_now;
-use crate::ipvs::{self, Ipvs};
-
-/// The most connections to read. Reading more would take too long, and the VIP is down meanwhile.
-const MAX_CONNECTIONS: u64 = 50_000;
+use super::Scope;
+use crate::ipvs;
 
 /// This many seconds after a connection begins to close, the kernel has synced it.
 const SYNCED_AFTER_S: u32 = 5;
 
 /// The kernel's timeouts for these states, in seconds.
-const FIN_WAIT_S: u32 = 120;
+pub(super) const FIN_WAIT_S: u32 = 120;
 const TIME_WAIT_S: u32 = 120;
 
 /// FTP's control port. With NAT, the kernel shifts FTP's sequence numbers by an offset that the
 /// connection table does not show, so these connections are not sent.
 const FTP: u16 = 21;
 
-/// The services and VIPs that are being handed over.
-#[derive(Debug, Default)]
-pub struct Leaving {
-    pub services: BTreeSet<Key>,
-    /// The connection table shows no firewall marks, so any connection to one of these VIPs may
-    /// belong to a fwmark service.
-    pub vips: BTreeSet<IpAddr>,
-    /// The packets that get each generated mark.
-    pub port_sets: BTreeMap<u32, PortSet>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum HandoverError {
-    #[error(
-        "IPVS has {0} connections, but at most {MAX_CONNECTIONS} can be read during a handover"
-    )]
-    TooMany(u64),
-    #[error("reading the connection table took too long")]
-    Late,
-    #[error(transparent)]
-    Ipvs(#[from] leasehold_ipvs::Error),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
-/// Sends the connections, and returns their number. Call it after their traffic has stopped.
-/// Sending ends at `until`, because later messages could overwrite the next holder's newer state.
-///
-/// # Errors
-/// If not all connections were sent.
-pub fn send(
-    daemon: &SyncDaemon,
-    leaving: &Leaving,
-    until: BootNanos,
-) -> Result<usize, HandoverError> {
-    let mut ipvs = Ipvs::open()?;
-    // The table has the connections of all services, and can only be read whole.
-    let mut services = ipvs.read(|_| true)?;
-    let loads = services.values().flat_map(|service| &service.servers).map(|server| server.load);
-    let count = loads.map(|load| u64::from(load.active) + u64::from(load.inactive)).sum();
-    if count > MAX_CONNECTIONS {
-        return Err(HandoverError::TooMany(count));
-    }
-    services.retain(|key, _| leaving.services.contains(key));
-    let fin_wait_s = ipvs.client().timeouts()?.tcp_fin.unwrap_or(FIN_WAIT_S);
-    let choice = Selector { services, leaving, fin_wait_s };
-    let mut sender = SyncSender::open(&ipvs::sync_daemon(daemon, SyncState::Master))?;
-    let mut sent = 0;
-    let in_time = || if boot_now() < until { Ok(()) } else { Err(HandoverError::Late) };
-    for (nth, connection) in leasehold_ipvs::connections()?.enumerate() {
-        // On some machines, reading the clock costs more than reading an entry.
-        if nth.is_multiple_of(32) {
-            in_time()?;
-        }
-        if let Some(synced) = choice.of(connection?) {
-            sender.push(&synced)?;
-            sent += 1;
-        }
-    }
-    in_time()?;
-    sender.flush()?;
-    Ok(sent)
-}
-
 /// Decides which entries are sent. The table also has copies of other holders' connections.
-struct Selector<'a> {
-    services: BTreeMap<Key, Existing>,
-    leaving: &'a Leaving,
-    fin_wait_s: u32,
+pub(super) struct Selector<'a> {
+    pub(super) services: BTreeMap<Key, Existing>,
+    pub(super) scope: &'a Scope,
+    pub(super) fin_wait_s: u32,
 }
 
 impl Selector<'_> {
-    fn of(&self, mut connection: Connection) -> Option<Synced> {
+    pub(super) fn of(&self, mut connection: Connection) -> Option<Synced> {
         if self.has_ended(&connection) {
             return None;
         }
@@ -148,13 +76,13 @@ impl Selector<'_> {
             }
         };
         let named = keys.into_iter().flatten().filter_map(|key| self.services.get_key_value(&key));
-        let by_mark = by_mark && self.leaving.vips.contains(&address);
+        let by_mark = by_mark && self.scope.vips.contains(&address);
         // Fwmark services sort last.
         let marked = self.services.iter().rev().take_while(|(key, _)| is_mark(key));
         let protocol = if connection.kind == Kind::Udp { Protocol::Udp } else { Protocol::Tcp };
         let may_match = move |key: &Key| {
             let Key::Fwmark { mark, .. } = key else { return false };
-            self.leaving
+            self.scope
                 .port_sets
                 .get(mark)
                 .is_none_or(|set| set.contains(protocol, connection.service))
@@ -191,7 +119,10 @@ fn mark_in(address: IpAddr) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use leasehold_dataplane_core::service::{Load, Settings, Stickiness};
+    use leasehold_model::PortSet;
 
     use super::*;
 
@@ -216,12 +147,8 @@ mod tests {
         let services = services.iter().map(|key| (key.parse().unwrap(), service.clone())).collect();
         let port_sets = [(9, PortSet::of_service(Protocol::Tcp, [10, 0, 0, 1].into(), 25))].into();
         let vips = BTreeSet::from([IpAddr::from([10, 0, 0, 1])]);
-        Selector {
-            services,
-            leaving: &Leaving { vips, port_sets, ..Leaving::default() },
-            fin_wait_s: 30,
-        }
-        .of(Connection::parse(line).unwrap())
+        Selector { services, scope: &Scope { vips, port_sets, ..Scope::default() }, fin_wait_s: 30 }
+            .of(Connection::parse(line).unwrap())
     }
 
     fn tcp(to: &str, state: &str) -> String {
