@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey};
+use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey, Unit};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
 use leasehold_node_core::renames::renames;
@@ -105,6 +105,21 @@ fn group_of<'a>(state: &'a State, director: &str, instance: &str) -> Option<&'a 
     state.groups.get(instance).or_else(share)
 }
 
+/// The units whose epochs differ between `before` and `after`.
+fn moved_units<'a>(
+    state: &'a State,
+    before: &BTreeMap<GroupId, Epoch>,
+    after: &BTreeMap<GroupId, Epoch>,
+) -> Vec<Unit<'a>> {
+    let [before, after] = [before, after].map(BTreeSet::from_iter);
+    let moved: BTreeSet<_> = before.symmetric_difference(&after).map(|(group, _)| *group).collect();
+    let names = state.groups.iter().filter(|(_, group)| moved.contains(group));
+    let names: BTreeSet<&str> = names.map(|(name, _)| name.as_str()).collect();
+    let mut units = state.config.units();
+    units.retain(|unit| unit.members.iter().any(|(name, _)| names.contains(name)));
+    units
+}
+
 struct NotifyThread {
     inputs: Inputs,
     notifier: Notifier,
@@ -113,6 +128,8 @@ struct NotifyThread {
     /// The epochs of the leases that are open or still have addresses bound. Notifications about a
     /// lost lease are sent only after the lease is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
+    /// The report and the epochs that `notifier` has last seen.
+    notified: (Eligibility, BTreeMap<GroupId, Epoch>),
     /// The virtual servers of the instances that this director never holds.
     never_served: BTreeSet<ServerKey>,
     /// The health thread has sent its last event.
@@ -127,6 +144,7 @@ impl NotifyThread {
             notifier: Notifier::default(),
             config: Arc::default(),
             epochs: BTreeMap::new(),
+            notified: Default::default(),
             never_served: BTreeSet::new(),
             health_ended: false,
             sinks: Sinks::new(),
@@ -252,8 +270,14 @@ impl NotifyThread {
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)
         };
-        let facts = Facts::gather(&state.config, &self.inputs.name, &report, held);
-        self.notifier.handle_facts(&facts);
+        let (name, (old_report, old_epochs)) = (&self.inputs.name, &self.notified);
+        if Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty() {
+            let units = moved_units(&state, old_epochs, &self.epochs);
+            self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, held));
+        } else {
+            self.notifier.handle_facts(&Facts::gather(&state.config, name, &report, held));
+        }
+        self.notified = (report, self.epochs.clone());
         while let Some(transition) = self.notifier.poll_transition() {
             tracing::info!(
                 instance = %transition.name,
