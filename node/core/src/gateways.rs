@@ -45,6 +45,9 @@ impl Gateways {
     #[must_use]
     pub fn faults(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();
+        if self.0.values().all(|state| state.value) {
+            return lacks;
+        }
         for instance in config.instances.values() {
             let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.value);
             let mut all = tracked(instance, director).peekable();

@@ -16,6 +16,9 @@ pub fn served(
     groups: &BTreeMap<String, GroupId>,
     open: &BTreeSet<GroupId>,
 ) -> BTreeSet<Name> {
+    if config.virtual_servers.is_empty() {
+        return BTreeSet::new();
+    }
     let homes = config.vip_index();
     let is_open = |instance: Option<&str>| {
         instance.and_then(|name| groups.get(name)).is_some_and(|group| open.contains(group))

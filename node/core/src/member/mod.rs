@@ -136,6 +136,8 @@ pub struct Member {
     /// Another history serves instead, although the log may not say so yet.
     has_lost_fork: bool,
     delivery: Delivery,
+    /// The links, the state or the open leases have changed since they were last compared.
+    needs_link_check: bool,
     /// The state that this member acts on. It lags while a revocation is not cleared.
     state: Arc<State>,
     fenced: Fenced,
@@ -175,6 +177,7 @@ impl Member {
             extended: None,
             has_lost_fork: false,
             delivery: Delivery::default(),
+            needs_link_check: false,
             settings,
             state: Arc::default(),
             owned: Arc::new(adopted.keys().copied().collect()),
@@ -427,6 +430,7 @@ impl Member {
     /// Publishes a new desired state: at once if addresses changed, and at most once per
     /// [`UPDATE_INTERVAL`] if only virtual servers changed.
     fn bind(&mut self, now: BootNanos) {
+        self.needs_link_check = true;
         let open = self.planner.plans(&self.settings, &self.open).clone();
         let (owned, awaited) = (self.owned.clone(), self.lingering.awaited());
         let same_addresses = open == self.desired.open

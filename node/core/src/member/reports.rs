@@ -17,6 +17,7 @@ impl Member {
     /// Records this node's new report, and sends it at once.
     pub fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
         self.delivery.handle_report(report, now);
+        self.needs_link_check = true;
         self.report_now(now);
     }
 

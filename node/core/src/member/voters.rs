@@ -43,7 +43,7 @@ impl Member {
     pub(super) fn renew(&mut self, now: BootNanos) {
         let is_cut_off = self.protocol.renewals().is_some()
             && self.delivery.is_cut_off(self.timing().heartbeat, now);
-        if is_cut_off {
+        if is_cut_off && std::mem::take(&mut self.needs_link_check) {
             self.surrender(&self.groups_without_link(), now);
         }
         let surrendered = || self.holder.leases().map(|lease| lease.surrendered);

@@ -97,7 +97,8 @@ impl VirtualServers {
                     == change.after.map(VirtualServer::settings)
             });
         if !only_real_servers
-            || !state.config.has_same_dependencies(&old.config)
+            || !(Arc::ptr_eq(&state.config, &old.config)
+                || state.config.has_same_dependencies(&old.config))
             || state.groups != old.groups
             || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
             || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))

@@ -3,16 +3,21 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::LeaseState;
-use leasehold_model::{Epoch, GroupId, SharedMap};
-use leasehold_node_core::member::OpenLeases;
+use leasehold_model::{BootNanos, Epoch, GroupId, SharedMap};
 use leasehold_raft::state::Lease;
 
 use super::VrrpThread;
 use super::routers::Instance;
 use crate::director::adverts::Farewell;
+
+/// The guard gets all farewells anew after each change. A long list waits, so that it does not delay
+/// the move that has changed it: by this time for each [`FAREWELLS_PER_DELAY`] leases.
+const FAREWELLS_DELAY: Duration = Duration::from_millis(5);
+const FAREWELLS_PER_DELAY: usize = 64;
 
 /// What was last passed to the routers.
 pub(super) struct Seen {
@@ -74,12 +79,19 @@ impl VrrpThread {
         }
         self.carry_out();
         if before.is_none_or(|before| before.open != seen.open) {
-            self.publish_farewells(&open);
+            let batches = u32::try_from(open.len() / FAREWELLS_PER_DELAY).unwrap_or(u32::MAX);
+            self.farewells_due.get_or_insert(now.after(FAREWELLS_DELAY * batches));
         }
         self.seen = Some(seen);
+        self.publish_farewells(now);
     }
 
-    fn publish_farewells(&self, open: &OpenLeases) {
+    /// Publishes the farewells of the open leases, if that is due.
+    pub(super) fn publish_farewells(&mut self, now: BootNanos) {
+        if self.farewells_due.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        let open = self.inputs.open.borrow().clone();
         let mine = self.routers.all().iter().filter(|instance| open.contains_key(&instance.group));
         let farewells: Vec<Farewell> = mine
             .filter_map(|instance| instance.adverts.farewell(instance.sequence.highest()))

@@ -81,6 +81,7 @@ pub(crate) async fn run(inputs: Inputs) {
         joined: BTreeSet::new(),
         built_from: None,
         seen: None,
+        farewells_due: None,
         is_start_applied: false,
         unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
@@ -107,6 +108,7 @@ struct VrrpThread {
     built_from: Option<BuiltFrom>,
     /// `None` if the routers are new.
     seen: Option<Seen>,
+    farewells_due: Option<BootNanos>,
     /// Until this start is applied, the routers have the leases of the last run, and take a newer
     /// holder for a foreign master.
     is_start_applied: bool,
@@ -144,7 +146,13 @@ impl VrrpThread {
         loop {
             let report_at =
                 self.reported_at.filter(|_| self.is_unreported).map(|at| at.after(REPORT_INTERVAL));
-            let due = self.routers.poll_timeout().into_iter().chain(report_at).min();
+            let due = self
+                .routers
+                .poll_timeout()
+                .into_iter()
+                .chain(report_at)
+                .chain(self.farewells_due)
+                .min();
             tokio::select! {
                 biased;
                 changed = self.inputs.open.changed() => {
@@ -171,6 +179,7 @@ impl VrrpThread {
                 () = wake::at_boot(due) => {
                     self.routers.handle_timeout(boot_now());
                     self.carry_out();
+                    self.publish_farewells(boot_now());
                 }
                 arrival = self.receiver.receive() => match arrival {
                     Ok(arrival) => {
