@@ -64,7 +64,7 @@ fn a_busy_site_keeps_its_connections() -> Result<()> {
         let copied = idle_on(cluster, next)?;
         let (broken, reset) = clients.failures();
         println!(
-            "outage {outage:.0?}; {broken} of {downloads} downloads broke; {reset} of {waiting} \
+            "outage {outage:.2?}; {broken} of {downloads} downloads broke; {reset} of {waiting} \
              connections without a request broke; {copied} of {entries} idle connections were kept"
         );
         let log = cluster.daemon(holder)?.output();
