@@ -6,7 +6,7 @@ use leasehold_model::{Cause, Epoch, GroupId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Instance {
     #[serde(deserialize_with = "super::if_known")]
     pub cause: Option<Cause>,
@@ -41,7 +41,7 @@ pub struct Instance {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Priority {
     pub configured: u8,
     /// After tracking, if the leader has said so.
@@ -50,7 +50,7 @@ pub struct Priority {
 
 /// One member's counters of an instance's VRRP adverts.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Adverts {
     /// By reason.
     pub dropped: BTreeMap<String, u64>,
@@ -62,14 +62,14 @@ pub struct Adverts {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct ForeignMaster {
     pub address: String,
     pub priority: u8,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct VirtualServer {
     pub address: String,
     pub forward: String,
@@ -89,7 +89,7 @@ pub struct VirtualServer {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct RealServer {
     /// The connections. `None`, like `inactive`, if this member does not serve the virtual server.
     pub active: Option<u32>,
@@ -109,14 +109,14 @@ pub struct RealServer {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct FailedCheck {
     pub director: String,
     pub why: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct SorryServer {
     pub address: String,
     pub serves: bool,

@@ -5,8 +5,10 @@
 //!   would mislead a reader, the field is an `Option`.
 //! - The writer may be newer, so unknown keys are ignored. States and other words that are shown
 //!   as they come are strings.
+//! - A struct with `remote = "Self"` is also listed in `objects.rs`, which says why.
 
 mod instances;
+mod objects;
 #[cfg(test)]
 mod tests;
 
@@ -56,7 +58,7 @@ pub struct Membership {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Cluster {
     pub applied: u64,
     pub id: String,
@@ -81,7 +83,7 @@ pub struct Cluster {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct NoQuorum {
     pub leases_renewed: bool,
     /// This member is cut off from enough voters for a quorum.
@@ -93,7 +95,7 @@ pub struct NoQuorum {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Pause {
     pub author: String,
     pub index: u64,
@@ -103,7 +105,7 @@ pub struct Pause {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Silence {
     pub author: String,
     pub message: String,
@@ -111,7 +113,7 @@ pub struct Silence {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Timing {
     pub auto: bool,
     /// The previous ttl, while some holder may still use it.
@@ -126,7 +128,7 @@ pub struct Timing {
 
 /// What the member that wrote the status says about itself.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Node {
     pub connectivity_faults: Option<BTreeSet<String>>,
     pub disk_full: Option<String>,
@@ -151,7 +153,7 @@ pub struct Node {
 
 /// How late the lease thread has woken up.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Lateness {
     pub count: u64,
     pub max_ns: u64,
@@ -160,7 +162,7 @@ pub struct Lateness {
 
 /// How many wake-ups were at most `le_us` late.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Bucket {
     pub count: u64,
     pub le_us: u64,
@@ -168,7 +170,7 @@ pub struct Bucket {
 
 /// A path for renewals to a voter.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Path {
     pub degraded: bool,
     pub path: String,
@@ -177,7 +179,7 @@ pub struct Path {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Member {
     pub absent: Option<Absence>,
     pub address: String,
@@ -205,7 +207,7 @@ pub struct Member {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Absence {
     pub since_unix_ms: u64,
     pub stopped: bool,
