@@ -15,6 +15,7 @@ mod lateness;
 mod lease_thread;
 pub mod migration;
 pub mod quorum;
+pub mod rates;
 pub mod removal;
 pub mod renewals;
 pub mod rolling;

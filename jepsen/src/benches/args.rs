@@ -62,6 +62,11 @@ pub(crate) enum Bench {
         #[arg(long, default_value_t = 21)]
         moves: usize,
     },
+    /// Measure requests a second: IPVS beside keepalived, or without IPVS nftables beside HAProxy
+    Rates {
+        #[arg(long, value_delimiter = ',', default_value = "1,2000")]
+        servers: Vec<usize>,
+    },
     /// Kill two of three directors, restart one, and measure when the VIP goes down and returns
     Quorum {
         #[arg(long, default_value_t = 3)]

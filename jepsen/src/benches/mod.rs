@@ -9,7 +9,7 @@ use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
-    migration, quorum, removal, renewals, rolling, spread, steady, writes,
+    migration, quorum, rates, removal, renewals, rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
@@ -33,6 +33,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Crowd { instances, moves } => {
             rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
         }
+        Bench::Rates { servers } => rows(rates::HEAD, servers, rates::run),
         Bench::Changes { services, changes: count } => {
             rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))
         }

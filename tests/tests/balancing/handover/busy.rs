@@ -50,7 +50,7 @@ fn a_busy_site_keeps_its_connections() -> Result<()> {
             until("an answer", LATER, || ask(&cluster.client, vip))?;
         }
         if wanted.is_some() {
-            // The catch-up that follows the start would slow a measurement down.
+            // Sleeps through the catch-up that follows the start, which would slow a measurement down.
             thread::sleep(Duration::from_secs(15));
         }
         let begun = Instant::now();
@@ -131,6 +131,7 @@ fn move_under_load(cluster: &Cluster, from: usize, to: usize) -> Result<(Clients
     let (has_moved, client) = (AtomicBool::new(false), &cluster.client);
     let (clients, asked_ns) = thread::scope(|scope| {
         let clients = scope.spawn(|| client.enter(|| Clients::connect_until(&has_moved)));
+        // Sleeps so that some clients connect before the move.
         thread::sleep(Duration::from_secs(1));
         let asked_ns = now_ns();
         let moved = cluster.cli(from, &["move", INSTANCE, "--to", &cluster.nodes()[to].name]);
@@ -159,6 +160,7 @@ impl Clients {
             } else {
                 clients.waiting.push(stream);
             }
+            // Sleeps to set the rate of new connections.
             thread::sleep(EVERY);
         }
         clients
