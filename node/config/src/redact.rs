@@ -47,12 +47,6 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the pattern is a constant")
 }
 
-/// Whether a bug report would hide any part of this configuration.
-#[must_use]
-pub fn may_have_secrets(text: &str) -> bool {
-    Redactor::default().document(text).ok().is_none_or(|shown| shown.contains(HIDDEN))
-}
-
 /// Give it all documents first, and then the messages.
 #[derive(Default)]
 pub struct Redactor {

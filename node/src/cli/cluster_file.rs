@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_node_config::cluster_file::{self, ClusterSection};
-use leasehold_node_config::{document, redact};
+use leasehold_node_config::document;
 use leasehold_node_core::cluster_file::Settings;
 use leasehold_proto::control::{
     CompareClusterFileRequest, ExportRequest, ExportResponse, ReloadRequest,
@@ -145,8 +145,8 @@ pub(super) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> a
     out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
 }
 
-/// Replaces a file atomically, and returns the path of its backup. The file keeps its owner and
-/// mode, except that other users lose their access if `text` may have passwords.
+/// Replaces a file atomically, and returns the path of its backup. Other users lose their access,
+/// because a configuration can have passwords.
 fn replace(path: &Path, text: &str) -> anyhow::Result<PathBuf> {
     let path = path.canonicalize()?;
     let mut names = (1..u32::MAX).map(|nth| path.with_added_extension(format!("~{nth}~")));
@@ -155,19 +155,11 @@ fn replace(path: &Path, text: &str) -> anyhow::Result<PathBuf> {
     };
     let (old, mut new) = (fs::metadata(&path)?, tempfile::NamedTempFile::new_in(directory)?);
     fchown(&new, Some(old.uid()), Some(old.gid()))?;
-    let shuts_out_others = old.mode() & 0o007 != 0 && redact::may_have_secrets(text);
-    let mode = old.mode() & if shuts_out_others { 0o770 } else { 0o777 };
-    new.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
+    new.as_file().set_permissions(fs::Permissions::from_mode(old.mode() & 0o770))?;
     new.write_all(text.as_bytes())?;
     new.as_file().sync_all()?;
     fs::hard_link(&path, &backup)?;
     new.persist(&path)?;
-    if shuts_out_others {
-        out::note(&format!(
-            "{} now has mode {mode:04o}, because the configuration may have passwords",
-            path.display()
-        ));
-    }
     Ok(backup)
 }
 
@@ -178,26 +170,4 @@ fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
 
 fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings) -> ClusterSection {
     ClusterSection { timing: timing.map(|timing| timing.to_string()), quorum, ..section }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_replaced_file_keeps_its_mode_unless_others_could_read_a_password() {
-        let public =
-            "[cluster]\ndirectors.ds1 = \"192.0.2.1\"\n[instance.web]\ninterface = \"eth0\"\n";
-        let secret = &format!("{public}authentication.auth_pass = \"word\"\n");
-        for (text, before, after) in
-            [(public, 0o644, 0o644), (secret, 0o644, 0o640), (public, 0o600, 0o600)]
-        {
-            let directory = tempfile::tempdir().unwrap();
-            let path = directory.path().join("cluster.toml");
-            fs::write(&path, "").unwrap();
-            fs::set_permissions(&path, fs::Permissions::from_mode(before)).unwrap();
-            replace(&path, text).unwrap();
-            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, after, "{text}");
-        }
-    }
 }
