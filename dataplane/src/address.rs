@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{AddressOp, Binding, Bound, scope_number};
@@ -17,9 +17,9 @@ use netlink_packet_route::address::{
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::Handle;
 
-use crate::DataplaneError;
 use crate::netlink::{connect, dump};
 use crate::netlink_batch::{BATCH_MAX, BatchSocket};
+use crate::{DataplaneError, links};
 
 /// Renewals have sequence numbers that differ from this only in the lowest byte. The kernel's IPv4
 /// events repeat the number, so a [`Watch`](crate::Watch) can leave them out.
@@ -35,6 +35,8 @@ const OURS_AT_MOST_S: u32 = 60;
 pub struct Addresses {
     handle: Handle,
     changes: Arc<BatchSocket>,
+    /// The index of each interface when the links were last listed.
+    indices: Arc<Mutex<BTreeMap<String, u32>>>,
 }
 
 impl Addresses {
@@ -47,7 +49,7 @@ impl Addresses {
     /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
         let changes = BatchSocket::open().map_err(DataplaneError::Netlink)?;
-        Ok(Self { handle: connect(false)?, changes: Arc::new(changes) })
+        Ok(Self { handle: connect(false)?, changes: Arc::new(changes), indices: Arc::default() })
     }
 
     /// The netlink connection, for callers that query interfaces.
@@ -78,7 +80,7 @@ impl Addresses {
 
     /// Applies `ops`, many at a time: first all unbinds, then all binds.
     ///
-    /// `valid_for` is rounded up to whole seconds; `None` makes the addresses permanent.
+    /// `valid_for` is rounded up to whole seconds, and a minute at most; `None` makes the addresses permanent.
     ///
     /// # Errors
     /// The first failure. The other requests are still tried. Unbinding a missing address or
@@ -106,6 +108,18 @@ impl Addresses {
         self.send(ops.iter(), Some(valid_for), RENEWAL_SEQUENCE).await
     }
 
+    /// Asking the kernel for a missing name would make it try to load a module of that name.
+    async fn index_of(&self, interface: &str) -> Result<Option<u32>, DataplaneError> {
+        let indices = || self.indices.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = indices().get(interface).copied();
+        if known.and_then(|index| self.changes.name_of(index)).is_none_or(|name| name != interface)
+        {
+            let links = links::list(&self.handle).await?;
+            *indices() = links.into_iter().map(|(name, link)| (name, link.index)).collect();
+        }
+        Ok(indices().get(interface).copied())
+    }
+
     async fn send(
         &self,
         ops: impl Iterator<Item = &AddressOp>,
@@ -116,10 +130,10 @@ impl Addresses {
         for op in ops {
             let (AddressOp::Bind(Binding { interface, .. })
             | AddressOp::Unbind(Bound { interface, .. })) = op;
-            match (
-                *indices.entry(interface).or_insert_with(|| self.changes.index_of(interface)),
-                op,
-            ) {
+            if !indices.contains_key(interface) {
+                indices.insert(interface, self.index_of(interface).await?);
+            }
+            match (indices[interface], op) {
                 (Some(index), _) => requests.push((op, index)),
                 // If the interface is gone, so are its addresses.
                 (None, AddressOp::Unbind(_)) => {}
@@ -195,8 +209,8 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
     }
     if let Some(valid_for) = valid_for {
         let whole = valid_for.as_secs() + u64::from(valid_for.subsec_nanos() > 0);
-        // A lifetime of zero would unbind the address, and `u32::MAX` means permanent.
-        let seconds = u32::try_from(whole).unwrap_or(u32::MAX - 1).max(1);
+        // A lifetime of zero would unbind the address.
+        let seconds = u32::try_from(whole).unwrap_or(u32::MAX).clamp(1, OURS_AT_MOST_S);
         let mut lifetime = CacheInfo::default();
         lifetime.ifa_valid = seconds;
         // IPv6 prefers newer addresses as the source of new connections. A VIP may move at any

@@ -86,6 +86,7 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     }
     returning::reconcile(&Table::new(), false, &mut record);
     IpvsSysctl::restore(&[], &mut record);
+    crate::sync_pace::reconcile(false, &mut record);
     RuleTable::clear(&mut record);
     let noted = record.write(left.into_keys().collect());
     let noted = noted.and_then(|()| record.note(Owned::SyncDaemon, unstopped.is_some()));

@@ -196,10 +196,6 @@ impl Ipvs {
         if wanted.is_none() && !end {
             return Ok(());
         }
-        // Sync works at any pace, and a handover warns if it needs ours.
-        if let Err(error) = crate::sync_pace::reconcile(wanted.is_some()) {
-            tracing::debug!(%error, "cannot set the pace of connection sync");
-        }
         let running = self.client.sync_daemons()?;
         for (state, run) in [
             (SyncState::Master, wanted.filter(|sync| sync.master)),

@@ -179,7 +179,6 @@ impl Kernel {
         vips: &BTreeSet<Zoned>,
         valid_for: Duration,
     ) -> Option<Report> {
-        let mut report = Report { fence: self.prepare_fence(desired).ok()?, ..Report::default() };
         let known = vips.iter().filter_map(|vip| self.present.get(vip));
         let known: Vec<Bound> = known.flatten().cloned().collect();
         let ops = diff(desired, &known, vips);
@@ -191,10 +190,13 @@ impl Kernel {
         if known.iter().any(|bound| bound.own) || !promote_secondaries(touched) {
             return None;
         }
+        let log = |error: &DataplaneError| tracing::debug!(%error, "a change of addresses failed");
+        let fence = self.prepare_fence(desired).inspect_err(log).ok()?;
+        let mut report = Report { fence, ..Report::default() };
         self.sources.edit(|table| {
             desired.iter().for_each(|binding| table.add_vip(binding.address, &binding.interface));
         });
-        self.addresses.apply(&ops, Some(valid_for)).await.ok()?;
+        self.addresses.apply(&ops, Some(valid_for)).await.inspect_err(log).ok()?;
         for op in &ops {
             match op {
                 AddressOp::Unbind(bound) => {

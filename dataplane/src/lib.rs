@@ -33,7 +33,7 @@ mod run;
 mod service_probe;
 mod service_record;
 mod sources;
-mod sync_pace;
+pub mod sync_pace;
 pub mod sysctl;
 pub mod vrrp;
 mod watch;

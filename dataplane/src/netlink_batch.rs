@@ -8,7 +8,7 @@ use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
-use rustix::net::netdevice::{index_to_name, name_to_index};
+use rustix::net::netdevice::index_to_name;
 
 /// The most requests in a batch. The socket's buffer must hold an error for each.
 pub(crate) const BATCH_MAX: usize = 64;
@@ -23,12 +23,6 @@ impl BatchSocket {
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_non_blocking(true)?;
         Ok(Self(socket))
-    }
-
-    /// The index of the interface with this name. An alternative name does not count.
-    pub(crate) fn index_of(&self, name: &str) -> Option<u32> {
-        let index = name_to_index(&self.0, name).ok()?;
-        (self.name_of(index)? == name).then_some(index)
     }
 
     pub(crate) fn name_of(&self, index: u32) -> Option<String> {

@@ -34,6 +34,7 @@ const NAMESPACE: &str = "/proc/self/ns/net";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owned {
     SyncDaemon,
+    SyncPace,
     ExpireTemplates,
     SloppyTcp,
     Conntrack,
@@ -41,8 +42,9 @@ pub enum Owned {
 }
 
 impl Owned {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::SyncDaemon,
+        Self::SyncPace,
         Self::ExpireTemplates,
         Self::SloppyTcp,
         Self::Conntrack,
@@ -53,6 +55,7 @@ impl Owned {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::SyncDaemon => "sync daemon",
+            Self::SyncPace => "sync_threshold",
             Self::ExpireTemplates => "expire_quiescent_template",
             Self::SloppyTcp => "sloppy_tcp",
             Self::Conntrack => "conntrack",

@@ -9,7 +9,7 @@
 //! - A director that has just started lacks the idle connections. [`resend`] sends them while the
 //!   VIPs are served.
 //! - The kernel sends no connection that is still in its handshake. Only the table shows these, so
-//!   [`finish`] sends the table if that is quick.
+//!   [`finish`] sends the table unless it is huge.
 
 mod flush;
 mod select;
@@ -19,7 +19,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_dataplane_core::service::{Copies, Existing, Key, is_worth_reading};
+use leasehold_dataplane_core::service::{Copies, Existing, Key, LastSync};
 use leasehold_ipvs::{Kind, SyncSender, SyncState, TcpState};
 use leasehold_model::{BootNanos, PortSet, SyncDaemon};
 
@@ -53,7 +53,7 @@ pub enum Sent {
 
 #[derive(Debug, thiserror::Error)]
 pub enum HandoverError {
-    #[error("a director has started too recently to have the idle ones")]
+    #[error("the table is too large to read now, and another director may lack the idle ones")]
     Behind,
     #[error("the kernel's sync daemon does not send; remove `instance` from `lvs_sync_daemon`")]
     NoMaster,
@@ -88,13 +88,19 @@ pub fn finish(
     let services = ipvs.read(|_| true)?;
     let loads = services.values().flat_map(|service| &service.servers).map(|server| server.load);
     let entries = loads.map(|load| u64::from(load.active) + u64::from(load.inactive)).sum();
-    if !is_worth_reading(entries, Copies::Complete) {
-        let flushed = flush::last_batch(ipvs.client(), &services).and(match copies {
-            Copies::Complete => Ok(Sent::LastBatch),
-            Copies::Incomplete => Err(HandoverError::Behind),
-        });
-        if flushed.is_ok() || !is_worth_reading(entries, Copies::Incomplete) {
-            return flushed;
+    match LastSync::for_table_of(entries) {
+        LastSync::Table => {}
+        LastSync::BatchAndTable => {
+            if let Err(error) = flush::last_batch(ipvs.client(), &services) {
+                tracing::debug!(%error, "could not send the kernel's last batch");
+            }
+        }
+        LastSync::Batch => {
+            flush::last_batch(ipvs.client(), &services)?;
+            return match copies {
+                Copies::Complete => Ok(Sent::LastBatch),
+                Copies::Incomplete => Err(HandoverError::Behind),
+            };
         }
     }
     let selector = selector(&mut ipvs, services, scope)?;

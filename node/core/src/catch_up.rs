@@ -19,6 +19,7 @@ pub struct CatchUp {
     /// The settings of the sync, and each director's incarnation.
     listeners: Option<(SyncDaemon, BTreeMap<NodeId, u64>)>,
     due: Option<BootNanos>,
+    has_failed: bool,
 }
 
 impl CatchUp {
@@ -41,7 +42,12 @@ impl CatchUp {
     }
 
     pub fn handle_sent(&mut self) {
-        self.due = None;
+        (self.due, self.has_failed) = (None, false);
+    }
+
+    /// A failed catch-up is not repeated, because it may have taken minutes of a processor.
+    pub fn handle_failed(&mut self) {
+        (self.due, self.has_failed) = (None, true);
     }
 
     /// Schedules another attempt, after a lease has ended or a handover had to come first.
@@ -51,7 +57,7 @@ impl CatchUp {
 
     #[must_use]
     pub fn copies(&self) -> Copies {
-        if self.due.is_some() { Copies::Incomplete } else { Copies::Complete }
+        if self.due.is_some() || self.has_failed { Copies::Incomplete } else { Copies::Complete }
     }
 }
 
@@ -88,6 +94,8 @@ mod tests {
             assert_eq!(catch_up.due(), Some(NOW.after(services_within(TTL))));
             catch_up.handle_interrupted(NOW);
             assert_eq!(catch_up.copies(), Copies::Incomplete);
+            catch_up.handle_failed();
+            assert_eq!((catch_up.due(), catch_up.copies()), (None, Copies::Incomplete));
             catch_up.handle_sent();
             catch_up.handle_applied(&state, TTL, NOW);
             assert_eq!((catch_up.due(), catch_up.copies()), (None, Copies::Complete));

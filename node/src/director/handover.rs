@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handover::{self, Scope};
-use leasehold_dataplane::service::Key;
+use leasehold_dataplane::service::{Copies, Key};
 use leasehold_model::GroupId;
 use leasehold_node_core::catch_up::CatchUp;
 use leasehold_node_core::member::{Handover, OpenLeases};
@@ -61,11 +61,18 @@ impl Inputs {
         let (request, begun) = (self.asked.borrow_and_update().clone(), boot_now());
         let groups = request.remaining(*self.done.borrow(), begun);
         let scope = scope_of(&request.state, &groups);
-        if let Some(daemon) = &request.state.config.global.lvs_sync_daemon
+        // If the sync names an instance, only that instance's holder has sent connections.
+        let daemon = request.state.config.global.lvs_sync_daemon.as_ref();
+        let named = daemon.and_then(|daemon| request.state.groups.get(daemon.instance.as_ref()?));
+        let was_synced = named.is_none_or(|group| {
+            groups.contains_key(group) || self.open.borrow().contains_key(group)
+        });
+        if let Some(daemon) = daemon
             && let Some(until) = groups.into_values().min()
             && !scope.services.is_empty()
         {
-            match handover::finish(&daemon.at(&self.name), &scope, catch_up.copies(), until) {
+            let copies = if was_synced { catch_up.copies() } else { Copies::Incomplete };
+            match handover::finish(&daemon.at(&self.name), &scope, copies, until) {
                 Ok(sent) => {
                     let took = boot_now().since(begun);
                     tracing::info!(?sent, ?took, "connections were sent to the other directors");
@@ -105,10 +112,13 @@ impl Inputs {
                     );
                 }
                 Err(_) if is_interrupted() => return catch_up.handle_interrupted(boot_now()),
-                Err(error) => tracing::warn!(
-                    "could not send all connections to the other directors, so a move may reset \
-                     idle ones: {error}"
-                ),
+                Err(error) => {
+                    tracing::warn!(
+                        "could not send all connections to the other directors, so a move may \
+                         reset idle ones: {error}"
+                    );
+                    return catch_up.handle_failed();
+                }
             }
         }
         catch_up.handle_sent();

@@ -31,7 +31,7 @@ pub use flow::Flow;
 pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
 pub use packet_rules::PacketRules;
 pub use returning::{Returning, returning};
-pub use sync::{Copies, Sync, SyncPace, is_worth_reading, sync};
+pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

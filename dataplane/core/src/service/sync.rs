@@ -44,23 +44,15 @@ pub struct SyncPace {
 
 impl SyncPace {
     /// At the third packet, and at every fiftieth after it.
-    const KERNEL: Self = Self { threshold: 3, period: 50, refresh_s: 0 };
+    pub const KERNEL: Self = Self { threshold: 3, period: 50, refresh_s: 0 };
     /// At the first packet of an established connection, and then at most once a second. So any
     /// packet makes up for a message that a standby has missed.
-    const OURS: Self = Self { threshold: 3, period: 0, refresh_s: 1 };
+    pub const OURS: Self = Self { threshold: 3, period: 0, refresh_s: 1 };
 
     /// Whether a connection is synced as soon as it is established.
     #[must_use]
     pub fn is_prompt(self) -> bool {
         self.period == 0 && self.refresh_s > 0
-    }
-
-    /// The pace to set instead of this one, if any. An operator's own pace stays.
-    #[must_use]
-    pub fn change(self, syncs: bool) -> Option<Self> {
-        let (from, to) =
-            if syncs { (Self::KERNEL, Self::OURS) } else { (Self::OURS, Self::KERNEL) };
-        (self == from).then_some(to)
     }
 }
 
@@ -71,13 +63,25 @@ pub enum Copies {
     Incomplete,
 }
 
-/// Whether a handover reads a connection table of this size, although the VIPs are down meanwhile.
-/// With complete copies that saves only the connections in their handshake, so it must be quick.
-#[must_use]
-pub fn is_worth_reading(entries: u64, copies: Copies) -> bool {
-    match copies {
-        Copies::Complete => entries <= 10_000,
-        Copies::Incomplete => entries <= 50_000,
+/// What a handover sends while the VIPs are down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastSync {
+    /// The whole table, which also has the handshakes and whatever a standby has missed.
+    Table,
+    /// The table may not be read in time, so the kernel's last batch goes first.
+    BatchAndTable,
+    /// Reading the table would only prolong the outage.
+    Batch,
+}
+
+impl LastSync {
+    #[must_use]
+    pub fn for_table_of(entries: u64) -> Self {
+        match entries {
+            ..=10_000 => Self::Table,
+            10_001..=50_000 => Self::BatchAndTable,
+            _ => Self::Batch,
+        }
     }
 }
 
@@ -86,25 +90,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_pace_is_made_prompt_and_is_restored() {
-        let ours = SyncPace::KERNEL.change(true).unwrap();
-        assert!(ours.is_prompt() && !SyncPace::KERNEL.is_prompt());
-        assert_eq!((ours.change(true), ours.change(false)), (None, Some(SyncPace::KERNEL)));
-        assert_eq!(SyncPace::KERNEL.change(false), None);
-    }
-
-    #[test]
-    fn an_operators_pace_stays() {
-        let own = SyncPace { threshold: 0, period: 0, refresh_s: 10 };
-        assert_eq!((own.change(true), own.change(false)), (None, None));
-        assert!(own.is_prompt() && !SyncPace { refresh_s: 0, ..own }.is_prompt());
-    }
-
-    #[test]
-    fn a_handover_reads_more_for_a_standby_that_lacks_connections() {
-        let reads = |entries| {
-            [Copies::Complete, Copies::Incomplete].map(|copies| is_worth_reading(entries, copies))
-        };
-        assert_eq!([10_000, 50_000, 50_001].map(reads), [[true; 2], [false, true], [false; 2]]);
+    fn only_a_pace_without_a_period_and_with_a_refresh_is_prompt() {
+        assert!(SyncPace::OURS.is_prompt() && !SyncPace::KERNEL.is_prompt());
+        assert!(!SyncPace { refresh_s: 0, ..SyncPace::OURS }.is_prompt());
     }
 }

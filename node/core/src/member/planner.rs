@@ -28,7 +28,9 @@ impl Planner {
         let moved: Vec<GroupId> =
             self.state.leases.since(&before.leases).map(|(group, ..)| *group).collect();
         self.outdated.extend(&moved);
-        self.outdated.extend(self.plans.keys().take_while(|_| changes_all));
+        if changes_all {
+            self.outdated.extend(self.plans.keys());
+        }
         changes_all || moved.iter().flat_map(|group| self.index.instances(*group)).any(yields)
     }
 

@@ -36,7 +36,7 @@ pub struct Serving {
     bound: BTreeSet<Zoned>,
     /// The VIPs that were just unbound, each with the time from which its packets are forwarded.
     /// See [`ANNOUNCED_WITHIN`].
-    released: BTreeMap<Zoned, BootNanos>,
+    just_unbound: BTreeMap<Zoned, BootNanos>,
     /// The last serial whose services are programmed.
     services_ready: u64,
     /// What the next pass must cover.
@@ -95,7 +95,7 @@ impl Serving {
             let mut has_new_vip = false;
             for vip in plan.into_iter().flat_map(|plan| plan.vips()) {
                 has_new_vip |= !self.bound.contains(&vip);
-                self.released.remove(&vip);
+                self.just_unbound.remove(&vip);
             }
             let wait = (has_new_vip && lacks_services).then_some(wait);
             self.groups.entry(group).or_default().handle_plan(plan, wait);
@@ -111,7 +111,7 @@ impl Serving {
 
     /// Returns the groups that have just given up waiting for their services.
     pub fn handle_timeout(&mut self, now: BootNanos) -> BTreeSet<GroupId> {
-        let forwarded = self.released.extract_if(.., |_, from| *from <= now);
+        let forwarded = self.just_unbound.extract_if(.., |_, from| *from <= now);
         self.due_vips.extend(forwarded.map(|(vip, _)| vip));
         self.end_waits(|wait| wait.until <= now)
     }
@@ -120,7 +120,7 @@ impl Serving {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<BootNanos> {
         let waits = self.groups.values().filter_map(Group::wait).map(|wait| wait.until);
-        waits.chain(self.released.values().copied()).min()
+        waits.chain(self.just_unbound.values().copied()).min()
     }
 
     /// Call this once a second. Returns whether an audit is due, as it is until all groups are served.
@@ -150,7 +150,8 @@ impl Serving {
             (self.groups.keys().copied().collect(), self.desired.owned.clone())
         } else {
             let vips = self.due_groups.iter().flat_map(|group| &self.groups[group].vips);
-            (self.due_groups.clone(), Arc::new(vips.chain(&self.due_vips).copied().collect()))
+            let still_owned = self.due_vips.intersection(&self.desired.owned);
+            (self.due_groups.clone(), Arc::new(vips.chain(still_owned).copied().collect()))
         };
         let bindings = self.planned(&groups).filter(|binding| {
             self.groups[&binding.group].wait().is_none() || self.bound.contains(&binding.vip())
@@ -177,7 +178,7 @@ impl Serving {
             let Some(group) = self.groups.get_mut(id) else { continue };
             for vip in group.vips.iter().filter(|vip| !bound.contains(vip)) {
                 if self.bound.remove(vip) && !wanted.contains(vip) {
-                    self.released.insert(*vip, now.after(ANNOUNCED_WITHIN));
+                    self.just_unbound.insert(*vip, now.after(ANNOUNCED_WITHIN));
                 }
             }
             match self.desired.open.get(id) {
@@ -192,7 +193,8 @@ impl Serving {
         if pass.is_audit {
             self.ticks_until_audit = (pass.vips.len() / VIPS_PER_TICK).min(TICKS_SKIPPED_MAX);
         }
-        let is_elsewhere = |vip: &&Zoned| !wanted.contains(vip) && !self.released.contains_key(vip);
+        let is_elsewhere =
+            |vip: &&Zoned| !wanted.contains(vip) && !self.just_unbound.contains_key(vip);
         AfterPass { announce, forward: pass.vips.iter().filter(is_elsewhere).copied().collect() }
     }
 

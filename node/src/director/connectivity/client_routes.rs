@@ -66,9 +66,13 @@ impl KnownAddresses {
         addresses: &Addresses,
     ) -> Result<&AddressSummary, DataplaneError> {
         while let Some(event) = tokio::task::coop::unconstrained(self.watch.next()).now_or_never() {
-            self.last_read.take_if(|known| {
-                !matches!(event, Event::AddressAdded { address, is_own: false } if known.bound.contains(&address))
-            });
+            let is_bound = |address| {
+                self.last_read.as_ref().is_some_and(|known| known.bound.contains(&address))
+            };
+            let is_renewal = matches!(event, Event::AddressAdded { address, is_own: false } if is_bound(address));
+            if !is_renewal {
+                self.last_read = None;
+            }
         }
         let summary = match self.last_read.take() {
             Some(known) => known,

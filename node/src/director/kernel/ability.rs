@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_dataplane::fence::{Fence, boot_now};
-use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{Binding, Macvlan, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{Config, GroupId, Instance, Zoned};
@@ -17,7 +16,7 @@ use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
 
 use super::KernelThread;
-use super::pending_work::changed;
+use super::pending_work::{changed, to_reannounce};
 
 /// The maximum number of this machine's own addresses in a report.
 const MAX_OWN_ADDRESSES: usize = 32;
@@ -32,6 +31,9 @@ pub(super) struct Ability {
     pub(super) probes: BindProbes,
     /// See [`Machine`]. Kept up to date only while an IPv4 VIP is shared.
     pub(super) answers_arp_on: Option<String>,
+    /// The last report named an instance that can't be served or is untested, or it is outdated. It is
+    /// then renewed at every tick, so that a repair is noticed soon.
+    pub(super) has_doubts: bool,
     /// The configuration that was last checked for obstacles. `None` until a configuration is
     /// known.
     checked_config: Option<Arc<Config>>,
@@ -39,18 +41,11 @@ pub(super) struct Ability {
     fenced: BTreeMap<Zoned, String>,
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
-    /// The last report named an instance that can't be served, or that is untested.
-    has_doubts: bool,
 }
 
 impl Ability {
     pub(super) fn has_checked(&self, config: &Arc<Config>) -> bool {
         self.checked_config.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, config))
-    }
-
-    /// Whether the report must be checked at every tick, so that a repair is noticed soon.
-    pub(super) fn has_doubts(&self) -> bool {
-        self.has_doubts
     }
 }
 
@@ -124,8 +119,8 @@ impl KernelThread {
         self.surrender(lost);
     }
 
-    /// Reports which interfaces are up. Returns the links as they were seen before.
-    pub(super) async fn report_interfaces(&mut self) -> anyhow::Result<BTreeMap<String, Link>> {
+    /// Reads the links, and reports which are up. Returns whether any link has changed.
+    pub(super) async fn reread_links(&mut self) -> anyhow::Result<bool> {
         let links = links::list(self.kernel.addresses.handle()).await?;
         let up: BTreeSet<String> =
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
@@ -141,7 +136,10 @@ impl KernelThread {
             };
             self.ability.probes.handle_change(concerns, boot_now());
         }
-        Ok(std::mem::replace(&mut self.links, links))
+        // Neighbours on a link that came back may have missed our announcements.
+        let unheard = to_reannounce(&self.links, &links);
+        self.reannounce(|binding| unheard.contains(&binding.interface));
+        Ok(std::mem::replace(&mut self.links, links) != self.links)
     }
 
     /// Sends the leader this machine's own addresses, and the instances that this director can't
@@ -158,9 +156,7 @@ impl KernelThread {
         if is_known && before.is_none() && self.kernel.fence.is_some() {
             self.ability.probes.handle_start(config, now);
         }
-        if self.reconcile_arp_ignore(&state) {
-            self.serving.request_audit();
-        }
+        self.reconcile_arp_ignore(&state);
         let theirs = self.links.iter().filter(|(_, link)| !link.ours);
         let machine = Machine {
             name: &self.inputs.name,
@@ -207,7 +203,9 @@ impl KernelThread {
         }
         self.ability.own_vips = vips.iter().copied().collect();
         let own_addresses = vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
-        self.ability.has_doubts = !(unable.is_empty() && untried.is_empty());
+        let never_held = config.never_held_by(&self.inputs.name);
+        self.ability.has_doubts =
+            unable.keys().chain(&untried).any(|name| !never_held.contains(name.as_str()));
         self.inputs.report.send(Fact::Binding {
             failures: unable,
             untested: untried,
@@ -252,7 +250,7 @@ impl KernelThread {
             }
             self.ability.probes.handle_probe(&name, &config, outcome, boot_now());
         }
-        self.audit(false).await
+        self.audit().await
     }
 
     /// Binds the VIPs of the instances in `names`, and returns the result for each instance.

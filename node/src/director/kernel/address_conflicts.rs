@@ -43,8 +43,7 @@ impl AddressConflicts {
     pub(super) fn probe_next(&mut self, links: &BTreeMap<String, Link>) {
         let desired = self.desired.borrow().clone();
         let known = self.record(&[], &BTreeMap::new());
-        let in_conflict = desired.bindings().take_while(|_| !known.is_empty());
-        let in_conflict = in_conflict.filter(|binding| known.contains(&place(binding)));
+        let in_conflict = desired.bindings().filter(|binding| known.contains(&place(binding)));
         let first = if self.next < desired.bindings().count() { self.next } else { 0 };
         self.next = first + PROBES_PER_SCAN;
         let others = desired.bindings().skip(first).take(PROBES_PER_SCAN);

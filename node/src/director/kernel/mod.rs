@@ -1,6 +1,6 @@
 //! The kernel thread: binds, announces and unbinds the VIPs, as [`Serving`] decides.
 //!
-//! A move costs only the work for its own groups. Audits compare the whole desired state with the
+//! A move makes kernel calls only for its own groups. Audits compare the whole desired state with the
 //! kernel's, so a missed event does no lasting harm. A slow pass is safe, because only the fence
 //! decides which VIPs carry traffic, and this thread never opens the fence.
 
@@ -155,7 +155,7 @@ impl KernelThread {
         // Report unprobed instances before the interfaces, or this node could preempt their
         // holders.
         self.report_eligibility();
-        self.report_interfaces().await?;
+        self.reread_links().await?;
         let report = self.inputs.report.clone();
         // May block: the test for IPVS runs `modprobe`.
         tokio::task::spawn_blocking(move || {
@@ -187,7 +187,7 @@ impl KernelThread {
                     self.handle_change().await?;
                 }
                 () = wake::at_boot(due) => self.handle_change().await?,
-                Ok(()) = self.inputs.clearance.changed() => self.audit(false).await?,
+                Ok(()) = self.inputs.clearance.changed() => self.audit().await?,
                 changed = renewed(&mut self.inputs.open) => {
                     if changed.is_err() { return Ok(()) }
                     self.refresh_all().await;
@@ -196,7 +196,10 @@ impl KernelThread {
                     pending.handle_event(event, |address| self.kernel.has_address(address));
                 }
                 () = tokio::task::yield_now(), if pending.audit || self.repairs.is_attaching => {
-                    self.audit(std::mem::take(&mut pending).reread_links).await?;
+                    if std::mem::take(&mut pending).reread_links {
+                        self.reread_links().await?;
+                    }
+                    self.audit().await?;
                 }
                 () = wake::at_boot(self.ability.probes.poll_timeout()) => {
                     self.run_bind_probes().await?;
@@ -231,32 +234,21 @@ impl KernelThread {
     async fn handle_tick(&mut self) -> anyhow::Result<()> {
         let links_changed = self.reread_links().await?;
         self.update_serving();
-        if self.serving.handle_tick() || links_changed || self.ability.has_doubts() {
-            self.audit(false).await
+        let is_due = self.serving.handle_tick();
+        if is_due || links_changed || self.ability.has_doubts || self.audits_always() {
+            self.audit().await
         } else {
             self.pass().await
         }
     }
 
     /// Compares everything with the kernel's state, and updates this node's report.
-    async fn audit(&mut self, reread_links: bool) -> anyhow::Result<()> {
-        if reread_links {
-            self.reread_links().await?;
-        }
+    async fn audit(&mut self) -> anyhow::Result<()> {
         self.update_serving();
         self.serving.request_audit();
         self.pass().await?;
         self.report_eligibility();
         Ok(())
-    }
-
-    /// Returns whether any link has changed.
-    async fn reread_links(&mut self) -> anyhow::Result<bool> {
-        let before = self.report_interfaces().await?;
-        // Neighbours on a link that came back may have missed our announcements.
-        let unheard = pending_work::to_reannounce(&before, &self.links);
-        self.reannounce(|binding| unheard.contains(&binding.interface));
-        Ok(before != self.links)
     }
 
     fn order(&self, order: Order) {

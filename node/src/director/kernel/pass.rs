@@ -32,13 +32,16 @@ impl KernelThread {
         self.inputs.report.send(Fact::ServicesLate(late.map(|(name, _)| name.clone()).collect()));
     }
 
+    /// Without the fence, and beside another program, only the kernel knows who answers.
+    pub(super) fn audits_always(&self) -> bool {
+        let config = &self.serving.desired().state.config;
+        self.kernel.fence.is_none() || config.instances.values().any(yields)
+    }
+
     pub(super) async fn pass(&mut self) -> anyhow::Result<()> {
         let desired = self.serving.desired().clone();
-        // Without the fence, and beside another program, only the kernel knows who answers.
-        if self.reconcile_arp_ignore(&desired.state)
-            || self.kernel.fence.is_none()
-            || desired.state.config.instances.values().any(yields)
-        {
+        self.reconcile_arp_ignore(&desired.state);
+        if self.audits_always() {
             self.serving.request_audit();
         }
         let (mut pass, applied) = loop {
@@ -86,7 +89,8 @@ impl KernelThread {
         desired: &Desired,
     ) -> Option<Result<Report, DataplaneError>> {
         // Publish the groups before binding: a lease may end while this pass is running.
-        self.publish_bound(&pass.groups, desired, true);
+        let binds = pass.groups.iter().filter(|group| has_vips(desired, **group));
+        self.publish_bound(|groups| groups.extend(binds));
         self.refuse_shared_on_wire(&mut pass.bindings, &desired.state);
         self.withhold_uncleared(&mut pass.bindings, desired);
         if pass.is_audit {
@@ -115,21 +119,17 @@ impl KernelThread {
         }
         self.inputs.programmed.send_replace(desired.serial);
         // Remove groups only on success: after a failure, old addresses may still be bound.
-        self.publish_bound(&pass.groups, desired, false);
+        let unbound = pass.groups.iter().filter(|group| !has_vips(desired, **group));
+        self.publish_bound(|groups| unbound.for_each(|group| _ = groups.remove(group)));
         self.update_transit(pass, forward, &desired.state.config);
     }
 
-    /// Adds those of `groups` that should have addresses to the published groups, or else removes
-    /// those that should not.
-    fn publish_bound(&self, groups: &BTreeSet<GroupId>, desired: &Desired, adds: bool) {
-        let has_vips =
-            |group| desired.open.get(group).is_some_and(|plan| !plan.bindings.is_empty());
-        self.inputs.bound.send_if_modified(|published| {
-            let before = published.len();
-            for group in groups.iter().filter(|group| has_vips(group) == adds) {
-                let _ = if adds { published.insert(*group) } else { published.remove(group) };
-            }
-            published.len() != before
+    /// `change` must only add groups, or only remove them.
+    fn publish_bound(&self, change: impl FnOnce(&mut BTreeSet<GroupId>)) {
+        self.inputs.bound.send_if_modified(|groups| {
+            let before = groups.len();
+            change(groups);
+            groups.len() != before
         });
     }
 
@@ -151,4 +151,8 @@ impl KernelThread {
         bindings.retain(|binding| !missing.contains(&binding.vip()));
         Ok(())
     }
+}
+
+fn has_vips(desired: &Desired, group: GroupId) -> bool {
+    desired.open.get(&group).is_some_and(|plan| !plan.bindings.is_empty())
 }

@@ -17,7 +17,7 @@ use super::{KernelThread, routed};
 /// death has no fence.
 const BEYOND_TTL: Duration = Duration::from_secs(2);
 
-/// How many groups are renewed without interruption.
+/// How many addresses are renewed without interruption.
 const SLICE: usize = 64;
 
 /// Takeovers may interrupt a refresh only during this initial period. After that the refresh runs
@@ -44,11 +44,13 @@ impl KernelThread {
     /// thousands of addresses.
     pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
-        let all: Vec<GroupId> = self.serving.desired().open.keys().copied().collect();
-        for slice in all.chunks(SLICE) {
+        let plans = self.serving.desired().open.iter();
+        let all = plans.flat_map(|(group, plan)| (0..plan.bindings.len()).map(|nth| (*group, nth)));
+        for slice in Vec::from_iter(all).chunks(SLICE) {
             let desired = self.inputs.desired.borrow().clone();
-            let plans = slice.iter().filter_map(|group| desired.open.get(group));
-            self.refresh(plans.flat_map(|plan| &plan.bindings), &desired).await;
+            let due =
+                slice.iter().filter_map(|(group, nth)| desired.open.get(group)?.bindings.get(*nth));
+            self.refresh(due, &desired).await;
             let is_ready = self.inputs.services_ready.has_changed().unwrap_or(false);
             let is_new = self.inputs.desired.has_changed().unwrap_or(false);
             if (is_ready || is_new) && begun.elapsed() < YIELDS_FOR {

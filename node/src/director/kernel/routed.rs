@@ -30,8 +30,10 @@ fn short_lived<'a>(
     is_routed: impl Fn(&Binding) -> bool,
 ) -> BTreeSet<Zoned> {
     let first: Vec<&Binding> = bindings.into_iter().take(MOST_BOUND + 1).collect();
-    let few = first.iter().filter(|_| first.len() <= MOST_BOUND);
-    few.filter(|binding| is_routed(binding)).map(|binding| binding.vip()).collect()
+    if first.len() > MOST_BOUND {
+        return BTreeSet::new();
+    }
+    first.into_iter().filter(|binding| is_routed(binding)).map(Binding::vip).collect()
 }
 
 impl KernelThread {

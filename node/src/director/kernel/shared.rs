@@ -47,11 +47,10 @@ impl KernelThread {
 
     /// By default Linux replies to ARP on every link for every local address. If an IPv4 VIP is
     /// shared, this sets `arp_ignore`, and records any link on which the setting has no effect.
-    /// Returns whether that link has changed.
-    pub(super) fn reconcile_arp_ignore(&mut self, state: &State) -> bool {
+    pub(super) fn reconcile_arp_ignore(&mut self, state: &State) {
         let shared = state.shares.keys().filter_map(|name| state.config.instances.get(name));
         if !shared.flat_map(Instance::vips).any(|vip| vip.address.is_ipv4()) {
-            return false;
+            return;
         }
         if sysctl::raise_arp_ignore() {
             tracing::info!("set net.ipv4.conf.all.arp_ignore to 1, which shared VIPs require");
@@ -59,6 +58,9 @@ impl KernelThread {
         let mut wires = self.links.iter().filter(|(_, link)| link.has_neighbours);
         let answering = wires.find(|(name, _)| sysctl::answers_for_others(name));
         let answering = answering.map(|(name, _)| name.clone());
-        std::mem::replace(&mut self.ability.answers_arp_on, answering.clone()) != answering
+        if self.ability.answers_arp_on != answering {
+            (self.ability.answers_arp_on, self.ability.has_doubts) = (answering, true);
+            self.serving.request_audit();
+        }
     }
 }

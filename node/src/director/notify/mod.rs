@@ -271,8 +271,11 @@ impl NotifyThread {
             self.epochs.get(group).map(held)
         };
         let (name, (old_report, old_epochs)) = (&self.inputs.name, &self.notified);
-        if Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty() {
-            let units = moved_units(&state, old_epochs, &self.epochs);
+        let is_move =
+            Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty();
+        let moved = is_move.then(|| moved_units(&state, old_epochs, &self.epochs));
+        // A unit that this director never holds counts as deleted once its lease has gone.
+        if let Some(units) = moved.filter(|units| !units.iter().any(|unit| unit.excludes(name))) {
             self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, held));
         } else {
             self.notifier.handle_facts(&Facts::gather(&state.config, name, &report, held));

@@ -10,7 +10,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult, RuleTable,
-    ServiceRecord, returning,
+    ServiceRecord, returning, sync_pace,
 };
 use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
 use leasehold_node_core::member::Desired;
@@ -203,6 +203,7 @@ impl VirtualServers {
         match put {
             Ok(PassResult { mut failures, sync_error: unsynced, loads, others_persist }) => {
                 self.switch_sysctls_on(desired, &mut failures);
+                sync_pace::reconcile(sync.is_some(), &mut self.journal);
                 self.loads.send_replace(Arc::new(loads));
                 self.reconcile_persistence_sysctl(others_persist);
                 // A sync daemon that could not be stopped stays in the journal.
@@ -329,6 +330,7 @@ impl VirtualServers {
                 Err(error) => tracing::warn!(%error, "can't stop the IPVS connection sync daemon"),
             }
         }
+        sync_pace::reconcile(false, &mut self.journal);
         self.table.clear();
         self.retire();
         RuleTable::clear(&mut self.journal);

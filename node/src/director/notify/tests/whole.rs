@@ -254,3 +254,21 @@ async fn a_hung_health_thread_does_not_block_a_stop() {
     timeout(LONG, task).await.expect("the thread must end").unwrap();
     drop(server_changes);
 }
+
+#[tokio::test]
+async fn a_holder_that_may_no_longer_hold_the_instance_is_told_when_the_lease_ends() {
+    let folder = open_folder();
+    let path = pipe(folder.path());
+    let mut lines = lines_of(&path);
+    let mut config = config(&path, Notify::default());
+    let daemon = Daemon::start(config.clone());
+    daemon.report(&["eth0"]);
+    assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
+    let web = config.instances.get_mut("web").unwrap();
+    web.directors.entry("ds1".to_owned()).or_default().never_holds = true;
+    daemon.state.send_replace(Arc::new(state(config)));
+    daemon.hold(7);
+    while !next(&mut lines).await.contains("MASTER") {}
+    daemon.open.send_replace(OpenLeases::new());
+    assert!(next(&mut lines).await.contains("FAULT"));
+}
