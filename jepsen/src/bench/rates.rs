@@ -16,8 +16,8 @@ use super::{spread, wait_out};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 1, 100);
 /// The rival's host number on the network, and its address.
-const RIVAL: (u16, &str) = (50, "192.168.1.50");
-const REAL_SERVER: (u16, &str) = (11, "192.168.1.11");
+const RIVAL: (u16, &str) = (60, "192.168.1.60");
+const REAL_SERVER: (u16, &str) = (21, "192.168.1.21");
 const FIRST_PORT: usize = 1000;
 const ROUNDS: usize = 5;
 
