@@ -110,6 +110,16 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
     (is.trim() == "0").then_some(name)
 }
 
+/// The number of entries in the conntrack table, and their limit. `None` without conntrack.
+#[must_use]
+pub fn conntrack_usage() -> Option<(u64, u64)> {
+    let read = |name| {
+        let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
+        fs::read_to_string(path).ok()?.trim().parse().ok()
+    };
+    Some((read("count")?, read("max")?))
+}
+
 /// Whether `interface` has strict reverse-path filtering, which drops asymmetric traffic.
 #[must_use]
 pub fn has_strict_rp_filter(interface: &str) -> bool {

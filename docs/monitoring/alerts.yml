@@ -76,7 +76,7 @@ groups:
 
       - alert: LeaseholdFailover
         expr: |
-          max by (cluster, cause) (increase(leasehold_moves_total{cause=~"expired|daemon_died|unserviceable"}[10m])) > 0
+          max by (cluster, cause) (increase(leasehold_moves_total{cause=~"expired|daemon_died|unserviceable|client_check_failed"}[10m])) > 0
           unless on (cluster) cluster:leasehold_alerts_silenced:max
         labels: { severity: warning }
         annotations:

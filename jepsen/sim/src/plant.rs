@@ -31,6 +31,8 @@ pub enum Plant {
     BindNotTested,
     /// With --placement: a director reports late services after every takeover.
     LateServicesAlwaysReported,
+    /// With --placement: members claim that the client check has passed on every new holder.
+    EveryMoveHelps,
     /// With --members: an empty host takes a host that does not answer for empty.
     UnreachableCountsAsEmpty,
     /// With --members: the founder makes the quorum dynamic, although no operator has asked for that.

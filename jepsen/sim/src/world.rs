@@ -30,6 +30,8 @@ pub(crate) enum MachineFault {
     ServicesFail,
     /// The services of a new lease are programmed late.
     ServicesSlow,
+    /// A firewall drops the service, which only the other members can see.
+    DropsClients,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

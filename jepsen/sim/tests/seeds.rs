@@ -92,6 +92,7 @@ fn planted_placement_bugs_are_found() {
         ("checks-claimed-early", " All("),
         ("bind-not-tested", " Restart("),
         ("late-services-always-reported", " AllSlow("),
+        ("every-move-helps", " AllDropClients"),
     ] {
         let run = simulate(&["--placement", "--seed", "1", "--hours", "1", "--plant", plant]);
         assert!(!run.status.success() && text(&run).contains(scenario), "{}", text(&run));

@@ -148,7 +148,7 @@ impl Redactor {
                 }
                 self.hide(text)
             }
-            "url" | "url_at" | "path" => self.shorten(text, &public_part(text)),
+            "url" | "url_at" | "path" | "client_check" => self.shorten(text, &public_part(text)),
             _ if is_command => {
                 let program = text.split_whitespace().next().filter(|word| !word.contains('='));
                 self.shorten(text, program.unwrap_or_default())

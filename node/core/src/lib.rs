@@ -5,6 +5,7 @@
 
 pub mod bootstrap;
 pub mod catch_up;
+pub mod client_probes;
 pub mod cluster_file;
 pub mod cluster_health;
 pub mod displacements;

@@ -35,6 +35,21 @@ pub const HELLO_INTERVAL: Duration = Duration::from_millis(400);
 /// The number of consecutive hellos after which a director counts as lost, or as reachable again.
 pub const HELLO_ROUNDS: u32 = 5;
 
+/// How long a new guess about a holder's routes or firewall can move its VIPs.
+pub const NEW_FAULT_FOR: Duration = Duration::from_secs(5);
+
+/// The interval between two probes of a VIP that does not answer. Other probes take every second round.
+pub const CLIENT_ROUND: Duration = Duration::from_millis(500);
+
+/// The number of consecutive failed probes after which a member reports a VIP.
+pub const CLIENT_FAILURES: u32 = 8;
+
+/// How long a client check must pass on a new holder before a move counts as having helped.
+pub const CLIENT_STEADY_AFTER: Duration = Duration::from_secs(60);
+
+/// The same, if the fault has followed the VIP. It is probably behind all directors, and may recur.
+pub const CLIENT_STEADY_AFTER_FAILURE: Duration = Duration::from_secs(3600);
+
 /// The pauses between failed bind probes.
 pub const BIND_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -120,6 +135,9 @@ mod tests {
             format!("another node's fence | {} s", s(SCAN_INTERVAL)),
             format!("once in {} min", minutes(LATE_REPORT_INTERVAL)),
             format!("twice in {} s", s(DISPLACEMENT_LASTS)),
+            format!("in its first {} s", s(NEW_FAULT_FOR)),
+            format!("{CLIENT_FAILURES} failed probes, {} ms apart", CLIENT_ROUND.as_millis()),
+            format!("passed there for {} s", s(CLIENT_STEADY_AFTER)),
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
             format!("at least {} s", s(services_within(Duration::ZERO))),

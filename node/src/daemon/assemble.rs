@@ -42,7 +42,7 @@ use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
-use crate::member::{address, disk_space, introduction, timing};
+use crate::member::{address, client_probes, disk_space, introduction, timing};
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};
@@ -95,6 +95,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     };
     let node = raft.node();
     daemon.start_events(operators);
+    daemon.start_client_probes()?;
     let store = directory.store();
     disk_space::watch(&store, report.clone())?;
     let guarded = guard::Settings {
@@ -209,6 +210,17 @@ impl Daemon {
             liveness: channels.liveness.writer(),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
+    }
+
+    fn start_client_probes(&self) -> anyhow::Result<()> {
+        let inputs = client_probes::Inputs {
+            node: self.settings.node,
+            state: self.raft.state(),
+            liveness: self.channels.liveness.reader(),
+            sources: self.dialer.sources.clone(),
+            report: self.report.clone(),
+        };
+        thread::spawn("client-probes", move || client_probes::run(inputs)).map(drop)
     }
 
     fn recorder(&self) -> events::Recorder {

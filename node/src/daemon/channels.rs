@@ -59,7 +59,7 @@ pub(super) struct Channels {
     pub(super) vrrp: Latest<VrrpView>,
     /// lease → status: how late the lease thread wakes.
     pub(super) lateness: Latest<Lateness>,
-    /// lease → governor, status: which members have failed, and whether this node has a quorum.
+    /// lease → governor, status, client-probes: which members have failed, and whether this node has a quorum.
     pub(super) liveness: Latest<Liveness>,
     /// lease → status, events: which paths to the voters work.
     pub(super) paths: Latest<Vec<PathStatus>>,

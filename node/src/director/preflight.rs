@@ -18,6 +18,7 @@ use leasehold_node_core::tracking::{Facts, evaluate};
 use leasehold_raft::state::State;
 
 use super::{connectivity, health, services, tracking};
+use crate::member::client_probes::{self, Client};
 
 /// What the director knows under the running configuration.
 pub(crate) struct Current {
@@ -39,13 +40,19 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     tracking::preflight::read_files(before, after, &name, &mut tracked).await;
     let numbers = Arc::new(tracked.files.clone());
     let mut found = Findings { report, ..Findings::default() };
-    let (tracked, pools, unprogrammable, network) = tokio::join!(
+    let (tracked, pools, unprogrammable, network, client_checks) = tokio::join!(
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
         connectivity::preflight::probe(before, after, &name, &addresses, &links, &mut found),
+        client_probes::preflight(
+            before,
+            after,
+            Client { addresses: &addresses, sources: &sources }
+        ),
     );
     network?;
+    found.client_checks = client_checks;
     (found.pools_down_before, found.pools_down) = (pools.down_before, pools.down);
     found.warnings.extend(pools.warnings);
     found.pools_down.extend(unprogrammable?);

@@ -1,8 +1,9 @@
 //! The tasks of every member, director or witness: they maintain its address,
-//! certificate and disk reserve, and record its events.
+//! certificate and disk reserve, record its events, and try the VIPs.
 
 pub(crate) mod address;
 mod certificate;
+pub(crate) mod client_probes;
 pub(crate) mod cluster_file;
 pub(crate) mod datagrams;
 pub(crate) mod dial;

@@ -28,6 +28,8 @@ pub enum Cause {
     Yielded,
     /// The holder lost an interface or could not program the kernel.
     Unserviceable,
+    /// The other members agreed that `client_check` failed. Since format 9, like that setting.
+    ClientCheckFailed,
 }
 
 impl fmt::Display for Cause {
@@ -43,6 +45,7 @@ impl fmt::Display for Cause {
             Self::Balanced => "moved to balance the load between directors",
             Self::Yielded => "the previous holder yielded to a router outside the cluster",
             Self::Unserviceable => "the previous holder could not serve it",
+            Self::ClientCheckFailed => "the client check failed on the previous holder",
         })
     }
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::client_check::ClientCheck;
 use crate::endpoint::TrackEndpoint;
 use crate::load::{Dataplane, LvsTimeouts, SyncDaemon};
 use crate::notify::{Alerts, Notify};
@@ -144,6 +145,11 @@ pub struct Instance {
     /// instance, unless the other directors reach no gateway either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub track_gateway: Vec<IpAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_check: Option<ClientCheck>,
+    /// Whether the other members ping the VIPs.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub client_ping: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub notify: Notify,
     /// `notify_master` is repeated until it succeeds, because clients depend on it.
@@ -305,6 +311,8 @@ impl Instance {
             follow_role: false,
             dont_track_primary: false,
             track_gateway: Vec::new(),
+            client_check: None,
+            client_ping: true,
             notify: Notify::default(),
             retry_notify_master: false,
             directors: BTreeMap::new(),
@@ -435,7 +443,7 @@ fn yes() -> bool {
 fn is_yes(value: &bool) -> bool {
     *value
 }
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 fn is_zero(value: &u32) -> bool {

@@ -39,6 +39,13 @@ pub struct ConnectivityFault {
     /// The revision under which the problem was first seen.
     #[serde(default)]
     pub since: Revision,
+    /// The problem may be part of how the site was built. Earlier releases never say so.
+    #[serde(default)]
+    pub is_longstanding: bool,
+    /// The problem has vanished while the director holds a VIP. It was repaired, or the lease has
+    /// brought a route. So it counts neither against the holder, nor against standbys that have it.
+    #[serde(default)]
+    pub is_hidden: bool,
     /// A description of the problem, for the operator.
     pub why: String,
 }
@@ -48,7 +55,16 @@ impl ConnectivityFault {
     #[must_use]
     pub fn new(interface: &str, network: Network, cut_off: bool, why: String) -> Self {
         let (interface, since) = (interface.to_owned(), Revision::default());
-        Self { interface, network, cut_off, firewall: false, since, why }
+        Self {
+            interface,
+            network,
+            cut_off,
+            firewall: false,
+            since,
+            is_longstanding: false,
+            is_hidden: false,
+            why,
+        }
     }
 
     /// Whether both describe the same problem. Interface names may differ between directors.

@@ -7,6 +7,7 @@ mod backoff;
 mod cause;
 mod change;
 mod check;
+mod client_check;
 mod condition;
 mod config;
 mod connectivity;
@@ -40,6 +41,9 @@ pub use change::Change;
 pub use check::{
     Check, CheckKind, Digest, DnsCheck, FileCheck, HttpCheck, HttpVersion, MiscCheck, Pattern,
     RecordType, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url,
+};
+pub use client_check::{
+    CLIENT_TIMEOUT_MS, ClientCheck, ClientCheckResult, ClientFailure, ClientView, UnansweredPings,
 };
 pub use condition::{Code, Condition, Conditions, Severity, Since};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};

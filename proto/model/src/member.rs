@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::client_check::ClientView;
 use crate::condition::{Code, Condition, Conditions, Severity};
 use crate::connectivity::Connectivity;
 use crate::id::{NodeId, Revision};
@@ -142,6 +143,8 @@ pub struct Eligibility {
     pub down: Option<Down>,
     /// Whether the director can reach clients. `None` from witnesses and older versions.
     pub ways: Option<Connectivity>,
+    /// Whether the VIPs of the other members answer this member.
+    pub client_view: ClientView,
     /// The peers that have not responded since this member last searched for a leader.
     pub silent_peers: BTreeSet<NodeId>,
     /// Peers could not connect to this member the last time it was the leader.

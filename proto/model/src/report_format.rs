@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Code, Condition, Conditions, Connectivity, Down, Eligibility, ForeignRouter, NodeId, Revision,
-    ScriptResult, Severity,
+    ClientView, Code, Condition, Conditions, Connectivity, Down, Eligibility, ForeignRouter,
+    NodeId, Revision, ScriptResult, Severity,
 };
 
 /// A reason for each instance.
@@ -37,6 +37,8 @@ pub(crate) struct EncodedReport {
     down: Option<Down>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ways: Option<Connectivity>,
+    #[serde(skip_serializing_if = "crate::config::is_default")]
+    client_view: ClientView,
     #[serde(skip_serializing_if = "Option::is_none")]
     other_clusters_checked: Option<Revision>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -78,6 +80,7 @@ impl From<Eligibility> for EncodedReport {
             ipvs: report.ipvs,
             down: report.down,
             ways: report.ways,
+            client_view: report.client_view,
             other_clusters_checked: report.other_clusters_checked,
             silent_peers: report.silent_peers,
             avoids_leading: report.avoids_leading,
@@ -123,6 +126,7 @@ impl From<EncodedReport> for Eligibility {
             ipvs: encoded.ipvs,
             down: encoded.down,
             ways: encoded.ways,
+            client_view: encoded.client_view,
             silent_peers: encoded.silent_peers,
             avoids_leading: encoded.avoids_leading,
             secret_fingerprint: encoded.secret_fingerprint,

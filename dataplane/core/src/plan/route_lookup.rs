@@ -41,8 +41,7 @@ pub struct ClientRoutes {
     pub has_own_address: bool,
     /// Binding the VIP creates no subnet route.
     pub is_host_address: bool,
-    /// This director holds the VIP, and had no routing problem before taking it. If true, routes
-    /// that were installed for the lease count as usable routes.
+    /// This director holds the VIP, so routes that were installed for the lease count.
     pub is_held: bool,
     /// The route to another address in the VIP's network.
     pub near: Option<RouteLookup>,

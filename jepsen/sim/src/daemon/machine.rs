@@ -54,6 +54,12 @@ pub(super) async fn run(
         let checks =
             report::run(parts.clone(), report.clone(), orderer.clone(), desired.subscribe());
         tokio::spawn(checks);
+        tokio::spawn(super::client_probes::run(
+            parts.clone(),
+            raft.state(),
+            liveness.subscribe(),
+            report.clone(),
+        ));
     }
     tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
     let mut state = raft.state();

@@ -1,6 +1,7 @@
 //! A member's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
+mod client_probes;
 pub(crate) mod joining;
 pub(crate) mod keys;
 mod machine;

@@ -34,6 +34,8 @@ pub(crate) enum OperatorRequest {
     Drain(usize, bool),
     /// Pin the group to a host.
     Pin(GroupId, usize),
+    /// `move` and `unpin` for the groups that this host has lost by a client check.
+    MoveBack,
     /// Grant the group to a host, whether or not its holder has failed.
     Revoke(GroupId, usize),
     /// Promote or demote a host.
@@ -150,6 +152,7 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
             None => Ok(()),
         },
+        OperatorRequest::MoveBack => move_back(&raft, parts.node).await,
         OperatorRequest::Revoke(group, host) => revoke(&parts, &raft, group, node(host)).await,
         OperatorRequest::Vote(host, votes) => {
             let differs = |node: &NodeId| {
@@ -230,6 +233,23 @@ async fn in_parts(raft: &RaftNode, base: &State, config: &Config) -> Result<Prop
     last.ok_or_else(|| "the revision has no parts".to_owned())
 }
 
+async fn move_back(raft: &RaftNode, node: NodeId) -> Result<(), String> {
+    let mut state = raft.state();
+    let failures = state.borrow().client_check_failures.clone();
+    for (group, _) in failures.into_iter().filter(|(_, failed)| *failed == node) {
+        while propose(raft, Command::Pin { group, node }).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+        let arrived =
+            state.wait_for(|state| state.leases[&group].holder == Some(node)).await.map(drop);
+        arrived.map_err(|error| error.to_string())?;
+        while propose(raft, Command::Unpin { group }).await.is_err() {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
 /// Proposes the next configuration, which increments the change counter and moves an address.
 async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let state = raft.state().borrow().clone();
@@ -302,6 +322,7 @@ fn placement_document(number: u64) -> Result<Config, String> {
     let instance = |vrid: u64, [first, second]: [u8; 2]| {
         json!({
             "virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": [vip(vrid)],
+            "client_check": 80,
             "director": {"host-0": {"priority": first}, "host-1": {"priority": second}},
         })
     };

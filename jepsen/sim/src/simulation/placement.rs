@@ -35,6 +35,8 @@ enum Scenario {
     All(MachineFault),
     /// All machines become slow, and one host is drained for a moment.
     AllSlow(usize),
+    /// All machines drop their clients, so the fault follows each VIP.
+    AllDropClients,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +67,7 @@ impl Trial {
     fn moves_max(&self, hosts: usize) -> usize {
         match self.scenario {
             Scenario::Start => usize::MAX,
-            Scenario::One(..) | Scenario::Restart(_) => 1,
+            Scenario::One(..) | Scenario::Restart(_) | Scenario::AllDropClients => 1,
             Scenario::All(_) => 0,
             // Each director may turn out to be slow once, and then gets the instance back.
             Scenario::AllSlow(_) => 2 * hosts + 2,
@@ -80,7 +82,10 @@ impl Trial {
                 (script == ["vital", "bonus"][instance]).then_some(host)
             }
             Scenario::One(host, _) | Scenario::Restart(host) => Some(host),
-            Scenario::Start | Scenario::All(_) | Scenario::AllSlow(_) => None,
+            Scenario::Start
+            | Scenario::All(_)
+            | Scenario::AllSlow(_)
+            | Scenario::AllDropClients => None,
         }
     }
 }
@@ -166,6 +171,7 @@ impl Simulation {
                 Scenario::Restart(host) => ((host == index).then_some(MachineFault::BindFails), 0),
                 Scenario::All(fault) => (Some(fault), changes + 1),
                 Scenario::AllSlow(_) => (Some(MachineFault::ServicesSlow), 0),
+                Scenario::AllDropClients => (Some(MachineFault::DropsClients), 0),
                 Scenario::Start => (None, 0),
             };
             let checks_take = Duration::from_millis(self.random.in_range(0, CHECKS_TAKE_MAX_MS));
@@ -175,10 +181,15 @@ impl Simulation {
         }
         match scenario {
             Scenario::All(_) => self.ask_leader(OperatorRequest::Configure),
+            Scenario::One(_, MachineFault::DropsClients) | Scenario::AllDropClients
+                if is_healed =>
+            {
+                (0..INSTANCES).for_each(|host| self.hosts[host].submit(OperatorRequest::MoveBack));
+            }
             _ if is_healed => {}
             Scenario::Restart(host) => self.kill(host, 1_000, true),
             Scenario::AllSlow(host) => self.hosts[host].submit(OperatorRequest::Drain(host, true)),
-            Scenario::One(..) | Scenario::Start => {}
+            Scenario::One(..) | Scenario::Start | Scenario::AllDropClients => {}
         }
         let seen = last.seen.map(|seen| Seen { epoch: seen.epoch, ..Seen::default() });
         Trial { scenario, is_healed, since: self.now, seen }
@@ -197,10 +208,12 @@ impl Simulation {
         let mut below =
             |count: usize| usize::try_from(self.random.in_range(0, count as u64)).unwrap_or(0);
         let host = below(self.hosts.len());
-        match below(8) {
+        match below(10) {
             0 => Scenario::Restart(host),
             1 => Scenario::AllSlow(host),
             2 | 3 => Scenario::All(faults[below(3)]),
+            4 => Scenario::One(host, MachineFault::DropsClients),
+            5 => Scenario::AllDropClients,
             _ => Scenario::One(host, faults[below(faults.len())]),
         }
     }

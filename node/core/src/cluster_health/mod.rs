@@ -1,6 +1,7 @@
 //! The cluster's verdict, and the list of conditions behind it. `status`, `health`, `doctor`, the
 //! page and the metrics all render this one list.
 
+mod flapping;
 pub(crate) mod scripts;
 mod secrets;
 mod survey;
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{Code, Condition, Severity};
 use serde::{Deserialize, Serialize};
 
+pub use flapping::flapping;
 pub(crate) use survey::{PENDING, survey};
 
 /// The maximum number of conditions in a list, apart from the first of each code.

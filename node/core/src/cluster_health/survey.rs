@@ -11,7 +11,7 @@ use leasehold_raft_core::state::State;
 
 use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
-use crate::placement::{Candidacy, Director, Lag, Slot, member_conditions};
+use crate::placement::{Candidacy, Clients, Director, Lag, Slot, member_conditions};
 
 /// The codes that concern a whole member. They are listed once, and not for each instance.
 const OF_MEMBER: [Code; 7] = [
@@ -46,6 +46,11 @@ pub(crate) fn survey<'a>(
             let names = || slot.members.iter().map(|(name, _)| *name);
             for condition in of_group(state, director, candidacy, slot, &all) {
                 found.add(Some(director.name), names(), condition);
+            }
+        }
+        if let Some(clients) = Clients::of(directors, slot) {
+            for failure in clients.failures() {
+                found.add(Some(clients.holder.name), [failure.instance], failure.condition);
             }
         }
         let count = all.iter().filter(|(_, own)| could_serve(own)).count();
@@ -85,10 +90,11 @@ pub(crate) fn survey<'a>(
 
 /// A standby counts, because it gets the role if the holder fails.
 fn could_serve(candidacy: &Candidacy) -> bool {
-    candidacy
-        .conditions
-        .iter()
-        .all(|found| found.severity < Severity::Impaired || found.code == Code::RoleStandby)
+    !candidacy.has(Code::ClientCheckFailedBefore)
+        && candidacy
+            .conditions
+            .iter()
+            .all(|found| found.severity < Severity::Impaired || found.code == Code::RoleStandby)
 }
 
 fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {

@@ -110,9 +110,11 @@ fn level(moved: &Move) -> Level {
     match moved.cause {
         _ if moved.shared && moved.to.is_some() => Level::Info,
         _ if moved.to.is_none() && (moved.last || !moved.shared) => Level::Error,
-        Cause::Expired | Cause::DaemonDied | Cause::Unserviceable | Cause::Yielded => {
-            Level::Warning
-        }
+        Cause::Expired
+        | Cause::DaemonDied
+        | Cause::Unserviceable
+        | Cause::ClientCheckFailed
+        | Cause::Yielded => Level::Warning,
         Cause::Created
         | Cause::Stopped
         | Cause::Moved
@@ -154,6 +156,7 @@ fn describe_move(moved: &Move, account: &MoveDetails) -> String {
         Cause::Balanced => "to balance the load".to_owned(),
         Cause::Yielded => "a router outside the cluster is master".to_owned(),
         Cause::Unserviceable => format!("{from} could not serve"),
+        Cause::ClientCheckFailed => format!("the client check failed on {from}"),
     };
     match &account.why {
         Some(why) => format!("{text}: {cause}; {why}"),

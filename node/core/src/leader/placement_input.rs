@@ -94,6 +94,8 @@ impl<'a> PlacementInput<'a> {
                 members: unit.members,
                 revision: self.state.revision,
                 holder: lease.holder,
+                epoch: lease.epoch,
+                client_check_failures: self.state.client_check_failures_of(group).collect(),
                 over: self.over.contains(&group),
                 handover: lease.handover,
                 pin: self.state.pins.get(&group).copied(),

@@ -118,7 +118,10 @@ fn is_worse(new: &Eligibility, old: &Eligibility) -> bool {
     };
     new.conditions.iter().any(is_new)
         || tracked.any(|instance| delta(new, instance) < delta(old, instance))
-        || new_ways.lacks.iter().any(|lack| !old_ways.lacks.contains(lack))
+        || new_ways.lacks.iter().any(|lack| {
+            !lack.is_hidden
+                && !old_ways.lacks.iter().any(|known| !known.is_hidden && known.why == lack.why)
+        })
         || new_ways.hearing.keys().any(|link| is_alone(new_ways, link) && !is_alone(old_ways, link))
 }
 

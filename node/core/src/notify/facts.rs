@@ -131,6 +131,8 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 over: true,
                 handover: None,
                 pin: None,
+                epoch: Default::default(),
+                client_check_failures: Vec::new(),
                 paused: false,
                 cause: Cause::Created,
                 changed_ago: Duration::ZERO,

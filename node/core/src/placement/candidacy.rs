@@ -90,7 +90,9 @@ impl Candidacy {
 
     #[must_use]
     pub fn fitness(&self) -> Fitness {
-        (Reverse(self.severity()), self.effective)
+        // A failure that was measured ranks below other suspicions.
+        let priority = if self.has(Code::ClientCheckFailedBefore) { 0 } else { self.effective };
+        (Reverse(self.severity()), priority)
     }
 
     #[must_use]
@@ -208,6 +210,10 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
             let (address, priority) = report.foreigners.get(*name)?.master?;
             Some(format!("{address} advertises priority {priority}"))
         });
+    }
+    if !is_holder && slot.client_check_failures.contains(&director.node) {
+        let why = "the client check failed when it last held the instance";
+        conditions.push(Condition::new(Code::ClientCheckFailedBefore, why));
     }
     if slot.paused && is_holder && !slot.over {
         for condition in conditions.iter_mut().filter(|found| is_service_check(found)) {

@@ -5,6 +5,9 @@
 //! connectivity faults. If only one director lacks a default route, that is a fault. If all
 //! directors lack it, the network was built that way. A director with worse connectivity holds an
 //! instance only if no better director is eligible.
+//!
+//! A fault in routes or firewall is only a guess: the site may work in a way that a lookup does not
+//! show. So it costs a holder its VIPs only when it appears, and never because a rival looks better.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,7 @@ use leasehold_model::{
 };
 
 use super::candidacy::{Candidacy, candidacy};
-use super::{Director, Slot};
+use super::{Clients, Director, Slot};
 
 /// A director's worst connectivity problem; `None` if it has no problem.
 type Trouble = Option<Condition>;
@@ -142,10 +145,17 @@ impl<'a> Comparison<'a> {
             }
             let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
             let judge = |lack: &ConnectivityFault| {
-                trouble(
-                    if lack.cut_off { Severity::Ineligible } else { Severity::Suspect },
-                    &lack.why,
-                )
+                let severity = match lack.cut_off {
+                    true => Severity::Ineligible,
+                    false
+                        if slot.holder == Some(director.node)
+                            && self.serves_despite(lack, slot) =>
+                    {
+                        Severity::Warning
+                    }
+                    false => Severity::Suspect,
+                };
+                trouble(severity, &lack.why)
             };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
             Some(lacks.map(judge).max().flatten())
@@ -161,6 +171,15 @@ impl<'a> Comparison<'a> {
             }
         }
         all
+    }
+
+    /// Whether the holder is taken to serve, although it reports `lack`. A client check passes
+    /// through the firewall, but says nothing about the routes to other networks.
+    fn serves_despite(&self, lack: &ConnectivityFault, slot: &Slot<'_>) -> bool {
+        Clients::of(self.directors, slot).is_some_and(|clients| {
+            (lack.is_longstanding || (lack.firewall && clients.is_check_passing()))
+                && clients.failures().all(|failure| failure.condition.severity < Severity::Down)
+        })
     }
 
     /// Whether every director has this fault. A common fault is ignored, so that it can't hide a

@@ -8,6 +8,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Code, ConnectivityFault, GroupId, NodeId, Severity};
 
 use super::candidacy::{Candidacy, Fitness};
+use super::clients::{Clients, may_help};
 use super::shares::Step;
 use super::wait::Wait;
 use super::{Cause, Comparison, Decision, Director, Placement, Slot};
@@ -215,6 +216,17 @@ impl<'a> Board<'a> {
         candidates.max_by_key(rank).map(|(node, _)| node)
     }
 
+    /// The director that should take over because the holder fails the client check.
+    fn replacement_for_clients(&self, index: usize) -> Option<NodeId> {
+        let slot = Some(&self.slots[index]).filter(|slot| !slot.paused)?;
+        Clients::of(self.directors, slot)?.failures().find(|failure| failure.may_move)?;
+        self.best(index, |node, candidacy| {
+            slot.holder != Some(node)
+                && Director::find(self.directors, node)
+                    .is_some_and(|rival| may_help(rival, candidacy))
+        })
+    }
+
     /// Whether a group is changing its holder, or will once the directors have checked the
     /// configuration. A move that waits for a delay, such as `preempt_delay_ms`, does not count.
     pub(super) fn has_pending_move(self) -> bool {
@@ -359,6 +371,11 @@ impl Round<'_> {
                 self.board.best(index, |_, rival| rival.severity() < own.severity())
         {
             return Some((sounder, Cause::Unserviceable));
+        }
+        if pin.is_none_or(|pin| pin == holder)
+            && let Some(to) = self.board.replacement_for_clients(index)
+        {
+            return Some((to, Cause::ClientCheckFailed));
         }
         if let Some(pin) = pin {
             return (pin != holder).then_some((pin, Cause::Moved));

@@ -6,13 +6,13 @@ mod part;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Code, GroupId, NodeId};
+use leasehold_model::{BootNanos, Code, GroupId, NodeId, Severity};
 use serde::Serialize;
 
 use super::candidacy::Fitness;
 use super::decide::{Board, Placer, Unfit, why_not};
 use super::shares::{Share, Step};
-use super::{Candidacy, Cause, Decision, Director, Slot};
+use super::{Candidacy, Cause, Clients, Decision, Director, Slot};
 use crate::timers::AGREES_WITHIN;
 
 pub use part::Part;
@@ -123,11 +123,19 @@ impl Teller<'_> {
         let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
         let part = |(director, candidacy): (&Director<'_>, &Candidacy)| {
             let since = self.placer.eligible_since(self.slot.group, director.node);
+            let holds = !self.slot.over && self.slot.holder == Some(director.node);
+            let mut candidacy = candidacy.clone();
+            if let Some(clients) = Clients::of(self.board.directors, self.slot).filter(|_| holds) {
+                let failures = clients
+                    .failures()
+                    .map(|failure| failure.condition.with_severity(Severity::Warning));
+                candidacy.conditions.extend(failures);
+            }
             Part {
                 name: director.name.to_owned(),
-                holds: !self.slot.over && self.slot.holder == Some(director.node),
+                holds,
                 eligible_ms: since.map(|since| ms(self.now.since(since))),
-                candidacy: candidacy.clone(),
+                candidacy,
             }
         };
         all.map(part).collect()
@@ -185,6 +193,7 @@ impl Teller<'_> {
                     Cause::Drained => "the holder is drained",
                     Cause::Stopped => "the holder is stopping",
                     Cause::Unserviceable => "the holder can't serve it",
+                    Cause::ClientCheckFailed => "the client check fails",
                     Cause::Yielded => "the holder yields to a router outside the cluster",
                     Cause::Preempted => "that director has a higher priority",
                     Cause::Balanced => "that director holds fewer leases",

@@ -12,8 +12,10 @@
 //!
 //! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
+//! A failed client check moves a group again only after it has passed: see `clients.rs`.
 
 mod candidacy;
+mod clients;
 mod compare;
 mod decide;
 mod explain;
@@ -29,8 +31,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, ConnectivityFault, Eligibility, ForeignMaster, GroupId, Instance, NodeId,
-    Revision, Role,
+    BootNanos, Cause, ConnectivityFault, Eligibility, Epoch, ForeignMaster, GroupId, Instance,
+    NodeId, Revision, Role,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +41,7 @@ pub use candidacy::{
     Candidacy, Fitness, Lag, candidacy, describe_bar, effective, interfaces, shared_on_link,
     wire_of,
 };
+pub(crate) use clients::Clients;
 pub use compare::{Comparison, complaints, networks};
 pub use decide::{Load, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
@@ -103,12 +106,15 @@ pub struct Slot<'a> {
     /// the list of slots.
     pub owner: Option<NodeId>,
     pub holder: Option<NodeId>,
+    pub epoch: Epoch,
     /// The group has no holder, or its lease has certainly expired: it may be granted.
     pub over: bool,
     /// The director that the holder has been asked to hand over to.
     pub handover: Option<NodeId>,
     /// The director that an operator moved the group to.
     pub pin: Option<NodeId>,
+    /// The directors that lost the group because its client check failed.
+    pub client_check_failures: Vec<NodeId>,
     /// Priorities and the checks of services do not move the group.
     pub paused: bool,
     /// Why the lease last changed holder.
@@ -147,10 +153,13 @@ impl Slot<'_> {
         self.members.iter().any(|(_, instance)| instance.excludes(director))
     }
 
-    /// Whether the director's connectivity fault is on a network of this group's VIPs.
+    /// Whether the director's connectivity fault shows on a network of this group's VIPs.
     pub(crate) fn is_hit_by(&self, lack: &ConnectivityFault, director: &str) -> bool {
         let mut all = self.members.iter().flat_map(|(_, instance)| networks(instance, director));
-        all.any(|(interface, network, _)| (interface, network) == (&lack.interface, lack.network))
+        !lack.is_hidden
+            && all.any(|(interface, network, _)| {
+                (interface, network) == (&lack.interface, lack.network)
+            })
     }
 
     /// The longest preempt delay of the group's instances.

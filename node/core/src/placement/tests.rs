@@ -1,5 +1,6 @@
 //! The placement rules, one per test.
 
+mod clients;
 mod conditions;
 mod connectivity;
 mod maintenance;

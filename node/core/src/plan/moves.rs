@@ -201,6 +201,11 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
                 *decision;
             decided.insert(group, (cause, now));
             for slot in slots.iter_mut().filter(|slot| slot.group == group) {
+                if cause == Cause::ClientCheckFailed {
+                    slot.client_check_failures.extend(slot.holder);
+                }
+                // What the members saw as clients does not apply to the new lease.
+                slot.epoch.0 += 1;
                 let holder = holder_after(slot, to);
                 (slot.holder, slot.over, slot.cause) = (holder, holder.is_none(), cause);
             }
@@ -251,6 +256,7 @@ fn why(
         Cause::Created => "it is new".to_owned(),
         Cause::Preempted => format!("{to} has the higher priority"),
         Cause::Balanced => "to balance the load between directors".to_owned(),
+        Cause::ClientCheckFailed => "the client check fails".to_owned(),
         Cause::Moved => format!("an operator moved it to {to}"),
         Cause::Expired
         | Cause::DaemonDied

@@ -27,6 +27,8 @@ pub struct Findings {
     pub pools_down_before: BTreeSet<String>,
     /// The changed virtual servers that it could not serve afterwards, and why.
     pub pools_down: BTreeMap<String, String>,
+    /// The new client checks that this director could try, by instance, each with its failure.
+    pub client_checks: BTreeMap<String, Option<String>>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -83,6 +85,7 @@ impl Transition<'_> {
                 Fate::Moved { .. } => {}
             }
         }
+        judgement.outages.extend(served.keys().filter_map(|name| failed_client_check(all, name)));
         judgement
     }
 
@@ -215,6 +218,12 @@ impl Transition<'_> {
         let line = |(why, names)| format!("warning: {}: {why}", Vec::from_iter(names).join(", "));
         lines.into_iter().map(line).collect()
     }
+}
+
+fn failed_client_check(all: &AllFindings, instance: &str) -> Option<String> {
+    let results = all.values().filter_map(|found| found.client_checks.get(instance));
+    let failures: Vec<_> = results.map(Option::as_ref).collect::<Option<_>>()?;
+    Some(format!("{instance} would count as down (its client check fails: {})", failures.first()?))
 }
 
 fn failed_check<'a>(report: &'a Eligibility, instance: &str) -> Option<&'a str> {

@@ -120,6 +120,8 @@ pub(super) fn slots<'a>(
                 over: holder.is_none(),
                 handover: None,
                 pin: None,
+                epoch: Default::default(),
+                client_check_failures: Vec::new(),
                 paused: false,
                 cause: Cause::Created,
                 changed_ago: Duration::ZERO,

@@ -7,6 +7,7 @@
 //! The other types here decide what to probe and when. The threads only run the probes.
 
 mod bind_probes;
+mod fault_ages;
 mod obstacles;
 mod real_servers;
 mod service_failures;
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    BootNanos, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, NodeId,
+    BootNanos, ClientView, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, NodeId,
     OtherClusters, Revision, ScriptResult, Since,
 };
 
@@ -25,6 +26,7 @@ use crate::timers::LATE_REPORT_INTERVAL;
 use crate::tracking::Verdict;
 
 pub use bind_probes::BindProbes;
+pub use fault_ages::FaultAges;
 pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
 pub use service_failures::ServiceFailures;
@@ -71,6 +73,12 @@ pub enum Fact {
     },
     /// `None` if the director can't check its connectivity.
     Connectivity(Option<Connectivity>),
+    ClientView(ClientView),
+    /// The entries of the conntrack table, and their limit.
+    Conntrack {
+        count: u64,
+        max: u64,
+    },
     OtherClusters(Option<OtherClusters>),
     ForeignRouters(BTreeMap<String, ForeignRouter>),
     /// Machines outside the cluster answer for VIPs of these instances.
@@ -157,6 +165,8 @@ impl ReportWriter {
                 set(&mut report.down, Some(down)).max(self.replace(&codes, all))
             }
             Fact::Connectivity(connectivity) => set(&mut report.ways, connectivity),
+            Fact::ClientView(view) => set(&mut report.client_view, view),
+            Fact::Conntrack { count, max } => self.handle_conntrack(count, max),
             Fact::OtherClusters(others) => {
                 let all = others.iter().flat_map(OtherClusters::conditions);
                 set(&mut report.other_clusters_checked, others.as_ref().map(|all| all.checked))
@@ -204,6 +214,15 @@ impl ReportWriter {
         advance(&mut self.report.tracked, checked, self.awaited)
             .max(set(&mut self.report.priority_delta, deltas.collect()))
             .max(self.replace(&codes, conditions))
+    }
+
+    /// The condition ends at a lower level than it begins, so that it does not come and go.
+    fn handle_conntrack(&mut self, count: u64, max: u64) -> Update {
+        let is_known = self.report.conditions.find(None, Code::ConntrackFull).is_some();
+        let is_full = max > 0 && count * 100 >= max * if is_known { 80 } else { 90 };
+        let why =
+            is_full.then(|| format!("its conntrack table of {max} entries is full or nearly full"));
+        self.replace_of_member(Code::ConntrackFull, why)
     }
 
     fn handle_late(&mut self, mut instances: BTreeSet<String>, now: BootNanos) -> Update {

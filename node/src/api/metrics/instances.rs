@@ -17,7 +17,7 @@ const LABEL: &str = "vrrp_instance";
 
 /// The causes of a move, named as in events. Each series is exported even while it is 0, so that
 /// PromQL's `increase` counts the first move.
-const CAUSES: [(Cause, &str); 10] = [
+const CAUSES: [(Cause, &str); 11] = [
     (Cause::Created, "created"),
     (Cause::Expired, "expired"),
     (Cause::DaemonDied, "daemon_died"),
@@ -28,6 +28,7 @@ const CAUSES: [(Cause, &str); 10] = [
     (Cause::Balanced, "balanced"),
     (Cause::Yielded, "yielded"),
     (Cause::Unserviceable, "unserviceable"),
+    (Cause::ClientCheckFailed, "client_check_failed"),
 ];
 
 pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp: &VrrpView) {

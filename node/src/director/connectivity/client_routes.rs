@@ -9,7 +9,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::{
     Bound, ClientRoutes, RoutingProblem, neighbour_address, remote_address,
 };
-use leasehold_dataplane::route_lookup::look_up;
+use leasehold_dataplane::route_lookup::{look_up, rule_sources};
 use leasehold_dataplane::{DataplaneError, Event, Watch, sysctl};
 use leasehold_model::{Config, ConnectivityFault, Network};
 use leasehold_node_core::placement;
@@ -97,61 +97,83 @@ pub(super) async fn check(
     links: &BTreeMap<String, Link>,
     before: &[ConnectivityFault],
 ) -> Result<Vec<ConnectivityFault>, DataplaneError> {
-    let AddressSummary { own, bound, taken } = known.read(needs, addresses).await?;
-    let handle = addresses.handle();
-    let far =
-        [look_up(handle, remote_address(true)).await, look_up(handle, remote_address(false)).await];
+    let host = Host {
+        addresses,
+        summary: known.read(needs, addresses).await?,
+        // A kernel without policy routing refuses this request.
+        rule_sources: rule_sources(addresses.handle()).await.unwrap_or_default(),
+    };
     let mut faults = Vec::new();
     for ((interface, network), need) in needs {
-        let Some(vip) = need.vips.first().copied() else { continue };
         // Skip an interface that has no neighbours. Clients then arrive on another interface, and
         // the routing daemon monitors that interface.
         if links.get(interface).is_some_and(|link| !link.has_neighbours) {
             continue;
         }
-        let link = links.get(interface).filter(|link| link.up);
         let is_same_network =
             |fault: &&ConnectivityFault| fault.interface == *interface && fault.network == *network;
-        let known = before.iter().find(is_same_network);
-        // Keep a known fault while a VIP is bound. The VIP's prefix or a notify script may add
-        // routes that exist only during the lease, and these would hide the fault.
-        let here = !need.vips.is_disjoint(bound);
-        let kept = known.filter(|_| here || link.is_none());
-        faults.extend(kept.cloned());
-        let Some(link) = link else { continue };
-        let Some(near) = neighbour_address(vip, *network, taken) else { continue };
-        // A failed route lookup may be caused by a deliberate blackhole route, which is not a
-        // fault.
-        let (Ok(near), Ok(far)) = (look_up(handle, near).await, &far[usize::from(vip.is_ipv6())])
-        else {
+        let known = before.iter().find(is_same_network).cloned();
+        let Some(link) = links.get(interface).filter(|link| link.up) else {
+            faults.extend(known);
             continue;
         };
-        let is_in_subnet = |entry: &Bound| {
-            entry.interface == *interface && Network::of(entry.address, entry.prefix).contains(vip)
-        };
-        let routes = ClientRoutes {
-            index: link.index,
-            has_own_address: own.iter().any(is_in_subnet),
-            is_host_address: need.has_host_prefix,
-            is_held: here,
-            near,
-            far: *far,
-            strict: vip.is_ipv4() && sysctl::has_strict_rp_filter(interface),
-        };
-        // If a known fault was kept, add a new fault only if it is more severe.
-        let is_new = |found: &RoutingProblem| {
-            kept.is_none_or(|kept| !kept.cut_off && *found == RoutingProblem::NoRoute)
-        };
-        faults.extend(routes.problem().filter(is_new).map(|found| {
-            ConnectivityFault::new(
-                interface,
-                *network,
-                found == RoutingProblem::NoRoute,
-                found.describe(vip, interface),
-            )
-        }));
+        let found = host.fault(interface, link, *network, need).await;
+        let hidden = known.filter(|known| {
+            host.holds(need) && found.as_ref().is_none_or(|found| found.why != known.why)
+        });
+        faults.extend(hidden.map(|known| ConnectivityFault { is_hidden: true, ..known }));
+        faults.extend(found);
     }
     Ok(faults)
+}
+
+struct Host<'a> {
+    addresses: &'a Addresses,
+    summary: &'a AddressSummary,
+    rule_sources: Vec<Network>,
+}
+
+impl Host<'_> {
+    fn holds(&self, need: &Need) -> bool {
+        !need.vips.is_disjoint(&self.summary.bound)
+    }
+
+    /// `None` also if a lookup can't tell.
+    async fn fault(
+        &self,
+        interface: &str,
+        link: &Link,
+        network: Network,
+        need: &Need,
+    ) -> Option<ConnectivityFault> {
+        let (vip, handle) = (*need.vips.first()?, self.addresses.handle());
+        let is_in_subnet = |entry: &&Bound| {
+            entry.interface == interface && Network::of(entry.address, entry.prefix).contains(vip)
+        };
+        let own = self.summary.own.iter().find(is_in_subnet).map(|entry| entry.address);
+        // Replies come from a VIP, but the kernel looks up only sources that are bound. The
+        // director's own address can stand in, unless a routing rule tells the two apart.
+        let selects_only = |selected, other| {
+            self.rule_sources.iter().any(|rule| rule.contains(selected) && !rule.contains(other))
+        };
+        let like_own =
+            *need.vips.iter().find(|vip| own.is_none_or(|own| !selects_only(**vip, own)))?;
+        let source = own.filter(|own| !selects_only(*own, like_own));
+        let near = neighbour_address(vip, network, &self.summary.taken)?;
+        let routes = ClientRoutes {
+            index: link.index,
+            has_own_address: own.is_some(),
+            is_host_address: need.has_host_prefix,
+            is_held: self.holds(need),
+            // A lookup fails at a deliberate blackhole route, which is not a fault.
+            near: look_up(handle, source, near).await.ok()?,
+            far: look_up(handle, source, remote_address(vip.is_ipv4())).await.ok()?,
+            strict: vip.is_ipv4() && sysctl::has_strict_rp_filter(interface),
+        };
+        let found = routes.problem()?;
+        let why = found.describe(vip, interface);
+        Some(ConnectivityFault::new(interface, network, found == RoutingProblem::NoRoute, why))
+    }
 }
 
 /// Returns a fault for each network whose link is down. Routes can't be checked on such a link.

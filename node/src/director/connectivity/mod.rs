@@ -30,10 +30,11 @@ use leasehold_node_core::hello::HelloMonitor;
 use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_node_core::renewals::{LINKS_MAX, Path, SharedLinks};
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::report::{Fact, FaultAges};
 use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
@@ -95,6 +96,7 @@ pub(crate) async fn run(inputs: Inputs) {
         revision: Revision::default(),
         needs: Needs::new(),
         route_faults: Vec::new(),
+        fault_ages: FaultAges::default(),
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
         monitors: BTreeMap::new(),
@@ -145,6 +147,7 @@ struct ConnectivityThread {
     needs: Needs,
     /// The addresses and routes that the last check found missing.
     route_faults: Vec<ConnectivityFault>,
+    fault_ages: FaultAges,
     /// The interfaces that the instances need on this director.
     interfaces: BTreeSet<String>,
     /// The interfaces of instances with `dont_track_primary`. Hellos are sent on them only so that
@@ -274,7 +277,7 @@ impl ConnectivityThread {
     async fn check_faults(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         // Clear the faults first, so that this director reports none if the check itself fails.
         let before = std::mem::take(&mut self.route_faults);
-        let reported = std::mem::take(&mut self.connectivity.lacks);
+        self.connectivity.lacks.clear();
         let known = &mut self.known_addresses;
         self.route_faults =
             client_routes::check(&self.needs, &self.addresses, known, links, &before).await?;
@@ -285,12 +288,7 @@ impl ConnectivityThread {
         self.connectivity
             .lacks
             .extend(forwarding::filtered(&state.balanced_config(), &self.inputs.name));
-        for fault in &mut self.connectivity.lacks {
-            fault.since = reported
-                .iter()
-                .find(|known| known.is_same_problem(fault))
-                .map_or(self.revision, |known| known.since);
-        }
+        self.fault_ages.date(&mut self.connectivity.lacks, self.revision, boot_now());
         Ok(())
     }
 

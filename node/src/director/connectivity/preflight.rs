@@ -59,6 +59,10 @@ pub(crate) async fn probe(
     faults.extend(client_routes::link_down_faults(&needs, links));
     faults.extend(gateways.faults(after, name));
     faults.extend(ways.lacks.iter().filter(|known| known.firewall).cloned());
+    for fault in &mut faults {
+        fault.is_longstanding =
+            ways.lacks.iter().any(|known| known.is_longstanding && known.why == fault.why);
+    }
     let was_cut_off = cut_off(before, name, &ways.lacks);
     let is_cut_off = cut_off(after, name, &faults).into_iter();
     found.cut_off.extend(is_cut_off.filter(|(vip, _)| !was_cut_off.contains_key(vip)));

@@ -51,7 +51,7 @@ impl SubnetRoutes {
         for home in &self.networks {
             // A failed route lookup may be caused by a deliberate blackhole route, so change
             // nothing.
-            let way = look_up(self.addresses.handle(), home.neighbour).await;
+            let way = look_up(self.addresses.handle(), None, home.neighbour).await;
             if !way.is_ok_and(|way| home.is_route_missing(way)) {
                 continue;
             }

@@ -141,6 +141,17 @@ codes! {
         "wait a few seconds";
     ClientNetwork, "client_network", Suspect,
         "check the director's addresses, routes and firewall, and the VIP's address";
+    ClientCheckFailed, "client_check_failed", Down,
+        "check the service, the holder's firewall and its switch port";
+    ClientCheckFailedBefore, "client_check_failed_before", Suspect,
+        "repair that director, and then restart its daemon or move the instance to it";
+    PingUnanswered, "ping_unanswered", Warning,
+        "check the holder's firewall and switch port, or set `client_ping = false` if pings are \
+         blocked on purpose";
+    ConntrackFull, "conntrack_full", Warning,
+        "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
+    Flapping, "flapping", Notice,
+        "set the `preempt_delay_ms` or the ttl that the condition gives";
     HookFailed, "hook_failed", Warning,
         "remove the cause, which the director's log shows, or move the instance";
     NotifyKilled, "notify_killed", Warning,

@@ -153,6 +153,7 @@ impl State {
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
+        self.forget_failures_of_changed(config);
         self.reconcile_groups(index, at, config);
         self.forget_overrides_of_removed(config);
         self.forget_results_of_changed(config);
@@ -176,6 +177,7 @@ impl State {
         let kept: BTreeSet<GroupId> = self.all_groups().map(|(_, group)| *group).collect();
         self.leases.retain(|group, _| kept.contains(group));
         self.pins.retain(|group, _| kept.contains(group));
+        self.client_check_failures.retain(|(group, _)| kept.contains(group));
         for group in kept {
             if !self.leases.contains_key(&group) {
                 self.leases.insert(group, Lease { since_unix_ms: at, ..Lease::default() });
@@ -283,10 +285,15 @@ impl State {
         let lease = Lease { holder: Some(holder), epoch, since_unix_ms: at, cause, handover: None };
         self.leases.insert(group, lease);
         self.drop_retiring(group, replaces);
+        self.handle_new_holder(group, holder);
+        Outcome::Done
+    }
+
+    fn handle_new_holder(&mut self, group: GroupId, holder: NodeId) {
         if self.pins.get(&group).is_some_and(|node| *node != holder) {
             self.pins.remove(&group);
         }
-        Outcome::Done
+        self.client_check_failures.remove(&(group, holder));
     }
 
     fn release(
@@ -311,10 +318,8 @@ impl State {
         }
         *lease =
             Lease { holder: next, epoch: Epoch(index), since_unix_ms: at, cause, handover: None };
-        if let Some(next) = next
-            && self.pins.get(&group).is_some_and(|node| *node != next)
-        {
-            self.pins.remove(&group);
+        if let Some(next) = next {
+            self.handle_new_holder(group, next);
         }
         Outcome::Done
     }
@@ -335,6 +340,9 @@ impl State {
         }
         lease.handover = Some(to);
         lease.cause = cause;
+        if cause == Cause::ClientCheckFailed {
+            self.client_check_failures.extend(lease.holder.map(|holder| (group, holder)));
+        }
         Outcome::Done
     }
 
@@ -399,6 +407,7 @@ impl State {
         }
         member.incarnation = incarnation;
         self.stopped.remove(&node);
+        self.client_check_failures.retain(|(_, failed)| *failed != node);
         for lease in self.leases.values_mut().filter(|lease| lease.holder == Some(node)) {
             *lease = Lease {
                 holder: None,

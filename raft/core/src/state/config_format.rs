@@ -14,6 +14,7 @@ use super::format::{CHANGES, FIRST, SHARED};
 const ENDPOINTS: u8 = 8;
 
 /// The first format with `never_holds`, `interface_names`, `interface_at`, `rebalance`,
+/// `client_check`, `client_ping`,
 /// `notify_timeout_ms`, `script_environment`, and any printable name for an instance or sync group.
 const NEVER_HOLDS: u8 = 9;
 
@@ -62,6 +63,8 @@ fn global_needs_format_9(global: &Global) -> bool {
 
 fn instance_needs_format_9(instance: &Instance) -> bool {
     !instance.rebalance
+        || !instance.client_ping
+        || instance.client_check.is_some()
         || instance.directors.values().any(|own| own.never_holds || !own.interface_names.is_empty())
 }
 

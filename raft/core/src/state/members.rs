@@ -125,6 +125,7 @@ impl State {
         self.record_removal(node);
         self.drop_tokens_of(node);
         self.spare_addresses.remove(&node);
+        self.client_check_failures.retain(|(_, failed)| *failed != node);
         self.own_real_servers.remove(&node);
         self.stopped.remove(&node);
         self.pins.retain(|_, pinned| *pinned != node);

@@ -5,6 +5,7 @@
 
 mod address;
 mod apply;
+mod client_checks;
 mod command;
 mod common_results;
 mod config_format;
@@ -121,6 +122,9 @@ pub struct State {
     pub pause: Option<Pause>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub common_results: CommonResults,
+    /// See [`State::client_check_failures_of`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub client_check_failures: BTreeSet<(GroupId, NodeId)>,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,

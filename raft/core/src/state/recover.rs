@@ -62,6 +62,7 @@ impl State {
         self.unconfirmed = None;
         self.pause = None;
         self.pins.clear();
+        self.client_check_failures.clear();
         self.tokens.clear();
         self.clients = self.clients.map(|_| Arc::default());
         Arc::make_mut(&mut self.journal).absent.clear();

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use super::{Cause, Command, Entry, FIRST, FORMAT, Outcome, Retiring, State};
 
 mod address;
+mod client_checks;
 mod draft;
 mod format;
 mod history;

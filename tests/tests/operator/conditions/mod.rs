@@ -1,5 +1,8 @@
 //! Each fault shows with the same verdict and code in every view, on every member.
 
+mod clients;
+mod flapping;
+mod policy_routing;
 mod views;
 
 use leasehold_lab::cluster::{Cluster, Plan};

@@ -48,6 +48,16 @@ fn running(cluster: &Cluster) -> impl Iterator<Item = usize> {
 /// Asserts that all views come to show this verdict and code, and that a client is served unless
 /// the verdict is `down`.
 pub(super) fn assert_shown(cluster: &Cluster, verdict: &str, code: &str) -> Result<()> {
+    assert_in_all_views(cluster, verdict, code)?;
+    cluster.wait_for("the client", |_| (is_served(cluster) == (verdict != "down")).then_some(()))
+}
+
+pub(super) fn is_served(cluster: &Cluster) -> bool {
+    let url = format!("http://{}/", NatSite::VIP);
+    cluster.client.run("curl", &["-s", "--max-time", "1", &url]).is_ok()
+}
+
+pub(super) fn assert_in_all_views(cluster: &Cluster, verdict: &str, code: &str) -> Result<()> {
     wait_for(cluster, verdict, code)?;
     let number = VERDICTS.iter().position(|known| *known == verdict).expect("a verdict");
     let (word, last) =
@@ -77,12 +87,7 @@ pub(super) fn assert_shown(cluster: &Cluster, verdict: &str, code: &str) -> Resu
     let doctor = run(cluster, last, "doctor")?;
     let line = doctor.lines().find(|line| line.contains(&word));
     assert!(line.is_some_and(|line| line.starts_with("ok") == (number == 0)), "{doctor}");
-    assert_alerts(cluster, number)?;
-    let url = format!("http://{}/", NatSite::VIP);
-    wait_until("the client", &|| {
-        let is_served = cluster.client.run("curl", &["-s", "--max-time", "1", &url]).is_ok();
-        Some(is_served == (verdict != "down"))
-    })
+    assert_alerts(cluster, number)
 }
 
 /// Replays the members' metrics for 20 minutes against the alert rules and the dashboard.

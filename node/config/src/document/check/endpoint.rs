@@ -1,6 +1,6 @@
-//! Validates tracked endpoints.
+//! Validates tracked endpoints and client checks.
 
-use leasehold_model::{CheckKind, SecretUrl, TlsCheck, TrackEndpoint, Url};
+use leasehold_model::{CheckKind, Config, Instance, SecretUrl, TlsCheck, TrackEndpoint, Url};
 
 use super::Check;
 use crate::document::checks::CONNECT_TIMEOUT_MS;
@@ -18,6 +18,31 @@ impl Check {
                 check.director_name(director);
                 check.endpoint_url(endpoint, url);
             });
+        }
+    }
+
+    pub(super) fn client_check(&mut self, config: &Config, instance: &Instance) {
+        let Some(endpoint) = instance.client_endpoint() else {
+            return self.error("client_check needs a VIP", "add virtual_ipaddress, or remove it");
+        };
+        let hint = "write a port without quotes, or a URL with one of the instance's VIPs";
+        let service = match endpoint.check(&endpoint.url) {
+            Ok((service, _)) => service,
+            Err(why) => return self.error(why, hint),
+        };
+        self.endpoint_url(&endpoint, &endpoint.url);
+        let address = service.ip();
+        match instance.vips().find(|vip| vip.address == address) {
+            None => self.error(format!("{address} is not a VIP of this instance"), hint),
+            Some(vip) if instance.zoned(vip).zone != 0 => self.error(
+                format!("client_check can't try the link-local address {address}"),
+                "write a URL with another VIP",
+            ),
+            Some(_) if config.is_balanced_on_standbys(service) => self.warn(
+                format!("with lvs_sync_daemon, only a witness can try {service}"),
+                "a failure is then a warning, and moves nothing",
+            ),
+            Some(_) => {}
         }
     }
 

@@ -55,6 +55,9 @@ impl Check {
         self.routing(instance);
         self.tracking(config, &instance.tracking);
         self.gateways(instance);
+        if instance.client_check.is_some() {
+            self.at("client_check", |check| check.client_check(config, instance));
+        }
         self.loopback(instance);
         self.notify(config, &instance.notify);
         if instance.retry_notify_master

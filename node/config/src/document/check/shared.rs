@@ -40,6 +40,11 @@ impl Check {
                 "remove it from the sync group; a shared instance never moves between directors",
             ),
             (
+                instance.client_check.is_some(),
+                "have client_check",
+                "remove client_check; a director can't reach a shared VIP on another director",
+            ),
+            (
                 instance.use_vmac.is_some(),
                 "have use_vmac",
                 "remove use_vmac; routers reach a shared VIP by a route, not by a MAC address",

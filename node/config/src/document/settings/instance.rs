@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Adverts, AntiReplay, Auth, AuthHmac, AuthType, Candidate, Family, ForeignMaster, Garp, HmacKey,
-    HmacMode, Instance, Scope, SyncGroup, SyncGroupDirector, Vip, Vmac, VrrpVersion,
+    Adverts, AntiReplay, Auth, AuthHmac, AuthType, Candidate, ClientCheck, Family, ForeignMaster,
+    Garp, HmacKey, HmacMode, Instance, Scope, SyncGroup, SyncGroupDirector, Vip, Vmac, VrrpVersion,
 };
 
 use super::notify::notify;
 use super::route::{route, rule, scope};
 use super::track::tracking;
-use super::{UNREAD, ip, switch};
+use super::{UNREAD, ip, secret_url, switch};
 use crate::document::codec::*;
 use crate::document::read::At;
 use crate::document::write::Layout::{Lines, Sections};
@@ -57,6 +57,11 @@ pub(super) fn instance() -> Settings<Instance> {
         dont_track_primary: boolean(),
         /// Routers on the instance's interface that the holder should be able to reach; at most 8.
         track_gateway: set(ip()),
+        /// What the other members try through the VIP: a TCP port of the first VIP, or a URL like an
+        /// endpoint's, with a VIP as its host. If it fails, the instance moves.
+        client_check: client_check().optional(),
+        /// Whether the other members ping the VIPs, and warn if they stop answering.
+        client_ping: boolean(),
         /// Routes that a director has while it holds the instance.
         virtual_routes: list(route()).layout(Lines),
         /// Routing rules that a director has while it holds the instance.
@@ -88,6 +93,22 @@ pub(super) fn sync_group() -> Settings<SyncGroup> {
         /// Additional tracking, and other notify settings, for individual directors.
         directors as "director": named(director.table("a director")).layout(Sections),
     }
+}
+
+fn client_check() -> Codec<ClientCheck> {
+    let port =
+        number(1..=u16::MAX).expecting("a port or a URL").map(
+            ClientCheck::Port,
+            |check| match check {
+                ClientCheck::Port(port) => Some(*port),
+                ClientCheck::Url(_) => None,
+            },
+        );
+    let url = secret_url().map(ClientCheck::Url, |check| match check {
+        ClientCheck::Port(_) => None,
+        ClientCheck::Url(url) => Some(url.clone()),
+    });
+    either(port, url)
 }
 
 fn director() -> Codec<Candidate> {

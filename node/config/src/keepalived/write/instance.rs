@@ -69,6 +69,9 @@ impl Writer<'_> {
                 "keepalived can't share a VIP: only one director holds it at a time",
             );
         }
+        if instance.client_check.is_some() {
+            self.leave_out("client_check", "keepalived's backups do not check the master");
+        }
         if !instance.track_gateway.is_empty() {
             self.leave_out(
                 "track_gateway",

@@ -243,3 +243,27 @@ fn a_new_group_that_tracks_a_script_waits_for_first_results() {
     world.report(2).tracked = Some(world.revision);
     assert_eq!(world.decisions(), grant(2, Cause::Created));
 }
+
+#[test]
+fn a_longstanding_guess_costs_a_holder_nothing_while_it_serves() {
+    let mut world = World::of(&[100, 90]);
+    world.held_by(1);
+    ways(&mut world, 2);
+    lacks(&mut world, 1, false);
+    ways(&mut world, 1).lacks[0].is_longstanding = true;
+    assert_eq!(world.place(), Placement::default());
+    clients::fails(&mut world, 2, true);
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
+
+#[test]
+fn a_passing_client_check_outranks_a_new_guess_about_the_firewall() {
+    let mut world = World::of(&[100, 90]);
+    world.held_by(1);
+    ways(&mut world, 2);
+    lacks(&mut world, 1, false);
+    clients::passes(&mut world, 2);
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+    ways(&mut world, 1).lacks[0].firewall = true;
+    assert_eq!(world.place(), Placement::default());
+}

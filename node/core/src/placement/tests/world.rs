@@ -35,6 +35,7 @@ pub(super) struct Group {
     pub(super) handover: Option<NodeId>,
     pub(super) pin: Option<NodeId>,
     pub(super) cause: Cause,
+    pub(super) client_check_failures: Vec<NodeId>,
 }
 
 impl Group {
@@ -98,6 +99,7 @@ impl World {
             handover: None,
             pin: None,
             cause: Cause::Created,
+            client_check_failures: Vec::new(),
         });
         self.groups.last_mut().unwrap()
     }
@@ -151,6 +153,8 @@ impl World {
                 over: group.over,
                 handover: group.handover,
                 pin: group.pin,
+                epoch: Default::default(),
+                client_check_failures: group.client_check_failures.clone(),
                 paused: self.state.is_paused(&group.members()),
                 cause: group.cause,
                 changed_ago: Duration::from_secs(180),

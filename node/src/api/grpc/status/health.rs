@@ -1,7 +1,7 @@
 //! The cluster's health as this member sees it: the leader's findings, and what only it knows.
 
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
-use leasehold_node_core::cluster_health::{ClusterHealth, Collector, LeaderFindings};
+use leasehold_node_core::cluster_health::{ClusterHealth, Collector, LeaderFindings, flapping};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::votes;
@@ -45,6 +45,10 @@ impl View {
             let why =
                 format!("revision {revision} is not confirmed, and is rolled back at {until}");
             found.add(None, [], Condition::new(Code::UnconfirmedChange, why));
+        }
+        let ttl = presence.state.timing(self.raft.timing()).ttl;
+        for (instance, notice) in flapping(&presence.state, ttl, unix_ms()) {
+            found.add(None, [instance], notice);
         }
         if let Some(notice) = votes::risk(&presence.state) {
             found.add(None, [], notice);

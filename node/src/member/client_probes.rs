@@ -1,0 +1,174 @@
+//! Tries the other members' VIPs as a client would, and watches this machine's conntrack table.
+//!
+//! Probes use ordinary sockets and a new flow each, so they meet what a client's packets meet.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::stream::{self, FuturesUnordered};
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::health::Prober;
+use leasehold_dataplane::route_lookup::exit_to;
+use leasehold_dataplane::{Sources, sysctl};
+use leasehold_model::{
+    CLIENT_TIMEOUT_MS, Check, CheckKind, ClientFailure, ClientView, Config, NodeId,
+};
+use leasehold_node_core::client_probes::{ClientProbes, Outcome, Probe};
+use leasehold_node_core::renewals::Liveness;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::{CLIENT_ROUND, PREFLIGHT_CHECK_WITHIN};
+use leasehold_node_lease::ReportSender;
+use leasehold_raft::state::State;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::support::priority;
+
+/// The number of checks that a preflight runs at once.
+const PREFLIGHT_CONCURRENCY: usize = 32;
+
+/// The timeout of the ping that follows a failed check.
+const CONTROL_TIMEOUT_MS: u32 = 300;
+
+pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
+    pub(crate) state: watch::Receiver<Arc<State>>,
+    pub(crate) liveness: watch::Receiver<Liveness>,
+    pub(crate) sources: Sources,
+    pub(crate) report: ReportSender,
+}
+
+pub(crate) async fn run(Inputs { node, state, liveness, sources, report }: Inputs) {
+    priority::lower_thread();
+    let addresses = match Addresses::open() {
+        Ok(addresses) => addresses,
+        Err(error) => return tracing::warn!(%error, "this member can't try the VIPs as a client"),
+    };
+    let client = Client { addresses: &addresses, sources: &sources };
+    let (mut probes, mut running) = (ClientProbes::default(), FuturesUnordered::new());
+    let mut rounds = interval(CLIENT_ROUND);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for round in 0_u64.. {
+        loop {
+            tokio::select! {
+                Some((probe, outcome)) = running.next() => probes.handle_outcome(&probe, outcome),
+                _ = rounds.tick() => break,
+            }
+        }
+        let (state, liveness) = (state.borrow().clone(), liveness.borrow().clone());
+        for probe in probes.handle_round(node, &state, &liveness) {
+            running.push(async move {
+                let outcome = client.send(&probe).await;
+                (probe, outcome)
+            });
+        }
+        publish(probes.view(), &report);
+        if round.is_multiple_of(2) {
+            report_conntrack(&report);
+        }
+    }
+}
+
+fn report_conntrack(report: &ReportSender) {
+    let (count, max) = sysctl::conntrack_usage().unwrap_or_default();
+    if report.send(Fact::Conntrack { count, max }) {
+        tracing::warn!("the conntrack table now has {count} of at most {max} entries");
+    }
+}
+
+fn publish(view: ClientView, report: &ReportSender) {
+    let before = report.borrow().client_view.checks.clone();
+    for (vip, result) in &view.checks {
+        if let Some(ClientFailure { why, .. }) = &result.failure
+            && before.get(vip).is_none_or(|known| known.failure.is_none())
+        {
+            tracing::warn!("the client check of {vip} fails: {why}");
+        }
+    }
+    report.send(Fact::ClientView(view));
+}
+
+/// Runs the checks that `after` adds to existing VIPs. Returns each instance's failure, if any.
+pub(crate) async fn preflight(
+    before: &Config,
+    after: &Config,
+    client: Client<'_>,
+) -> BTreeMap<String, Option<String>> {
+    // The service may come with this very change.
+    if before.virtual_servers != after.virtual_servers {
+        return BTreeMap::new();
+    }
+    let mut tries = Vec::new();
+    for (name, instance) in &after.instances {
+        if let (Some(old), Some((service, check))) =
+            (before.instances.get(name), instance.client_probe())
+            && old.client_endpoint() != instance.client_endpoint()
+            && old.vips().any(|vip| vip.address == service.ip())
+            && !before.is_balanced_on_standbys(service)
+        {
+            tries.push(async move {
+                match client.check(service, &check).await {
+                    Outcome::Passed => Some((name.clone(), None)),
+                    Outcome::Failed(failure) => Some((name.clone(), Some(failure.why))),
+                    Outcome::Postponed | Outcome::Impossible => None,
+                }
+            });
+        }
+    }
+    let results = stream::iter(tries).buffer_unordered(PREFLIGHT_CONCURRENCY);
+    let in_time: Vec<_> = results.take_until(sleep(PREFLIGHT_CHECK_WITHIN)).collect().await;
+    in_time.into_iter().flatten().collect()
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Client<'a> {
+    pub(crate) addresses: &'a Addresses,
+    pub(crate) sources: &'a Sources,
+}
+
+impl Client<'_> {
+    async fn send(self, probe: &Probe) -> Outcome {
+        if let Some((service, check)) = probe.check.as_deref() {
+            return self.check(*service, check).await;
+        }
+        // Nobody has asked for pings, so they stay on the VIP's link.
+        let exit = exit_to(self.addresses.handle(), probe.vip).await;
+        let Some(_interface) = exit.and_then(|exit| {
+            exit.interface
+                .filter(|interface| exit.is_on_link || Some(interface) == probe.interface.as_ref())
+        }) else {
+            return Outcome::Impossible;
+        };
+        self.ping(probe.vip, CLIENT_TIMEOUT_MS).await
+    }
+
+    async fn check(self, service: SocketAddr, check: &Check) -> Outcome {
+        if exit_to(self.addresses.handle(), service.ip()).await.is_none() {
+            return Outcome::Impossible;
+        }
+        let mut outcome = self.probe(service, check).await;
+        if let Outcome::Failed(failure) = &mut outcome {
+            failure.is_reachable =
+                self.ping(service.ip(), CONTROL_TIMEOUT_MS).await == Outcome::Passed;
+        }
+        outcome
+    }
+
+    async fn ping(self, vip: IpAddr, connect_timeout_ms: u32) -> Outcome {
+        self.probe((vip, 0).into(), &Check { connect_timeout_ms, ..Check::new(CheckKind::Ping) })
+            .await
+    }
+
+    async fn probe(self, service: SocketAddr, check: &Check) -> Outcome {
+        let Ok(prober) = Prober::new(check, service, None) else { return Outcome::Impossible };
+        match prober.with_sources(self.sources).probe().await {
+            Ok(()) => Outcome::Passed,
+            Err(error) if error.is_verdict() => {
+                Outcome::Failed(ClientFailure { why: error.to_string(), is_reachable: false })
+            }
+            Err(_) => Outcome::Impossible,
+        }
+    }
+}
