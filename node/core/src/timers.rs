@@ -97,6 +97,9 @@ pub const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A holder that fails to act on a log entry keeps its lease for this many ttls.
 pub const GRACE_TTLS: u32 = 4;
 
+/// A starting member has at least this long to catch up with the log before it counts as stuck.
+pub const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
+
 /// The shortest and the longest probation of a director that missed a grant, in ttls.
 pub const PROBATION_TTLS: (u32, u32) = (8, 512);
 

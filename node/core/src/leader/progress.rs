@@ -13,7 +13,7 @@ use leasehold_raft_core::state::State;
 
 use super::GRACE_TTLS;
 use crate::placement::Lag;
-use crate::timers::PROBATION_TTLS;
+use crate::timers::{CAUGHT_UP_WITHIN, PROBATION_TTLS};
 
 /// The replication progress of each member. Followers also record when they apply each index, so a
 /// new leader knows at once which members lag. Probations are not passed on to a new leader.
@@ -36,6 +36,16 @@ struct MemberProgress {
     missed: bool,
     /// The length and the end time of the member's last probation.
     probation: (Duration, BootNanos),
+}
+
+impl MemberProgress {
+    /// Records that the member is behind, at the index `programmed`. Returns for how long it has
+    /// been there.
+    fn time_at(&mut self, programmed: u64, now: BootNanos) -> Duration {
+        let unmoved = self.behind.filter(|(index, _)| *index == programmed);
+        let (_, since) = *self.behind.insert(unmoved.unwrap_or((programmed, now)));
+        now.since(since)
+    }
 }
 
 impl Progress {
@@ -89,11 +99,13 @@ impl Progress {
         state: &State,
         now: BootNanos,
     ) -> Lag {
+        let trail = self.members.entry(node).or_default();
+        let grace = self.ttl * GRACE_TTLS;
         // A member reports 0 until it has applied the log entry that records its start.
         if programmed == 0 {
-            return Lag::Starting;
+            let is_stuck = trail.time_at(0, now) > grace.max(CAUGHT_UP_WITHIN);
+            return if is_stuck { Lag::Stuck } else { Lag::Starting };
         }
-        let trail = self.members.entry(node).or_default();
         if programmed >= self.due {
             trail.behind = None;
             if std::mem::take(&mut trail.missed) {
@@ -108,8 +120,6 @@ impl Progress {
         }
         let mut held = state.leases.values().filter(|lease| lease.holder == Some(node));
         trail.missed |= held.any(|lease| lease.epoch.0 > programmed);
-        let unmoved = trail.behind.filter(|(index, _)| *index == programmed);
-        let (_, since) = *trail.behind.insert(unmoved.unwrap_or((programmed, now)));
-        if now.since(since) > self.ttl * GRACE_TTLS { Lag::Stuck } else { Lag::Behind }
+        if trail.time_at(programmed, now) > grace { Lag::Stuck } else { Lag::Behind }
     }
 }

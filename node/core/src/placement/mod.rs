@@ -79,10 +79,11 @@ impl Director<'_> {
         Self::find(all, node).is_some_and(Self::counts_for_quorum) && Self::spare_voters(all) == 0
     }
 
+    /// A failover needs a log entry, so a voter that lacks recent entries is of no use for it.
     fn counts_for_quorum(&self) -> bool {
         self.votes
             && self.report.is_some_and(|report| !report.stopping)
-            && !matches!(self.lag, Lag::Stuck | Lag::Unreached)
+            && matches!(self.lag, Lag::None | Lag::Probation)
     }
 
     /// The name of `node`, or its number if it is not among `all`.
