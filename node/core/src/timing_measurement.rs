@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use leasehold_model::BootNanos;
 use leasehold_raft_core::lease::{Profile, Timing};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,25 @@ const STABLE_MEASUREMENTS: usize = 40;
 
 /// A disk that takes this long for a sync is stalled.
 const STALLED: Duration = Duration::from_secs(1);
+
+/// The interval between tests of the disk when the timing is automatic. Each test writes to it.
+const TEST_DISK_EVERY: Duration = Duration::from_secs(300);
+
+/// The result of a test of this member's disk.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskTest {
+    pub at: BootNanos,
+    pub sync_us: u64,
+}
+
+impl DiskTest {
+    /// Whether automatic timing may use this result instead of a new test. A stall is not reused,
+    /// because it suspends the [`Tuner`].
+    #[must_use]
+    pub fn is_reusable(&self, now: BootNanos) -> bool {
+        now.since(self.at) < TEST_DISK_EVERY && Duration::from_micros(self.sync_us) < STALLED
+    }
+}
 
 /// One member's measurements. Times are the maximum seen, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,6 +197,15 @@ mod tests {
     fn without_ds1(mut measurement: TimingMeasurement) -> TimingMeasurement {
         measurement.members.insert("ds1".to_owned(), None);
         measurement
+    }
+
+    #[test]
+    fn a_disk_test_is_reused_for_five_minutes_unless_it_stalled() {
+        let at = BootNanos(1);
+        let is_reused = |(sync_us, age)| {
+            DiskTest { at, sync_us }.is_reusable(at.after(Duration::from_secs(age)))
+        };
+        assert_eq!([(900, 299), (900, 300), (2_000_000, 15)].map(is_reused), [true, false, false]);
     }
 
     #[test]

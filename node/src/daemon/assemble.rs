@@ -324,6 +324,7 @@ impl Daemon {
             tracked: self.channels.tracked.reader(),
             sources: dialer.sources.clone(),
             disk,
+            last_disk_test: Arc::default(),
             unfit,
         };
         (control, ending)

@@ -88,6 +88,8 @@ fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
     assert!(measurement["members"]["ds1"]["sync_us"].as_u64() > Some(0), "{measurement}");
     let output = cluster.cli(0, &["timing", "--auto"])?;
     assert!(output.ends_with("it is adjusted automatically\n"), "{output}");
+    let probe = cluster.nodes()[1].data_dir.join("store/probe");
+    std::fs::remove_file(&probe).expect("the disk was tested");
     // The stall is long enough to delay a wake-up by more than the slack of `relaxed`.
     cluster.wait_longer_for("a late wake-up", Duration::from_secs(60), || {
         cluster.daemon(2).ok()?.kill(Signal::SIGSTOP).ok()?;
@@ -102,6 +104,7 @@ fn a_stall_is_measured_and_makes_an_automatic_timing_longer() -> Result<()> {
     wait_for(&cluster, "wan")?;
     let shown = cluster.cli(0, &["timing"])?;
     assert_eq!(shown, "profile wan (automatic): ttl 6000 ms, renewals every 1000 ms\n");
+    assert!(!probe.exists(), "automatic timing reuses the test of the disk");
     Ok(())
 }
 

@@ -2,10 +2,11 @@
 //! the request to a handler in a sibling module.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use leasehold_dataplane::Sources;
 use leasehold_model::Revision;
+use leasehold_node_core::timing_measurement::DiskTest;
 use leasehold_node_core::tracking::Facts;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
@@ -46,6 +47,7 @@ pub(crate) struct ControlService {
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
     pub(crate) disk: Probe,
+    pub(crate) last_disk_test: Arc<Mutex<Option<DiskTest>>>,
     /// The profiles that this node can't run with, and why.
     pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watchers,

@@ -1,11 +1,13 @@
 //! Measures round-trip times, disk syncs and the lease thread's wake-up delay on each member.
 
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use leasehold_model::NodeId;
-use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
+use leasehold_node_core::timing_measurement::{DiskTest, MemberMeasurement, TimingMeasurement};
 use leasehold_proto::control::{SurveyRequest, SurveyResponse};
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::Member;
 use serde_json::json;
 use tokio::time::timeout;
@@ -68,14 +70,26 @@ impl ControlService {
     async fn measure(&self) -> Option<MemberMeasurement> {
         let others = self.started().filter(|(node, _)| *node != self.view.node);
         let round_trips = join_all(others.map(|(node, member)| self.round_trip(node, member)));
-        let syncs = timeout(SYNCS_WITHIN, longest(|| self.disk.sync()));
-        let (round_trips, sync) = join(round_trips, syncs).await;
+        let (round_trips, sync_us) = join(round_trips, self.sync_us()).await;
         Some(MemberMeasurement {
             round_trips_us: round_trips.into_iter().collect(),
-            sync_us: sync.unwrap_or(Some(micros(SYNCS_WITHIN)))?,
+            sync_us: sync_us?,
             late_us: micros(self.view.lateness.borrow().recent()),
             unfit: self.unfit.clone(),
         })
+    }
+
+    /// Tests the disk. Automatic timing measures all day, so it reuses a recent result.
+    async fn sync_us(&self) -> Option<u64> {
+        let last = || self.last_disk_test.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_auto = self.state().retimed.is_some_and(|retimed| retimed.auto);
+        if let Some(test) = last().filter(|test| is_auto && test.is_reusable(boot_now())) {
+            return Some(test.sync_us);
+        }
+        let syncs = timeout(SYNCS_WITHIN, longest(|| self.disk.sync())).await;
+        let sync_us = syncs.unwrap_or(Some(micros(SYNCS_WITHIN)))?;
+        *last() = Some(DiskTest { at: boot_now(), sync_us });
+        Some(sync_us)
     }
 
     async fn round_trip(&self, node: NodeId, member: Member) -> (String, Option<u64>) {
