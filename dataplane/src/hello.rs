@@ -172,6 +172,7 @@ fn open(protocol: i32, filter: &[SockFilter]) -> io::Result<Socket> {
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(Protocol::from(i32::from(protocol))))?;
     socket.set_nonblocking(true)?;
     socket.attach_filter(filter)?;
+    crate::control_traffic::prioritise(&socket);
     Ok(socket)
 }
 

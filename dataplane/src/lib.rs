@@ -8,6 +8,7 @@ pub mod address;
 pub mod announce;
 mod balancer;
 mod conntrack;
+pub mod control_traffic;
 mod error;
 pub mod fence;
 pub mod firewall;

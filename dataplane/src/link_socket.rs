@@ -14,6 +14,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+use crate::control_traffic::prioritise;
+
 /// IEEE 802's first EtherType for local use.
 const ETHER_TYPE: u16 = 0x88b5;
 
@@ -31,6 +33,7 @@ impl LinkSocket {
     pub fn open() -> io::Result<Self> {
         let protocol = Protocol::from(i32::from(ETHER_TYPE.to_be()));
         let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking(), Some(protocol))?;
+        prioritise(&socket);
         #[expect(deprecated, reason = "a Socket keeps its descriptor for as long as it lives")]
         AsyncFd::with_interest(socket, Interest::READABLE).map(Self)
     }

@@ -12,6 +12,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
+use crate::control_traffic;
+
 /// The source table. The thread that binds VIPs writes it, and each connect reads it. All clones
 /// share one table.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +39,7 @@ impl Sources {
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let source = Source::default();
         let socket = routed(&source, to, Type::STREAM, None)?;
+        control_traffic::prepare_tcp(&socket)?;
         match self.choose(&source, to) {
             SourceChoice::Kernel => {}
             SourceChoice::Own(own) | SourceChoice::OnlyVip { elsewhere: Some(own) } => {

@@ -10,9 +10,7 @@ use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrIn, SockaddrIn6, sendms
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::{VrrpError, index_of};
-
-/// The traffic class "internetwork control", as in the IPv4 header.
-const TRAFFIC_CLASS: u32 = 0xc0;
+use crate::control_traffic::prioritise;
 
 /// Options for sending an instance's adverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +142,7 @@ fn open_v4() -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
     socket.set_header_included_v4(true)?;
     socket.set_multicast_loop_v4(false)?;
+    prioritise(&socket);
     socket.set_nonblocking(true)?;
     Ok(socket)
 }
@@ -156,7 +155,7 @@ fn open_v6() -> io::Result<Socket> {
     socket.set_multicast_loop_v6(false)?;
     // A virtual-MAC interface has no address of its own to use as the source.
     socket.set_freebind_v6(true)?;
-    socket.set_tclass_v6(TRAFFIC_CLASS)?;
+    prioritise(&socket);
     socket.set_nonblocking(true)?;
     Ok(socket)
 }

@@ -31,7 +31,7 @@ const STATEMENT: u8 = 3;
 const TAG_BYTES: usize = 16;
 
 /// The receive buffer's size. A renewal has about 85 bytes, and up to 20 more for each suspect.
-/// A statement has less than 1,000.
+/// A statement has less than 1,000. With its headers, a datagram must fit an MTU of 1,280.
 pub(crate) const DATAGRAM_MAX: usize = 1200;
 
 /// A key for HMAC-SHA-256.

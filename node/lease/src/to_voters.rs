@@ -47,6 +47,9 @@ pub trait Datagrams {
     /// Sends a datagram. An error counts as a lost datagram.
     fn send(&mut self, path: Path, bytes: &[u8]);
 
+    /// Notes that an authenticated reply has arrived on `path`, which therefore works both ways.
+    fn confirm(&mut self, _path: Path) {}
+
     /// Waits for a datagram, and returns the path back to its sender and its length. Dropping the
     /// future loses no datagram.
     fn receive(&mut self, buffer: &mut [u8]) -> impl Future<Output = io::Result<(Path, usize)>>;
@@ -276,7 +279,9 @@ impl<D: Datagrams> ToVoters<D> {
                 let reply_to = ReplyTo::Datagram { path, path_id, key: Box::new(key) };
                 Some(Incoming::Renewal { from, renewal, reply_to })
             }
-            Message::Promise(promise) => self.handle_promise(from, path_id, promise),
+            Message::Promise(promise) => self
+                .handle_promise(from, path_id, promise)
+                .inspect(|_| self.datagrams.confirm(path)),
         }
     }
 

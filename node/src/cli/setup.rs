@@ -19,7 +19,7 @@ use super::args::{Init, Join, Output, Secret};
 use super::client::Target;
 use super::units::how_to_start;
 use super::{config, member_address};
-use crate::member::dial::cause;
+use crate::member::dial;
 use crate::member::own_address;
 use crate::support::out;
 
@@ -91,12 +91,9 @@ async fn request_admission(pending: &PendingJoin, args: &Join) -> anyhow::Result
     let endpoint = pending.endpoint(peer)?;
     let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(JOIN_TIMEOUT);
     loop {
-        let why = match endpoint.connect().await {
+        let why = match dial::from_command(endpoint.clone()).await {
             Err(error) => {
-                anyhow!(
-                    "{peer} does not answer as a member of the token's cluster: {}",
-                    cause(&error)
-                )
+                anyhow!("{peer} does not answer as a member of the token's cluster: {error}")
             }
             Ok(channel) => match AdmissionClient::new(channel).join(pending.request()).await {
                 Ok(answer) => return Ok(answer.into_inner()),

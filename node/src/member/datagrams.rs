@@ -1,6 +1,6 @@
 //! The sockets that carry renewals: UDP on the member's port, and frames on the VIPs' links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, poll_fn};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +16,7 @@ use leasehold_node_lease::Datagrams;
 use leasehold_raft::network::Channels;
 use leasehold_raft::node::RaftNode;
 use nix::net::if_::if_indextoname;
+use rustix::net::{SendFlags, sendto};
 use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -44,6 +45,10 @@ pub(crate) struct Sockets {
     addresses: watch::Receiver<PathsByPeer>,
     links: watch::Receiver<LinkPaths>,
     has_links: bool,
+    /// The peers' addresses that have replied since the last datagram to them. The next datagram
+    /// tells the kernel so. It would otherwise test the neighbour by ARP, which has no priority: a
+    /// full link drops the test, and the kernel then stops sending to that peer.
+    confirmed: BTreeSet<SocketAddr>,
     /// Opened at the first `receive`, because a socket belongs to the runtime that opens it.
     opened: Option<Opened>,
 }
@@ -66,7 +71,7 @@ impl Sockets {
         tokio::spawn(publish_peers(raft, dialer, resolved));
         let has_links = links.is_some();
         let links = links.unwrap_or_else(|| watch::channel(LinkPaths::default()).1);
-        Self { listen, addresses, links, has_links, opened: None }
+        Self { listen, addresses, links, has_links, confirmed: BTreeSet::new(), opened: None }
     }
 
     fn open(&mut self) -> Opened {
@@ -111,12 +116,23 @@ impl Datagrams for Sockets {
                 let nearest = udp.iter().rev().max_by_key(|(own, _)| {
                     (common_bits(own.ip(), to.ip()), own.port() == to.port())
                 });
-                drop(nearest.map(|(_, socket)| socket.try_send_to(bytes, to)));
+                let mut flags = SendFlags::DONTWAIT;
+                flags.set(SendFlags::CONFIRM, self.confirmed.remove(&to));
+                let _ = nearest.map(|(_, socket)| sendto(socket, bytes, flags, &to));
             }
             (Path::Link { interface, mac }, Some(link)) => {
                 drop(link.send(interface, Mac(mac), bytes))
             }
             (Path::Link { .. } | Path::Tls, _) => {}
+        }
+    }
+
+    fn confirm(&mut self, path: Path) {
+        // A reply's source address is not authenticated, so only known ones are kept.
+        if let Path::Udp(from) = path
+            && self.addresses.borrow().values().any(|paths| paths.contains(&path))
+        {
+            self.confirmed.insert(from);
         }
     }
 

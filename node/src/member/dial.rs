@@ -11,6 +11,7 @@ use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::control_traffic::ControlStream;
 use leasehold_dataplane::plan::{Bound, SourceTable};
 use leasehold_model::NodeId;
 use leasehold_raft::identity::{HostAddresses, Identity};
@@ -130,7 +131,7 @@ async fn dial(
     uri: Uri,
     spares: Vec<String>,
     limit: Duration,
-) -> io::Result<TokioIo<Gathered<TcpStream>>> {
+) -> io::Result<TokioIo<Gathered<ControlStream>>> {
     let first = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut attempts = Vec::new();
     for (host, nth) in [first].into_iter().chain(spares).zip(0..) {
@@ -144,7 +145,7 @@ async fn dial(
     }
     let (stream, _) = select_ok(attempts).await?;
     stream.set_nodelay(true)?;
-    Ok(TokioIo::new(Gathered::new(stream)))
+    Ok(TokioIo::new(Gathered::new(ControlStream::new(stream))))
 }
 
 /// Tries each address of `host` in turn, with a timeout of `limit` for each.

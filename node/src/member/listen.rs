@@ -6,6 +6,7 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use anyhow::Context;
+use leasehold_dataplane::control_traffic;
 use leasehold_raft::identity::{HostAddresses, Settings};
 use nix::sys::socket::{setsockopt, sockopt::IpFreebind};
 use socket2::{Domain, Socket, Type};
@@ -69,6 +70,7 @@ fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     // `IP_FREEBIND` applies to IPv6 sockets too.
     setsockopt(&socket, IpFreebind, &true)?;
+    control_traffic::prepare_tcp(&socket)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
@@ -77,6 +79,7 @@ fn bind_to(address: SocketAddr) -> std::io::Result<TcpListener> {
 pub(crate) fn bind_udp(address: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM.nonblocking(), None)?;
     setsockopt(&socket, IpFreebind, &true)?;
+    control_traffic::prioritise(&socket);
     socket.bind(&address.into())?;
     UdpSocket::from_std(socket.into())
 }

@@ -93,7 +93,7 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
     let site = Site::new(None)?;
     let host = &site.cluster.nodes()[site.follower].host;
     let rules = "add table ip mtu; add chain ip mtu in { type filter hook input priority 0; }; \
-                 add rule ip mtu in meta length > 1400 drop";
+                 add rule ip mtu in tcp dport 7400 meta length > 1200 drop";
     let config = site.config.clone() + "preempt_delay_ms = 1\n";
     site.is_served_by(site.leader, || {
         host.run("nft", &[rules])?;

@@ -11,6 +11,7 @@ mod half_broken;
 mod host_changes;
 mod leaving;
 mod link_local;
+mod member_traffic;
 mod migration;
 mod open_flows;
 mod preemption;

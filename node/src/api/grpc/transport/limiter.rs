@@ -16,9 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use leasehold_dataplane::control_traffic::ControlStream;
 use leasehold_raft::identity::Caller;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Sleep;
 use tokio_stream::wrappers::ReceiverStream;
@@ -70,7 +71,7 @@ enum Owner {
 
 /// A connection that counts against the limits until it is dropped.
 pub(crate) struct Permit {
-    stream: TcpStream,
+    stream: ControlStream,
     registration: Registration,
     /// The deadline for authenticating.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -124,7 +125,7 @@ async fn accept(
         // Nagle's algorithm would delay heartbeats. This fails only on a dying connection.
         let _ = stream.set_nodelay(true);
         let connection = Permit {
-            stream,
+            stream: ControlStream::new(stream),
             registration,
             deadline,
             closed: false,
@@ -278,7 +279,7 @@ impl Connected for Permit {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        self.stream.connect_info()
+        self.stream.get_ref().connect_info()
     }
 }
 
@@ -295,7 +296,7 @@ impl AsyncRead for Permit {
         }
         if self.deadline.is_some() {
             let Self { stream, step: turn, registration, .. } = &mut *self;
-            ready!(stream.poll_read_ready(cx))?;
+            ready!(stream.get_ref().poll_read_ready(cx))?;
             ready!(turn.poll(
                 &registration.limiter.handshakes,
                 source_network(registration.ends.1.ip()),
