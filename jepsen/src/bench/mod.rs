@@ -14,6 +14,7 @@ mod jitter;
 mod lateness;
 mod lease_thread;
 pub mod migration;
+pub mod overload;
 pub mod quorum;
 pub mod rates;
 pub mod removal;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding};
-use leasehold_jepsen::bench::{checks, migration, removal, rolling};
+use leasehold_jepsen::bench::{checks, migration, overload, removal, rolling};
 use leasehold_lab::cluster::Fault;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -121,6 +121,14 @@ pub(crate) enum Bench {
         /// How to stop the old daemons; each method is tested on a new cluster
         #[arg(long, value_enum, value_delimiter = ',', default_value = "sigterm,drain-kill")]
         ending: Vec<rolling::Ending>,
+    },
+    /// Count moves and measure outages while the holder is overloaded, compared with keepalived
+    Overload {
+        /// How long each load lasts
+        #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u64).range(5..=600))]
+        seconds: u64,
+        #[arg(long, value_delimiter = ',', default_value = "tcp,udp,connections,packets,memory")]
+        load: Vec<overload::Load>,
     },
     /// Measure CPU, memory and takeover time with 1, 100 and 1,000 VIPs
     Steady,

@@ -9,7 +9,7 @@ use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
-    migration, quorum, rates, removal, renewals, rolling, spread, steady, writes,
+    migration, overload, quorum, rates, removal, renewals, rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
@@ -75,6 +75,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
             );
             Ok(true)
         }
+        Bench::Overload { seconds, load } => print_overload(&binary, &load, seconds),
         Bench::Steady => print_steady(&binary),
         Bench::Idle => print_idle(&binary),
         Bench::Interfaces { veths } => {
@@ -92,6 +93,17 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
     let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
     Ok(print_checks(binary, plan)? && is_exclusive)
+}
+
+fn print_overload(binary: &Path, loads: &[overload::Load], seconds: u64) -> Result<bool, LabError> {
+    println!("{}", overload::Row::HEAD);
+    let mut good = true;
+    for load in loads {
+        let row = overload::run(binary, *load, Duration::from_secs(seconds))?;
+        good &= row.is_good();
+        println!("{row}");
+    }
+    Ok(good)
 }
 
 fn print_quorum(binary: &Path, runs: usize) -> Result<bool, LabError> {
