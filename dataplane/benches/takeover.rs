@@ -148,7 +148,11 @@ fn takeover(count: usize) {
         gate.open_until(GROUP, ahead(LIFETIME)).unwrap();
         let opened = Instant::now();
         clock.lap("open");
-        kernel.announce(&bindings).await.unwrap();
+        kernel
+            .announcer
+            .announce(bindings.iter().map(|vip| (&*vip.interface, vip.address)))
+            .await
+            .unwrap();
         clock.lap("announce");
         let (received_at, missed) = listener.join().unwrap();
         println!(

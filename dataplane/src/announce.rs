@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use leasehold_dataplane_core::frame::{Infiniband, Mac, announcement};
 use netlink_packet_route::link::{LinkAttribute, LinkLayerType, LinkMessage};
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, bind, send, socket};
+use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket};
 
 use rtnetlink::Handle;
 
@@ -27,6 +28,8 @@ const BURST: usize = 64;
 #[derive(Clone, Debug)]
 pub struct Announcer {
     handle: Handle,
+    /// Kept between calls: closing a packet socket takes longer than the pause of a fast pace.
+    idle_socket: Arc<Mutex<Option<OwnedFd>>>,
 }
 
 /// An interface's link type and hardware address, which determine the frame format.
@@ -39,7 +42,7 @@ impl Announcer {
     /// Uses an existing netlink connection.
     #[must_use]
     pub fn new(handle: Handle) -> Self {
-        Self { handle }
+        Self { handle, idle_socket: Arc::default() }
     }
 
     /// Announces each of `vips` once, on its interface.
@@ -72,7 +75,7 @@ impl Announcer {
                 Wire::Ethernet(mac) => announcement(address, *mac, router),
                 Wire::Infiniband(port) => port.announcement(address, router),
             };
-            match burst(*index, &addresses, frame).await {
+            match self.send(*index, &addresses, frame).await {
                 Ok(0) => {}
                 Ok(unsent) => {
                     let wanted = addresses.len();
@@ -82,6 +85,26 @@ impl Announcer {
             }
         }
         outcome
+    }
+
+    /// Returns how many announcements could not be sent.
+    async fn send(
+        &self,
+        interface: u32,
+        addresses: &[IpAddr],
+        frame: impl Fn(IpAddr) -> Vec<u8>,
+    ) -> io::Result<usize> {
+        let socket = self.idle_socket().take().map_or_else(open, Ok)?;
+        let unsent = burst(&socket, interface, addresses, frame).await?;
+        // A stuck interface may have filled the socket's buffer.
+        if unsent == 0 {
+            *self.idle_socket() = Some(socket);
+        }
+        Ok(unsent)
+    }
+
+    fn idle_socket(&self) -> MutexGuard<'_, Option<OwnedFd>> {
+        self.idle_socket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,18 +145,19 @@ fn infiniband(message: &LinkMessage) -> Option<Infiniband> {
 
 /// Sends one announcement per address; returns how many could not be sent.
 async fn burst(
+    socket: &OwnedFd,
     interface: u32,
     addresses: &[IpAddr],
     frame: impl Fn(IpAddr) -> Vec<u8>,
 ) -> io::Result<usize> {
-    let socket = open(interface)?;
+    let link = address_of(interface, 0, Mac([0; 6])).ok_or(io::ErrorKind::InvalidInput)?;
     let (mut waits, mut unsent) = (0, 0);
     for (sent, address) in addresses.iter().enumerate() {
         if sent % BURST == BURST - 1 {
             tokio::task::yield_now().await;
         }
         let frame = frame(*address);
-        while let Err(error) = send(socket.as_raw_fd(), &frame, MsgFlags::MSG_DONTWAIT) {
+        while let Err(error) = sendto(socket.as_raw_fd(), &frame, &link, MsgFlags::MSG_DONTWAIT) {
             // The kernel returns the same error for a full queue and for a closed fence.
             if !matches!(error, Errno::EAGAIN | Errno::ENOBUFS) {
                 return Err(error.into());
@@ -149,10 +173,7 @@ async fn burst(
     Ok(unsent)
 }
 
-fn open(interface: u32) -> io::Result<OwnedFd> {
+fn open() -> io::Result<OwnedFd> {
     // Protocol 0: the socket only sends, and receives nothing.
-    let socket = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
-    let link = address_of(interface, 0, Mac([0; 6])).ok_or(io::ErrorKind::InvalidInput)?;
-    bind(socket.as_raw_fd(), &link)?;
-    Ok(socket)
+    Ok(socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?)
 }

@@ -186,6 +186,22 @@ const REPLIES: &[SockFilter] = &[half_at(14 + 6), unless(2, 1), ACCEPT, DROP];
 const ADVERTISEMENTS: &[SockFilter] =
     &[byte_at(14 + 6), unless(58, 3), byte_at(14 + 40), unless(136, 1), ACCEPT, DROP];
 
+/// Accepts both kinds of replies, on a socket that receives every protocol.
+pub(crate) const REPLIES_AND_ADVERTISEMENTS: &[SockFilter] = &[
+    half_at(12),
+    unless(0x0806, 3),
+    half_at(14 + 6),
+    unless(2, 7),
+    ACCEPT,
+    unless(0x86dd, 5),
+    byte_at(14 + 6),
+    unless(58, 3),
+    byte_at(14 + 40),
+    unless(136, 1),
+    ACCEPT,
+    DROP,
+];
+
 const ACCEPT: SockFilter = SockFilter::new(0x06, 0, 0, u32::MAX);
 const DROP: SockFilter = SockFilter::new(0x06, 0, 0, 0);
 

@@ -131,15 +131,6 @@ impl Kernel {
         Ok(fence.add_transit(vips.filter(|(vip, _)| !self.present.contains_key(vip)))?)
     }
 
-    /// Announces the VIPs. Call it once the fence is open, and whenever neighbours may be stale.
-    ///
-    /// # Errors
-    /// The first failure. The other VIPs are still tried.
-    pub async fn announce(&self, bindings: &[Binding]) -> Result<(), DataplaneError> {
-        let vips = bindings.iter().map(|binding| (binding.interface.as_str(), binding.address));
-        self.announcer.announce(vips).await
-    }
-
     /// Renews the lifetimes of bound VIPs, and binds any that are missing. A VIP that is also the
     /// machine's own address is left unchanged.
     ///

@@ -24,6 +24,7 @@ pub mod macvlan;
 mod netlink;
 mod netlink_batch;
 pub mod nftables;
+pub mod pace;
 pub mod probe;
 pub mod realserver;
 pub mod returning;

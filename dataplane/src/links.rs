@@ -28,6 +28,8 @@ pub struct Link {
     /// by a route, so no announcements or probes are sent on it.
     pub has_neighbours: bool,
     pub is_veth: bool,
+    /// The index of the interface through which this one sends, as for a VLAN or a macvlan.
+    pub parent: Option<u32>,
 }
 
 impl Link {
@@ -83,6 +85,7 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
     let (mut mtu, mut is_veth) = (0, false);
+    let (mut parent, mut is_parent_elsewhere) = (None, false);
     for attribute in &message.attributes {
         if let LinkAttribute::IfName(value) = attribute {
             name = Some(value.clone());
@@ -92,6 +95,10 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
             mtu = *value;
         } else if let LinkAttribute::LinkInfo(infos) = attribute {
             is_veth = infos.contains(&LinkInfo::Kind(InfoKind::Veth));
+        } else if let LinkAttribute::Link(index) = attribute {
+            parent = Some(*index);
+        } else if let LinkAttribute::LinkNetNsId(_) = attribute {
+            is_parent_elsewhere = true;
         }
     }
     // The kernel sets RUNNING from `operstate`, and LOWER_UP from the carrier.
@@ -99,8 +106,10 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let up = message.header.flags.contains(up);
     let flags = InterfaceFlags::from_bits_truncate(message.header.flags.bits().cast_signed());
     let (index, ours) = (message.header.index, macvlan::is_ours(message));
+    // For a veth, the attribute names its peer.
+    let parent = parent.filter(|_| !is_veth && !is_parent_elsewhere);
     Some((
         name?,
-        Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags), is_veth },
+        Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags), is_veth, parent },
     ))
 }

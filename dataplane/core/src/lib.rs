@@ -6,6 +6,7 @@
 mod fixture;
 pub mod frame;
 pub mod health;
+pub mod pace;
 pub mod plan;
 pub mod realserver;
 pub mod service;

@@ -40,12 +40,20 @@ fn a_group_is_taken_opened_announced_and_released() {
         for Zoned { address: vip, .. } in vips() {
             assert!(!client.probe(vip, PATIENCE), "bound is not open");
         }
-        let unsent = kernel.announce(&bindings()).await.unwrap_err();
+        let unsent = kernel
+            .announcer
+            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)))
+            .await
+            .unwrap_err();
         assert!(matches!(unsent, DataplaneError::Unsent { unsent: 2, wanted: 2, .. }), "{unsent}");
 
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();
-        kernel.announce(&bindings()).await.unwrap();
+        kernel
+            .announcer
+            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)))
+            .await
+            .unwrap();
         for Zoned { address: vip, .. } in vips() {
             assert!(client.wait_for(LONG, |frame| client.is_claim(frame, vip)).is_some(), "{vip}");
         }

@@ -52,7 +52,11 @@ fn a_vip_replies_from_the_virtual_mac_only_while_the_fence_is_open() {
         }
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
         gate.open_until(GROUP, ahead(LONG)).unwrap();
-        kernel.announce(&group).await.unwrap();
+        kernel
+            .announcer
+            .announce(group.iter().map(|vip| (&*vip.interface, vip.address)))
+            .await
+            .unwrap();
         for (vip, macvlan) in vips.into_iter().zip(&wanted) {
             let claim = client.wait_for(LONG, |frame| client.is_claim(frame, vip)).unwrap();
             assert_eq!(sender(&claim), macvlan.mac, "{vip} is announced from there");

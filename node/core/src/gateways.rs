@@ -1,8 +1,8 @@
 //! Tracks whether the gateways in `track_gateway` reply to this director.
 //!
-//! Each gateway is probed once per round. A director can't distinguish a dead gateway from a dead
-//! link, so it only reports a [`ConnectivityFault`]. The leader moves the VIP if the gateway
-//! replies to another director.
+//! Each gateway is probed once per round, if the pace allows. A director can't distinguish a dead
+//! gateway from a dead link, so it only reports a [`ConnectivityFault`]. The leader moves the VIP
+//! if the gateway replies to another director.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +14,14 @@ use crate::placement::networks;
 
 /// Whether each gateway replies, by interface and address.
 #[derive(Clone, Debug, Default)]
-pub struct Gateways(BTreeMap<(String, IpAddr), Debounced>);
+pub struct Gateways(BTreeMap<(String, IpAddr), Gateway>);
+
+#[derive(Clone, Copy, Debug)]
+struct Gateway {
+    is_up: Debounced,
+    /// The last probe was answered.
+    has_replied: bool,
+}
 
 impl Gateways {
     /// Loads the gateways of `director` from `config`. Unchanged gateways keep their results.
@@ -22,7 +29,8 @@ impl Gateways {
         let tracked =
             config.instances_at(director).flat_map(|(_, instance)| tracked(instance, director));
         let before = std::mem::take(&mut self.0);
-        let known = |gateway: &_| before.get(gateway).copied().unwrap_or(Debounced::new(true));
+        let new = Gateway { is_up: Debounced::new(true), has_replied: false };
+        let known = |gateway: &_| before.get(gateway).copied().unwrap_or(new);
         self.0 = tracked.map(|gateway| (gateway.clone(), known(&gateway))).collect();
     }
 
@@ -35,9 +43,22 @@ impl Gateways {
     pub fn handle_round(&mut self, answered: impl Fn(&str, IpAddr) -> Option<bool>) {
         for ((interface, address), state) in &mut self.0 {
             if let Some(answered) = answered(interface, *address) {
-                state.handle_round(answered);
+                state.is_up.handle_round(answered);
+                state.has_replied = answered;
             }
         }
+    }
+
+    /// Whether each gateway has answered its last probe.
+    #[must_use]
+    pub fn have_all_replied(&self) -> bool {
+        self.0.values().all(|state| state.has_replied)
+    }
+
+    /// The interface of each gateway that has not replied, and does not count as down yet.
+    pub fn undecided(&self) -> impl Iterator<Item = &str> {
+        let undecided = self.0.iter().filter(|(_, state)| state.is_up.value && !state.has_replied);
+        undecided.map(|((interface, _), _)| interface.as_str())
     }
 
     /// The faults of `director`. If all gateways of an instance are down, each network of the
@@ -45,11 +66,11 @@ impl Gateways {
     #[must_use]
     pub fn faults(&self, config: &Config, director: &str) -> Vec<ConnectivityFault> {
         let mut lacks: Vec<ConnectivityFault> = Vec::new();
-        if self.0.values().all(|state| state.value) {
+        if self.0.values().all(|state| state.is_up.value) {
             return lacks;
         }
         for instance in config.instances.values() {
-            let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.value);
+            let is_down = |gateway| self.0.get(&gateway).is_some_and(|state| !state.is_up.value);
             let mut all = tracked(instance, director).peekable();
             if all.peek().is_none() || !all.all(is_down) {
                 continue;
@@ -130,6 +151,8 @@ mod tests {
         gateways.handle_config(&config, "ds1");
         (0..HELLO_ROUNDS * 2).for_each(|_| gateways.handle_round(|_, _| None));
         assert_eq!(gateways.faults(&config, "ds1"), []);
+        assert_eq!(gateways.undecided().count(), 2);
+        assert!(!gateways.have_all_replied());
         gateways.handle_config(&Config::default(), "ds1");
         assert_eq!(gateways.all().count(), 0);
     }

@@ -28,6 +28,7 @@ pub mod real_servers;
 pub mod renames;
 pub mod renewals;
 pub mod report;
+pub mod sent_probes;
 pub mod serving;
 pub mod status;
 pub mod timers;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::{Fence, Gate};
+use leasehold_dataplane::pace::Pace;
 use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
@@ -81,6 +82,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let daemon = Daemon {
         governor: governor::spawn(raft.clone(), channels.liveness.reader()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
+        pace: pace(&settings, raft.state()),
         channels,
         eligibility: report.subscribe(),
         report: report.clone(),
@@ -142,6 +144,10 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     })
 }
 
+fn pace(settings: &Settings, state: watch::Receiver<Arc<State>>) -> Pace {
+    Pace::new(&settings.name, move || state.borrow().config.clone())
+}
+
 /// The handles and channels that the daemon's threads share.
 struct Daemon {
     settings: Settings,
@@ -153,6 +159,7 @@ struct Daemon {
     governor: governor::Handle,
     dialer: Arc<Dialer>,
     channels: Channels,
+    pace: Pace,
     report: ReportSender,
     /// Subscribed before any thread starts, so that its clones miss no change.
     eligibility: watch::Receiver<Eligibility>,
@@ -323,6 +330,7 @@ impl Daemon {
             writers: Arc::default(),
             tracked: self.channels.tracked.reader(),
             sources: dialer.sources.clone(),
+            pace: self.pace.clone(),
             disk,
             last_disk_test: Arc::default(),
             unfit,

@@ -10,6 +10,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::{self, Link};
+use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::{Sources, sysctl};
 use leasehold_model::{Code, Config, Eligibility, Revision};
 use leasehold_node_core::plan::Findings;
@@ -28,10 +29,11 @@ pub(crate) struct Current {
     pub(crate) tracked: Facts,
     pub(crate) health: Health,
     pub(crate) sources: Sources,
+    pub(crate) pace: Pace,
 }
 
 pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Findings> {
-    let Current { name, state, report, mut tracked, health, sources } = current;
+    let Current { name, state, report, mut tracked, health, sources, pace } = current;
     let before = &*state.config;
     let addresses = Addresses::open()?;
     let links = links::list(addresses.handle()).await?;
@@ -44,7 +46,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
-        connectivity::preflight::probe(before, after, &name, &addresses, &links, &mut found),
+        connectivity::preflight::probe(before, after, &name, &addresses, &links, &pace, &mut found),
         client_probes::preflight(
             before,
             after,

@@ -33,12 +33,9 @@ type Bursts = Vec<(Duration, u32)>;
 
 /// A VIP to announce, with its announcement settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Announced<'a> {
+pub struct Announced {
     pub vip: Zoned,
-    pub interface: &'a str,
     pub garp: Garp,
-    /// The pause between two announcements on the same interface.
-    pub apart: Duration,
 }
 
 /// The schedule of pending announcements.
@@ -57,7 +54,7 @@ struct Refresh {
 
 impl Announcements {
     /// Schedules the repeats for VIPs that this director has just taken over and announced once.
-    pub fn handle_taken(&mut self, taken: &[Announced<'_>], now: BootNanos) {
+    pub fn handle_taken(&mut self, taken: &[Announced], now: BootNanos) {
         self.schedule(taken, now, takeover);
         for announced in taken {
             let every = Duration::from_secs(announced.garp.master_refresh_s.unwrap_or(0).into());
@@ -73,7 +70,7 @@ impl Announcements {
 
     /// Announces the VIPs again, because neighbours may have cached another MAC address: a link
     /// came back up, or another router advertised.
-    pub fn handle_reannounce(&mut self, doubted: &[Announced<'_>], now: BootNanos) {
+    pub fn handle_reannounce(&mut self, doubted: &[Announced], now: BootNanos) {
         self.schedule(doubted, now, reannounce);
     }
 
@@ -101,22 +98,18 @@ impl Announcements {
 
     fn schedule(
         &mut self,
-        taken: &[Announced<'_>],
+        taken: &[Announced],
         now: BootNanos,
         plan: fn(&Garp, &[Duration]) -> Bursts,
     ) {
-        let mut queued: BTreeMap<&str, u32> = BTreeMap::new();
         for announced in taken {
-            let place = queued.entry(announced.interface).or_default();
             let usual: &[_] =
                 if announced.vip.address.is_ipv4() { &REPEATS } else { &REPEATS_IPV6 };
             for (after, times) in plan(&announced.garp, usual) {
-                for time in 0..times {
-                    let wait = announced.apart * (*place + time);
-                    self.due.entry(now.after(after + wait)).or_default().push(announced.vip);
+                for _ in 0..times {
+                    self.due.entry(now.after(after)).or_default().push(announced.vip);
                 }
             }
-            *place += 1;
         }
     }
 }
@@ -159,8 +152,8 @@ mod tests {
 
     const SIX: Zoned = Zoned { address: IpAddr::V6(std::net::Ipv6Addr::LOCALHOST), zone: 0 };
 
-    fn announced(vip: Zoned, garp: Garp) -> Announced<'static> {
-        Announced { vip, interface: "eth0", garp, apart: Duration::ZERO }
+    fn announced(vip: Zoned, garp: Garp) -> Announced {
+        Announced { vip, garp }
     }
 
     fn at(ms: u64) -> BootNanos {
@@ -211,16 +204,6 @@ mod tests {
 
     fn no_repeats() -> Garp {
         Garp { master_delay_s: Some(0), master_repeat: Some(1), ..Garp::default() }
-    }
-
-    #[test]
-    fn announcements_on_one_interface_are_spaced_out() {
-        let mut all = Announcements::default();
-        let garp = Garp { master_delay_s: Some(0), master_repeat: Some(2), ..Garp::default() };
-        let apart = Duration::from_millis(10);
-        let both = [A, B].map(|address| Announced { apart, ..announced(address, garp) });
-        all.handle_taken(&both, at(0));
-        assert_eq!(sent(&mut all, 1000), [(0, 1), (10, 1)]);
     }
 
     #[test]

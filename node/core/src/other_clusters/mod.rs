@@ -90,8 +90,6 @@ pub struct ConflictDetector {
     unserved: BTreeMap<LinkedVip, Check>,
     /// The VIPs that this cluster has served, and the other VIPs that were found to be free.
     cleared: Arc<BTreeSet<LinkedVip>>,
-    /// The probes of the last round.
-    probed: Vec<LinkedVip>,
     config: Arc<Config>,
     revision: Revision,
     /// The latest revision whose VIPs have all been checked.
@@ -159,16 +157,18 @@ impl ConflictDetector {
 
     /// Ends a round, and returns the VIPs to probe next. `received` has every link that is up and
     /// can carry hellos. `is_held` returns whether the log names a holder for an instance.
-    pub fn handle_round(
+    /// `probed` has the probes that were sent, and whose replies are due.
+    pub fn handle_round<'a>(
         &mut self,
         received: &BTreeMap<String, LinkTraffic>,
+        probed: impl IntoIterator<Item = &'a LinkedVip>,
         is_held: impl Fn(&str) -> bool,
-    ) -> &[LinkedVip] {
+    ) -> Vec<LinkedVip> {
         self.round += 1;
         self.record_hellos(received);
-        for vip in std::mem::take(&mut self.probed) {
+        for vip in probed {
             let answers = received.get(&vip.0).and_then(|received| received.replies.get(&vip.1));
-            self.record_replies(&vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
+            self.record_replies(vip, answers.unwrap_or(&BTreeSet::new()), &is_held);
         }
         self.decide(&is_held);
         if !self.unserved.values().any(|check| check.is_undecided) {
@@ -179,11 +179,18 @@ impl ConflictDetector {
         let mut due: Vec<_> =
             self.unserved.iter_mut().filter(|(vip, _)| is_contested(vip)).collect();
         due.sort_by_key(|(_, check)| check.probed_in);
+        let mut next = Vec::new();
         for (vip, check) in due.into_iter().take(PROBES_PER_ROUND) {
             check.probed_in = self.round;
-            self.probed.push(vip.clone());
+            next.push(vip.clone());
         }
-        &self.probed
+        next
+    }
+
+    /// Whether a probe of the VIP is still of use.
+    #[must_use]
+    pub fn is_checking(&self, vip: &LinkedVip) -> bool {
+        self.unserved.contains_key(vip)
     }
 
     #[must_use]

@@ -61,7 +61,7 @@ impl Site {
                 replies: answers.collect(),
             };
             let received = [("eth0".to_owned(), received)].into();
-            self.probes = self.detector.handle_round(&received, |_| self.is_held).to_vec();
+            self.probes = self.detector.handle_round(&received, &self.probes, |_| self.is_held);
         }
     }
 
@@ -72,6 +72,18 @@ impl Site {
     fn report(&self) -> OtherClusters {
         self.detector.report().expect("a report")
     }
+}
+
+#[test]
+fn a_probe_that_was_not_sent_clears_nothing() {
+    let mut site = Site::beside_another_cluster(instance([1]));
+    for _ in 0..LATER_PROBES {
+        site.probes.clear();
+        site.run(1);
+    }
+    assert!(!site.allows(1));
+    site.run(FIRST_PROBES);
+    assert!(site.allows(1));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use leasehold_dataplane::Sources;
+use leasehold_dataplane::pace::Pace;
 use leasehold_model::Revision;
 use leasehold_node_core::timing_measurement::DiskTest;
 use leasehold_node_core::tracking::Facts;
@@ -58,6 +59,7 @@ pub(crate) struct ControlService {
     /// For a preflight: the results of the running checks, and the source addresses for new checks.
     pub(crate) tracked: tokio::sync::watch::Receiver<Facts>,
     pub(crate) sources: Sources,
+    pub(crate) pace: Pace,
 }
 
 #[tonic::async_trait]

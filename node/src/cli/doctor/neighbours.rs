@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane::probe;
+use leasehold_dataplane::pace::{Pace, Purpose};
+use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::{Config, NodeId};
 use leasehold_node_core::status::Status;
 use leasehold_raft::identity::{Identity, Settings};
@@ -14,6 +16,9 @@ use crate::member::dial;
 
 const HANDSHAKE: Duration = Duration::from_secs(2);
 const LISTEN: Duration = Duration::from_millis(500);
+
+/// With a pace, only those VIPs of an interface are probed that fit into this time.
+const PROBE_FOR: Duration = Duration::from_secs(5);
 
 /// Tries a TLS handshake with every other member.
 pub(super) async fn probe_peers(
@@ -84,9 +89,14 @@ pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) 
         }
     }
     let mut found = Vec::new();
-    for (interface, addresses) in by_interface {
-        let answers = match probe::who_answers(&interface, &addresses, LISTEN) {
-            Ok(answers) => answers,
+    let config = Arc::new(config.clone());
+    let pace = Pace::new(&settings.name, move || config.clone());
+    let pacing = Pacing { pace: &pace, purpose: Purpose::ConflictProbe, is_cancelled: &|| false };
+    for (interface, mut addresses) in by_interface {
+        let total = addresses.len();
+        addresses.truncate(pace.frames_within(PROBE_FOR, addresses.iter().copied()));
+        let answers = match probe::who_answers(&interface, &addresses, LISTEN, pacing) {
+            Ok(answers) => answers.unwrap_or_default(),
             Err(error) => {
                 found.push(Finding::warning("vips", error.to_string()));
                 continue;
@@ -112,9 +122,10 @@ pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) 
         if found.len() == before {
             let count = addresses.len();
             let noun = if count == 1 { "address" } else { "addresses" };
+            let of_total = if count < total { format!(" of {total}") } else { String::new() };
             found.push(Finding::ok(
                 "vips",
-                format!("{interface}: no duplicate replies for {count} {noun}"),
+                format!("{interface}: no duplicate replies for {count}{of_total} {noun}"),
             ));
         }
     }

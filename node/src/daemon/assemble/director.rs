@@ -42,6 +42,7 @@ impl Daemon {
             services_ready: channels.services_ready.reader(),
             clearance: channels.clearance.reader(),
             reannounce: reannounce.1,
+            pace: self.pace.clone(),
             programmed: channels.programmed.writer(),
             report: self.report.clone(),
             bound: channels.bound.writer(),
@@ -105,6 +106,7 @@ impl Daemon {
             report: self.report.clone(),
             clearance: channels.clearance.writer(),
             links: channels.links.writer(),
+            pace: self.pace.clone(),
             orders: self.orders.clone(),
         };
         thread::spawn("connectivity", move || connectivity::run(inputs)).map(drop)

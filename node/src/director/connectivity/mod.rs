@@ -10,6 +10,7 @@
 mod client_routes;
 mod other_clusters;
 pub(crate) mod preflight;
+mod probes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -18,8 +19,9 @@ use std::sync::Arc;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::frame::{Hello, mark_of};
-use leasehold_dataplane::hello::{HelloSocket, ProbeReply, ReceivedHello};
+use leasehold_dataplane::hello::{HelloSocket, ReceivedHello};
 use leasehold_dataplane::links::{self, Link};
+use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
     Code, Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId,
@@ -42,7 +44,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::director::services::forwarding;
 use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
+use crate::support::wake;
 use client_routes::{KnownAddresses, Needs};
+use probes::Probes;
 
 /// Addresses and routes are checked once in this many rounds.
 const ROUNDS_PER_CHECK: u32 = 2;
@@ -57,6 +61,7 @@ pub(crate) struct Inputs {
     pub(crate) report: ReportSender,
     pub(crate) clearance: watch::Sender<Clearance>,
     pub(crate) links: watch::Sender<LinkPaths>,
+    pub(crate) pace: Pace,
     pub(crate) orders: mpsc::Sender<Order>,
 }
 
@@ -102,32 +107,14 @@ pub(crate) async fn run(inputs: Inputs) {
         monitors: BTreeMap::new(),
         shared_links: SharedLinks::default(),
         gateways: Gateways::default(),
+        awaits_gateways: true,
+        probes: Probes::default(),
         census: ConflictDetector::default(),
         sources: BTreeMap::new(),
         connectivity: Connectivity { looking: true, ..Connectivity::default() },
         logged: BTreeSet::new(),
     };
-    let mut rounds = interval(HELLO_INTERVAL);
-    // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !thread.inputs.report.borrow().stopping {
-        let outcome = tokio::select! {
-            _ = rounds.tick() => thread.round().await,
-            changed = thread.inputs.state.changed() => {
-                if changed.is_err() { return }
-                // Only a change of instances is handled at once. Other changes wait for the next
-                // round, so a burst of them costs no netlink calls.
-                let state = thread.inputs.state.borrow().clone();
-                if thread.has_checked(&state) { continue }
-                let outcome = thread.handle_config().await;
-                // The first grant of a new group waits for this revision.
-                thread.connectivity.revision = thread.revision;
-                outcome
-            }
-        };
-        thread.report(outcome.err());
-        thread.report_other_clusters();
-    }
+    thread.run().await;
 }
 
 struct ConnectivityThread {
@@ -157,6 +144,9 @@ struct ConnectivityThread {
     monitors: BTreeMap<String, HelloMonitor>,
     shared_links: SharedLinks,
     gateways: Gateways,
+    /// When the faults were last checked, a gateway had neither replied nor been found down.
+    awaits_gateways: bool,
+    probes: Probes,
     census: ConflictDetector,
     /// By interface: the source address for probing IPv6 gateways, and the state of the link when
     /// that address was read.
@@ -168,6 +158,34 @@ struct ConnectivityThread {
 }
 
 impl ConnectivityThread {
+    async fn run(&mut self) {
+        let mut rounds = interval(HELLO_INTERVAL);
+        // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !self.inputs.report.borrow().stopping {
+            let outcome = tokio::select! {
+                _ = rounds.tick() => self.round().await,
+                () = wake::at_boot(self.probes.poll_timeout()) => {
+                    self.send_delayed_probes();
+                    continue;
+                }
+                changed = self.inputs.state.changed() => {
+                    if changed.is_err() { return }
+                    // Only a change of instances is handled at once. Other changes wait for the
+                    // next round, so a burst of them costs no netlink calls.
+                    let state = self.inputs.state.borrow().clone();
+                    if self.has_checked(&state) { continue }
+                    let outcome = self.handle_config().await;
+                    // The first grant of a new group waits for this revision.
+                    self.connectivity.revision = self.revision;
+                    outcome
+                }
+            };
+            self.report(outcome.err());
+            self.report_other_clusters();
+        }
+    }
+
     /// Whether the last check was of the same instances and groups as `state` has.
     fn has_checked(&self, state: &State) -> bool {
         self.caught_up.is_some()
@@ -186,7 +204,10 @@ impl ConnectivityThread {
         self.reconcile_monitors(&links);
         let (hellos, replies) = (self.socket.receive_hellos(), self.socket.receive_replies());
         self.handle_hellos(&links, &hellos);
-        let followed = self.probe_for_other_clusters(&links, &hellos, &replies).and(followed);
+        let results = self.probes.handle_round(&links, &replies);
+        self.probe_for_other_clusters(&links, &hellos, &replies, &results);
+        self.probe_gateways(&results);
+        let probed = self.send_probes_of_round();
         let state = self.inputs.state.borrow().clone();
         let is_director =
             |node| state.members.get(&node).is_some_and(|member| member.role == Role::Director);
@@ -216,17 +237,18 @@ impl ConnectivityThread {
         // cleared once the other directors and the gateways have responded on every link. It is
         // also cleared once enough rounds have passed to report them as unreachable.
         let waited = self.caught_up.map(|round| self.rounds.wrapping_sub(round));
-        self.connectivity.looking &=
-            waited.is_none_or(|rounds| rounds <= HELLO_ROUNDS + ROUNDS_PER_CHECK);
-        let answered = self.probe_gateways(&links, &replies)?;
+        self.connectivity.looking &= self.awaits_gateways
+            || waited.is_none_or(|rounds| rounds <= HELLO_ROUNDS + ROUNDS_PER_CHECK);
         self.connectivity.looking &= !(waited.is_some()
-            && answered
+            && self.gateways.have_all_replied()
             && self.monitors.values().all(HelloMonitor::has_received));
         self.send_hellos(&links)?;
         if self.rounds.is_multiple_of(ROUNDS_PER_CHECK) {
-            self.check_faults(&links).await
+            self.awaits_gateways =
+                self.gateways.undecided().any(|interface| self.probes.can_use(interface));
+            self.check_faults(&links).await.and(probed)
         } else {
-            followed
+            probed.and(followed)
         }
     }
 
@@ -256,8 +278,10 @@ impl ConnectivityThread {
         let links = links::list(self.addresses.handle()).await?;
         self.reconcile_monitors(&links);
         // Send a hello at once. After a restart, the other directors consider this director
-        // unreachable until they receive a hello.
-        self.send_hellos(&links)?;
+        // unreachable until they receive a hello. With a pace, a burst of changes must not do so.
+        if self.caught_up.is_none() || self.config.global.garp_interval_us.is_none() {
+            self.send_hellos(&links)?;
+        }
         self.check_faults(&links).await?;
         self.caught_up = self.caught_up.or(caught_up.then_some(self.rounds));
         self.connectivity.looking &= !(caught_up && self.monitors.is_empty());
@@ -305,46 +329,6 @@ impl ConnectivityThread {
                 self.shared_links.handle_hello(hello.director, *interface, from.0);
             }
         }
-    }
-
-    /// Records the gateways' replies and probes them again. Returns true if all gateways replied.
-    fn probe_gateways(
-        &mut self,
-        links: &BTreeMap<String, Link>,
-        replies: &[ProbeReply],
-    ) -> Result<bool, DataplaneError> {
-        let answered: BTreeSet<_> =
-            replies.iter().map(|reply| (reply.interface, reply.address)).collect();
-        let up =
-            |interface: &str| links.get(interface).filter(|link| link.up && link.has_neighbours);
-        self.gateways.handle_round(|interface, address| {
-            Some(answered.contains(&(up(interface)?.index, address)))
-        });
-        let has_answered = |(interface, address)| {
-            up(interface).is_some_and(|link| answered.contains(&(link.index, address)))
-        };
-        let mut outcome = Ok(self.gateways.all().all(has_answered));
-        let gateways =
-            self.gateways.all().map(|(interface, address)| (interface.to_owned(), address));
-        for (interface, address) in gateways.collect::<Vec<_>>() {
-            let Some(link) = up(&interface) else { continue };
-            outcome = self.probe(&interface, link, address).and(outcome);
-        }
-        outcome
-    }
-
-    /// Sends an ARP request or a neighbour solicitation for `address`.
-    fn probe(
-        &mut self,
-        interface: &str,
-        link: &Link,
-        address: IpAddr,
-    ) -> Result<(), DataplaneError> {
-        let source = match address {
-            IpAddr::V4(_) => Ipv6Addr::UNSPECIFIED,
-            IpAddr::V6(_) => source(&mut self.sources, &self.config, interface, link),
-        };
-        self.socket.probe(interface, link, source, address)
     }
 
     fn send_hellos(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {

@@ -3,24 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::hello::{ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::Purpose;
 use leasehold_model::{Cause, GroupId, OtherClusters};
 use leasehold_node_core::other_clusters::LinkTraffic;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::holding::Order;
 
 use super::ConnectivityThread;
+use super::probes::Results;
 
 impl ConnectivityThread {
-    /// Passes this round's hellos and replies to the census, and sends the probes that it requests.
+    /// Passes this round's hellos and replies to the census, and queues the probes that it wants.
     pub(super) fn probe_for_other_clusters(
         &mut self,
         links: &BTreeMap<String, Link>,
         hellos: &[ReceivedHello],
         replies: &[ProbeReply],
-    ) -> Result<(), DataplaneError> {
+        results: &Results,
+    ) {
         let mut heard: BTreeMap<u32, LinkTraffic> = BTreeMap::new();
         for ReceivedHello { interface, from, hello } in hellos {
             let is_own = hello.cluster == self.hello.cluster;
@@ -38,12 +40,9 @@ impl ConnectivityThread {
             let lease = state.groups.get(instance).and_then(|group| state.leases.get(group));
             lease.is_some_and(|lease| lease.holder.is_some())
         };
-        let probes = self.census.handle_round(&heard, is_held).to_vec();
-        let mut outcome = Ok(());
-        for (interface, address) in probes {
-            outcome = self.probe(&interface, &links[&interface], address).and(outcome);
+        for vip in self.census.handle_round(&heard, results.keys(), is_held) {
+            self.probes.push(&self.inputs.pace, Purpose::OtherClusterProbe, vip);
         }
-        outcome
     }
 
     /// Publishes the VIPs that the kernel thread may bind. Reports to the leader which VIPs other

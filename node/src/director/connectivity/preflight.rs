@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use futures::future::try_join_all;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::remote_address;
-use leasehold_dataplane::probe::who_answers;
+use leasehold_dataplane::probe::{Pacing, who_answers};
 use leasehold_dataplane::route_lookup::gateway_to;
 use leasehold_model::{Config, ConnectivityFault, Network};
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::placement::networks;
 use leasehold_node_core::plan::{Findings, HostNetwork};
-use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
+use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS, PREFLIGHT_CHECK_WITHIN};
 
 use super::client_routes;
 
@@ -27,6 +29,7 @@ pub(crate) async fn probe(
     name: &str,
     addresses: &Addresses,
     links: &BTreeMap<String, Link>,
+    pace: &Pace,
     found: &mut Findings,
 ) -> anyhow::Result<()> {
     if before.instances == after.instances {
@@ -41,7 +44,12 @@ pub(crate) async fn probe(
     let mut asked = Neighbours::from_iter(host.new_gateways(before, after));
     asked.extend(gateways.all().map(|(interface, address)| (interface.to_owned(), address)));
     asked.retain(|(name, _)| links.get(name).is_some_and(|link| link.up && link.carries_hellos()));
-    let silent = silent_among(asked).await?;
+    let silent = silent_among(asked, pace).await?.unwrap_or_else(|| {
+        let why = "garp_interval_us or gna_interval_us left no time to try the gateways; check \
+                   `leasehold status` after the change";
+        found.warnings.insert(why.to_owned());
+        Neighbours::new()
+    });
     host.silent = silent.iter().map(|(_, address)| *address).collect();
     found.cut_off = host.cut_off(before, after);
     found.warnings.extend(host.warnings(before, after));
@@ -111,21 +119,29 @@ async fn host_network(
     Ok(host)
 }
 
-/// Probes as often as the connectivity thread does before it reports a gateway.
-async fn silent_among(mut silent: Neighbours) -> anyhow::Result<Neighbours> {
+/// Probes as often as the connectivity thread does before it reports a gateway. `None` if the pace
+/// does not allow that in time.
+async fn silent_among(mut silent: Neighbours, pace: &Pace) -> anyhow::Result<Option<Neighbours>> {
+    let until = Instant::now() + PREFLIGHT_CHECK_WITHIN;
     for _ in 0..HELLO_ROUNDS {
         let mut by_link: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
         for (interface, address) in &silent {
             by_link.entry(interface.clone()).or_default().push(*address);
         }
         let probes = by_link.into_iter().map(|(link, asked)| {
-            tokio::task::spawn_blocking(move || (who_answers(&link, &asked, HELLO_INTERVAL), link))
+            let pace = pace.clone();
+            tokio::task::spawn_blocking(move || {
+                let is_cancelled = &|| Instant::now() > until;
+                let pacing = Pacing { pace: &pace, purpose: Purpose::PreflightProbe, is_cancelled };
+                (who_answers(&link, &asked, HELLO_INTERVAL, pacing), link)
+            })
         });
         for (answers, link) in try_join_all(probes).await? {
-            for address in answers?.into_keys() {
+            let Some(answers) = answers? else { return Ok(None) };
+            for address in answers.into_keys() {
                 silent.remove(&(link.clone(), address));
             }
         }
     }
-    Ok(silent)
+    Ok(Some(silent))
 }

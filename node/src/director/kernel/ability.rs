@@ -127,6 +127,7 @@ impl KernelThread {
         let alone = links.iter().filter(|(_, link)| !link.has_neighbours);
         let alone: BTreeSet<String> = alone.map(|(name, _)| name.clone()).collect();
         self.inputs.report.send(Fact::Interfaces { up, without_neighbours: alone });
+        self.inputs.pace.handle_links(&links);
         let changed_links = changed(&self.links, &links);
         if !changed_links.is_empty() {
             let concerns = |instance: &Instance| {

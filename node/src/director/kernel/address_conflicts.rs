@@ -3,23 +3,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use leasehold_dataplane::frame::Mac;
 use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::Binding;
-use leasehold_dataplane::probe;
+use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::GroupId;
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// How long to wait for replies to an ARP request or a neighbour solicitation.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How many VIPs are probed in each scan, so that the traffic does not grow with the VIPs.
 const PROBES_PER_SCAN: usize = 32;
+
+/// With a pace, the results are recorded after the probes that fit into this time.
+const BATCH_TIME: Duration = Duration::from_secs(1);
 
 /// An interface and an address.
 type Place = (String, IpAddr);
@@ -32,11 +37,24 @@ pub(super) struct AddressConflicts {
     found: Arc<Mutex<BTreeMap<Place, (GroupId, String)>>>,
     /// The index of the binding with which the next scan begins.
     next: usize,
+    pace: Pace,
+    /// The VIPs whose probes wait for the pace. Later scans skip them.
+    waiting: Arc<Mutex<BTreeSet<Place>>>,
+    /// Lets one batch at a time wait for the pace, since that takes a thread.
+    batch_permit: Arc<Semaphore>,
 }
 
 impl AddressConflicts {
-    pub(super) fn new(desired: watch::Receiver<Desired>, report: ReportSender) -> Self {
-        Self { desired, report, found: Arc::default(), next: 0 }
+    pub(super) fn new(desired: watch::Receiver<Desired>, report: ReportSender, pace: Pace) -> Self {
+        Self {
+            desired,
+            report,
+            found: Arc::default(),
+            next: 0,
+            pace,
+            waiting: Arc::default(),
+            batch_permit: Arc::new(Semaphore::new(1)),
+        }
     }
 
     /// Probes the next few VIPs in turn, and a few of those with a known conflict.
@@ -59,30 +77,64 @@ impl AddressConflicts {
                 list.insert(binding.address, binding.clone());
             }
         }
-        for (interface, bindings) in by_interface {
-            let (this, interface) = (self.clone(), interface.to_owned());
-            let (addresses, bindings): (Vec<_>, Vec<_>) = bindings.into_iter().unzip();
-            let before = self.desired.borrow().clone();
-            // This machine's other interfaces on the same link may answer too.
-            let own: Vec<_> = links.values().filter_map(|link| link.mac).collect();
-            tokio::task::spawn_blocking(move || {
-                let Ok(heard) = probe::who_answers(&interface, &addresses, REPLY_TIMEOUT) else {
-                    return;
-                };
-                // If the lease has moved during the probe, the reply was the next holder's.
-                let now = this.desired.borrow().clone();
-                let stayed =
-                    |binding: &Binding| before.epoch(binding.group) == now.epoch(binding.group);
-                let macs = heard.into_iter().filter_map(|(address, macs)| {
-                    let foreign = macs.iter().filter(|mac| !own.contains(mac));
-                    let text = foreign
-                        .map(ToString::to_string)
-                        .reduce(|all, mac| format!("{all} and {mac}"));
-                    Some((address, text?))
-                });
-                this.record(&Vec::from_iter(bindings.into_iter().filter(stayed)), &macs.collect());
-            });
+        // This machine's other interfaces on the same link may answer too.
+        let own: Arc<[Mac]> = links.values().filter_map(|link| link.mac).collect();
+        for bindings in by_interface.into_values() {
+            let (unpaced, mut paced): (Vec<_>, Vec<_>) = bindings
+                .into_values()
+                .partition(|binding| self.pace.interval(binding.address).is_zero());
+            if !unpaced.is_empty() {
+                let (this, own) = (self.clone(), own.clone());
+                tokio::task::spawn_blocking(move || this.probe_batch(unpaced, &own));
+            }
+            paced.retain(|binding| self.waiting().insert(place(binding)));
+            if !paced.is_empty() {
+                tokio::spawn(self.clone().probe_in_batches(paced, own.clone()));
+            }
         }
+    }
+
+    async fn probe_in_batches(self, mut bindings: Vec<Binding>, own: Arc<[Mac]>) {
+        while !bindings.is_empty() {
+            let _permit = self.batch_permit.acquire().await;
+            let addresses = bindings.iter().map(|binding| binding.address);
+            let size = self.pace.frames_within(BATCH_TIME, addresses).max(1);
+            let batch: Vec<Binding> = bindings.drain(..size).collect();
+            for binding in &batch {
+                self.waiting().remove(&place(binding));
+            }
+            let (this, own) = (self.clone(), own.clone());
+            // This fails only when the daemon stops.
+            let _ = tokio::task::spawn_blocking(move || this.probe_batch(batch, &own)).await;
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, BTreeSet<Place>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Probes VIPs of one interface, and blocks until the replies are recorded.
+    fn probe_batch(&self, mut bindings: Vec<Binding>, own: &[Mac]) {
+        let before = self.desired.borrow().clone();
+        bindings.retain(|binding| before.epoch(binding.group).is_some());
+        let Some(Binding { interface, .. }) = bindings.first() else { return };
+        let addresses: Vec<_> = bindings.iter().map(|binding| binding.address).collect();
+        let is_cancelled = &|| self.desired.has_changed().is_err();
+        let pacing = Pacing { pace: &self.pace, purpose: Purpose::ConflictProbe, is_cancelled };
+        let Ok(Some(heard)) = probe::who_answers(interface, &addresses, REPLY_TIMEOUT, pacing)
+        else {
+            return;
+        };
+        // If the lease has moved during the probe, the reply was the next holder's.
+        let now = self.desired.borrow().clone();
+        bindings.retain(|binding| before.epoch(binding.group) == now.epoch(binding.group));
+        let macs = heard.into_iter().filter_map(|(address, macs)| {
+            let foreign = macs.iter().filter(|mac| !own.contains(mac));
+            let text =
+                foreign.map(ToString::to_string).reduce(|all, mac| format!("{all} and {mac}"));
+            Some((address, text?))
+        });
+        self.record(&bindings, &macs.collect());
     }
 
     /// Records which machines answered for the `probed` VIPs, and forgets the VIPs that this

@@ -29,13 +29,13 @@ impl Claims {
     }
 
     /// Finds the VIPs that another program has bound, removes them from the `audit`, and publishes
-    /// them.
+    /// them. Returns the newly unfenced ones, whose announcements the fence has dropped.
     pub(super) async fn exclude_claimed(
         &mut self,
         audit: &mut Pass,
         config: &Config,
         kernel: &Kernel,
-    ) {
+    ) -> Vec<Bound> {
         let instances = config.instances.values().filter(|instance| yields(instance));
         let vips: BTreeSet<IpAddr> =
             instances.flat_map(Instance::vips).map(|vip| vip.address).collect();
@@ -52,13 +52,9 @@ impl Claims {
             }
         }
         bound.retain(|entry| entry.own && vips.contains(&entry.address));
-        // Announce newly unfenced VIPs: the fence dropped the program's own announcements.
         let free = bound.iter().filter(|entry| !audit.vips.contains(&entry.vip()));
         let unfenced = free.clone().filter(|entry| !self.free.contains(&entry.address));
-        let unfenced = unfenced.map(|entry| (entry.interface.as_str(), entry.address));
-        if let Err(error) = kernel.announcer.announce(unfenced).await {
-            tracing::debug!(%error, "could not announce the VIPs that another program has bound");
-        }
+        let unfenced = unfenced.cloned().collect();
         self.free = free.map(|entry| entry.address).collect();
         let theirs: BTreeSet<Zoned> = bound.iter().map(Bound::vip).collect();
         audit.bindings.retain(|binding| !theirs.contains(&binding.vip()));
@@ -71,5 +67,11 @@ impl Claims {
             *published = claimed;
             differs
         });
+        unfenced
+    }
+
+    /// Whether the other program has bound the VIP, and the fence does not block it.
+    pub(super) fn is_free(&self, address: IpAddr) -> bool {
+        self.free.contains(&address)
     }
 }

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::{Backlog, Pace};
 use leasehold_dataplane::plan::Announcements;
 use leasehold_dataplane::{DataplaneError, Kernel, Sources, Watch};
 use leasehold_model::{GroupId, Zoned};
@@ -49,6 +50,7 @@ use crate::support::wake;
 use ability::Ability;
 use address_conflicts::AddressConflicts;
 use claims::Claims;
+use neighbours::Announcement;
 use pending_work::PendingWork;
 use repairs::FenceRepairs;
 use routing::Router;
@@ -84,6 +86,7 @@ pub(crate) struct Inputs {
     /// The initial timing. The thread replaces it when the log sets another.
     pub(crate) timing: Timing,
     pub(crate) sources: Sources,
+    pub(crate) pace: Pace,
     pub(crate) reporter: Reporter,
 }
 
@@ -114,6 +117,8 @@ struct KernelThread {
     /// [`routed`].
     short_lived: BTreeSet<Zoned>,
     announcements: Announcements,
+    /// The announcements that are due, and wait for the pace.
+    backlog: Backlog<Announcement>,
     transit: Transit,
     claims: Claims,
     ability: Ability,
@@ -134,12 +139,17 @@ impl KernelThread {
             links: BTreeMap::new(),
             short_lived: BTreeSet::new(),
             announcements: Announcements::default(),
+            backlog: Backlog::default(),
             transit: Transit::default(),
             claims: Claims::new(inputs.claims.clone()),
             ability: Ability::default(),
             repairs: FenceRepairs::default(),
             checks: TakeoverChecks::new(inputs.desired.clone(), inputs.pin_dir.take()),
-            conflicts: AddressConflicts::new(inputs.desired.clone(), inputs.report.clone()),
+            conflicts: AddressConflicts::new(
+                inputs.desired.clone(),
+                inputs.report.clone(),
+                inputs.pace.clone(),
+            ),
             inputs,
         })
     }
@@ -211,6 +221,7 @@ impl KernelThread {
                 Some(fenced) = self.checks.fenced() => self.handle_fenced(fenced),
                 Some(name) = self.inputs.reannounce.recv() => self.reannounce_instance(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
+                () = wake::at_boot(self.backlog.poll_timeout()) => self.announce_backlog().await,
             }
         }
     }

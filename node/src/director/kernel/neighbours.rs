@@ -2,36 +2,78 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::plan::{Announced, Binding};
+use leasehold_dataplane::pace::Purpose;
+use leasehold_dataplane::plan::{Announced, Binding, Bound};
 use leasehold_model::{GroupId, Zoned};
 use leasehold_node_core::member::{Desired, places};
 use leasehold_raft::state::State;
 
 use super::KernelThread;
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Announcement {
+    address: IpAddr,
+    interface: String,
+    /// `None` for a VIP that another program has bound.
+    group: Option<GroupId>,
+}
+
+impl Announcement {
+    fn of(binding: &Binding) -> Self {
+        Self {
+            address: binding.address,
+            interface: binding.interface.clone(),
+            group: Some(binding.group),
+        }
+    }
+}
+
 impl KernelThread {
     /// Announces VIPs that were just taken over, schedules the repeats, and begins the checks.
-    pub(super) async fn announce_taken(&mut self, taken: Vec<Binding>, desired: &Desired) {
+    pub(super) async fn announce_taken(&mut self, mut taken: Vec<Binding>, desired: &Desired) {
+        taken.retain(|binding| self.lifetime_of(binding.group, desired).is_some());
         if taken.is_empty() {
             return;
         }
-        let taken = self.announce(taken, desired).await;
+        for binding in &taken {
+            self.queue(Purpose::FirstAnnouncement, Announcement::of(binding), 1);
+        }
+        self.announce_backlog().await;
         let repeated = announced(&desired.state, &self.inputs.name, &Vec::from_iter(&taken));
         self.announcements.handle_taken(&repeated, boot_now());
         self.checks.begin(&taken, &self.links);
         self.conflicts.probe(&taken, &self.links);
     }
 
+    /// Announces VIPs for the other program that has bound them.
+    pub(super) async fn announce_claimed(&mut self, claimed: Vec<Bound>) {
+        if claimed.is_empty() {
+            return;
+        }
+        for Bound { address, interface, .. } in claimed {
+            self.queue(
+                Purpose::FirstAnnouncement,
+                Announcement { address, interface, group: None },
+                1,
+            );
+        }
+        self.announce_backlog().await;
+    }
+
     pub(super) async fn announce_due(&mut self) {
         let desired = self.inputs.desired.borrow().clone();
-        let due = self.announcements.take_due(self.serving.bound(), boot_now());
-        let held: BTreeMap<Zoned, &Binding> =
-            desired.bindings().map(|binding| (binding.vip(), binding)).collect();
-        let due = due.iter().filter_map(|vip| held.get(vip).copied());
-        self.announce(due.cloned().collect(), &desired).await;
+        let mut due: BTreeMap<Zoned, u32> = BTreeMap::new();
+        for vip in self.announcements.take_due(self.serving.bound(), boot_now()) {
+            *due.entry(vip).or_default() += 1;
+        }
+        for binding in desired.bindings() {
+            if let Some(copies) = due.get(&binding.vip()) {
+                self.queue(Purpose::RepeatedAnnouncement, Announcement::of(binding), *copies);
+            }
+        }
+        self.announce_backlog().await;
     }
 
     /// Another router has advertised this instance: schedules new announcements of its VIPs.
@@ -52,21 +94,37 @@ impl KernelThread {
         }
     }
 
-    /// Announces the bindings whose leases have time left, and returns them. Only a BPF fence would
-    /// drop the frames of the others.
-    async fn announce(&self, mut bindings: Vec<Binding>, desired: &Desired) -> Vec<Binding> {
-        let lasting = self.lifetimes(&bindings, desired);
-        bindings.retain(|binding| lasting.contains_key(&binding.group));
-        if let Err(error) = self.kernel.announce(&bindings).await {
+    fn queue(&mut self, purpose: Purpose, announcement: Announcement, copies: u32) {
+        let lane = self.inputs.pace.lane(&announcement.interface, announcement.address);
+        self.backlog.push(lane, purpose, announcement, copies);
+    }
+
+    /// Sends the announcements whose turn has come.
+    pub(super) async fn announce_backlog(&mut self) {
+        let mut backlog = std::mem::take(&mut self.backlog);
+        let due = backlog.take(
+            |lane, purpose| self.inputs.pace.request(lane, purpose),
+            |_, announcement| self.may_announce(announcement),
+        );
+        self.backlog = backlog;
+        let vips = due.iter().map(|due| (due.interface.as_str(), due.address));
+        if let Err(error) = self.kernel.announcer.announce(vips).await {
             // Announcements are repeated anyway.
             tracing::warn!(%error, "could not announce VIPs to the network");
         }
-        bindings
+    }
+
+    /// Whether the VIP is still served here. Only a BPF fence would drop the frame otherwise.
+    fn may_announce(&self, announcement: &Announcement) -> bool {
+        let Announcement { address, interface, group } = announcement;
+        let Some(group) = group else { return self.claims.is_free(*address) };
+        self.serving.bound().contains(&Zoned::new(*address, interface))
+            && self.lifetime_of(*group, self.serving.desired()).is_some()
     }
 }
 
 /// Pairs each binding with its configured announcement settings.
-fn announced<'a>(state: &State, director: &str, bindings: &[&'a Binding]) -> Vec<Announced<'a>> {
+fn announced(state: &State, director: &str, bindings: &[&Binding]) -> Vec<Announced> {
     let config = &state.config;
     let groups: BTreeSet<GroupId> = bindings.iter().map(|binding| binding.group).collect();
     let concerned = state.instances().filter(|(_, group, ..)| groups.contains(group));
@@ -75,21 +133,9 @@ fn announced<'a>(state: &State, director: &str, bindings: &[&'a Binding]) -> Vec
             places(instance, director).map(|(_, vip)| (vip, instance.garp))
         })
         .collect();
-    let apart = |address: IpAddr| {
-        let us = match address {
-            IpAddr::V4(_) => config.global.garp_interval_us,
-            IpAddr::V6(_) => config.global.gna_interval_us,
-        };
-        Duration::from_micros(us.unwrap_or(0).into())
-    };
     let all = bindings.iter().map(|binding| {
         let own = garps.get(&binding.vip()).copied().unwrap_or_default();
-        Announced {
-            vip: binding.vip(),
-            interface: &binding.interface,
-            garp: own.or(config.global.garp),
-            apart: apart(binding.address),
-        }
+        Announced { vip: binding.vip(), garp: own.or(config.global.garp) }
     });
     all.collect()
 }

@@ -68,6 +68,7 @@ mod tests {
             ours: false,
             has_neighbours: true,
             is_veth: false,
+            parent: None,
         };
         [("eth0".to_owned(), link)].into()
     }

@@ -106,15 +106,14 @@ impl KernelThread {
         desired: &Desired,
     ) -> BTreeMap<GroupId, Duration> {
         let groups = bindings.iter().map(|binding| binding.group);
-        let Some(leases) = &self.inputs.open else {
-            return groups.map(|group| (group, self.valid_lifetime())).collect();
-        };
-        let (leases, now) = (leases.borrow(), boot_now());
-        let left = groups.filter_map(|group| {
-            let lease =
-                leases.get(&group).filter(|lease| desired.epoch(group) == Some(lease.epoch))?;
-            Some((group, lifetime(lease.until, now)?))
-        });
-        left.collect()
+        groups.filter_map(|group| Some((group, self.lifetime_of(group, desired)?))).collect()
+    }
+
+    /// The group's entry in [`lifetimes`](Self::lifetimes).
+    pub(super) fn lifetime_of(&self, group: GroupId, desired: &Desired) -> Option<Duration> {
+        let Some(leases) = &self.inputs.open else { return Some(self.valid_lifetime()) };
+        let lease = leases.borrow().get(&group).copied();
+        let lease = lease.filter(|lease| desired.epoch(group) == Some(lease.epoch))?;
+        lifetime(lease.until, boot_now())
     }
 }

@@ -22,9 +22,9 @@ pub(super) fn global() -> Settings<Global> {
         vrrp_version: vrrp_version().or("2"),
         /// The default `garp` of instances.
         garp: garp("vrrp_garp").default_means("keepalived's"),
-        /// The pause between two gratuitous ARP packets on one interface.
+        /// The pause between two ARP announcements or probes on one port.
         garp_interval_us: nonzero(MAX_PACING_US).alias("vrrp_garp_interval"),
-        /// The pause between two unsolicited neighbour advertisements on one interface.
+        /// The pause between two IPv6 neighbour announcements or probes on one port.
         gna_interval_us: nonzero(MAX_PACING_US).alias("vrrp_gna_interval"),
         /// Notify FIFOs, mail, webhooks, and the default user of scripts.
         alerts: alerts().table("[global.alerts]").layout(Section),

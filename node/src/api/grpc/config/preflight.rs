@@ -143,6 +143,7 @@ impl ControlService {
             tracked: self.tracked.borrow().clone(),
             health: self.view.health.borrow().clone(),
             sources: self.sources.clone(),
+            pace: self.pace.clone(),
         };
         let found = timeout(PREFLIGHT_WITHIN, Box::pin(preflight::run(current, config))).await;
         found.ok().context("it took too long")?
