@@ -40,7 +40,7 @@ fn main() {
     let more = (0..MORE_VIPS).map(|number| IpAddr::from((0x0b00_0000 + number).to_be_bytes()));
     let vips = more.chain([DESTINATIONS[1].1, DESTINATIONS[3].1]);
     gate.set_vips(&vips.map(|address| (vip(address), GROUP)).collect()).unwrap();
-    gate.open_until(GROUP, ahead(Duration::from_secs(3600))).unwrap();
+    gate.open_each([(GROUP, ahead(Duration::from_secs(3600)))]).unwrap();
 
     let other = std::env::args().skip(1).find(|word| !word.starts_with('-'));
     let mut fences = vec![("this", load(&bed, include_bytes!("../fence/bpf/fence.o")))];

@@ -66,7 +66,7 @@ fn round(client: &Client, gate: &mut Gate, vip: IpAddr) -> Round {
     while client.received().is_some() {}
     let opened = boot_now();
     let deadline = opened.after(OPEN);
-    gate.open_until(GROUP, deadline).unwrap();
+    gate.open_each([(GROUP, deadline)]).unwrap();
     let written = boot_now();
     let (mut first, mut last) = (None, None);
     while boot_now() < deadline.after(AFTER) {
@@ -145,7 +145,7 @@ fn takeover(count: usize) {
         });
         clock.lap("start the listener");
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
-        gate.open_until(GROUP, ahead(LIFETIME)).unwrap();
+        gate.open_each([(GROUP, ahead(LIFETIME))]).unwrap();
         let opened = Instant::now();
         clock.lap("open");
         kernel

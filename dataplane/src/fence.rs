@@ -31,23 +31,16 @@ impl Gate {
         raw::Gate::adopt(pin_dir).map(Self)
     }
 
-    /// Lets the group's traffic pass before `deadline`, and not after.
+    /// Lets each group's traffic pass before its deadline, and not after. Takes one system call.
     ///
     /// # Errors
-    /// If the kernel refuses the write. The previous deadline then stays.
-    pub fn open_until(&mut self, group: GroupId, deadline: BootNanos) -> Result<(), FenceError> {
-        self.0.open_until(group.0, deadline.0)
-    }
-
-    /// [`open_until`](Self::open_until) for many groups, in one system call.
-    ///
-    /// # Errors
-    /// If the kernel refuses a write.
+    /// If the kernel refuses a write. That group's previous deadline then stays.
     pub fn open_each(
         &mut self,
-        deadlines: impl Iterator<Item = (GroupId, BootNanos)>,
+        deadlines: impl IntoIterator<Item = (GroupId, BootNanos)>,
     ) -> Result<(), FenceError> {
-        self.0.open_each(&Vec::from_iter(deadlines.map(|(group, until)| (group.0, until.0))))
+        let deadlines = deadlines.into_iter().map(|(group, until)| (group.0, until.0));
+        self.0.open_each(&Vec::from_iter(deadlines))
     }
 
     /// Stops the group's traffic now.

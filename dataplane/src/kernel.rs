@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{
-    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, served_by_own,
+    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, in_any_zone, served_by_own,
 };
 use leasehold_model::Zoned;
 
@@ -208,8 +208,7 @@ impl Kernel {
     /// Whether `address` was bound, in any zone, after the last read or change.
     #[must_use]
     pub fn has_address(&self, address: IpAddr) -> bool {
-        let at = |zone| Zoned { address, zone };
-        self.present.range(at(0)..=at(u32::MAX)).next().is_some()
+        self.present.range(in_any_zone(address)).next().is_some()
     }
 
     /// All addresses after the last read or change.

@@ -41,10 +41,10 @@ fn a_bound_vip_replies_only_between_opening_and_its_deadline() {
         bed.bind(vip);
         assert!(!client.probe(vip, PATIENCE), "{vip} answers and was never opened");
         let deadline = ahead(SOON);
-        gate.open_until(GROUP, deadline).unwrap();
+        gate.open_each([(GROUP, deadline)]).unwrap();
         assert!(client.reaches(vip), "{vip} is open and does not answer");
         assert_closed_after(&client, vip, deadline);
-        gate.open_until(GROUP, ahead(LONG)).unwrap();
+        gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         assert!(client.reaches(vip), "{vip} was opened again and does not answer");
         gate.close(GROUP).unwrap();
         assert!(!client.probe(vip, PATIENCE), "{vip} answers though it was closed");
@@ -58,7 +58,7 @@ fn hold_until_killed(pin_dir: &str) -> ! {
     let mut fence = Fence::open(pin_dir.as_ref()).unwrap();
     fence.attach_all().unwrap();
     fence.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
-    fence.gate().unwrap().open_until(GROUP, ahead(SOON)).unwrap();
+    fence.gate().unwrap().open_each([(GROUP, ahead(SOON))]).unwrap();
     loop {
         std::thread::park();
     }
@@ -111,7 +111,7 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
     assert_closed_after(&client, VIP.into(), deadline);
 
     next.gate().unwrap().set_vips(&[(vip(VIP), GROUP)].into()).unwrap();
-    next.gate().unwrap().open_until(GROUP, ahead(LONG)).unwrap();
+    next.gate().unwrap().open_each([(GROUP, ahead(LONG))]).unwrap();
     assert!(client.reaches(VIP.into()));
 }
 
@@ -126,7 +126,7 @@ fn a_deadline_that_is_written_late_opens_nothing() {
     while boot_now() < computed {
         std::thread::yield_now();
     }
-    gate.open_until(GROUP, computed).unwrap();
+    gate.open_each([(GROUP, computed)]).unwrap();
     assert!(!client.probe(VIP.into(), PATIENCE));
 }
 
@@ -246,7 +246,7 @@ fn no_packet_leaves_from_a_closed_vip() {
     let egress = fence.gate().unwrap().drops().unwrap().egress;
     assert_eq!((egress.arp, egress.ipv6 + egress.neighbour_discovery), (3, 1));
 
-    fence.gate().unwrap().open_until(GROUP, ahead(LONG)).unwrap();
+    fence.gate().unwrap().open_each([(GROUP, ahead(LONG))]).unwrap();
     director.send(&announcement(VIP.into(), director.mac, false));
     director.send(&announcement(VIP6.into(), director.mac, false));
     for vip in BOTH {
@@ -269,7 +269,7 @@ fn a_link_local_vip_is_separate_on_each_link() {
     let clients = ["eth0", "eth1"].map(|link| Client::new(&bed.client, link));
     for (open, closed) in [(GROUP, other), (other, GROUP)] {
         gate.close(closed).unwrap();
-        gate.open_until(open, ahead(LONG)).unwrap();
+        gate.open_each([(open, ahead(LONG))]).unwrap();
         let answers = |client: &Client| client.probe(router.into(), PATIENCE);
         assert_eq!(clients.each_ref().map(answers), [open == GROUP, open == other]);
     }
@@ -300,10 +300,10 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     let moved = GroupId(8);
     fence.gate().unwrap().set_vips(&[(vip(VIP), moved), (vip(other), GROUP)].into()).unwrap();
     assert_eq!(gate.vips().unwrap(), [(vip(VIP), moved), (vip(other), GROUP)].into());
-    gate.open_until(GROUP, ahead(LONG)).unwrap();
+    gate.open_each([(GROUP, ahead(LONG))]).unwrap();
     assert!(client.reaches(other));
     assert!(!client.probe(VIP.into(), PATIENCE), "its new group is not open");
-    gate.open_until(moved, ahead(LONG)).unwrap();
+    gate.open_each([(moved, ahead(LONG))]).unwrap();
     assert!(client.reaches(VIP.into()));
 
     gate.close_all().unwrap();
@@ -317,6 +317,6 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     fence.gate().unwrap().set_vips(&vips).unwrap();
     assert_eq!(gate.vips().unwrap(), vips);
     for number in 0..20_000 {
-        gate.open_until(GroupId(number), BootNanos(1)).unwrap();
+        gate.open_each([(GroupId(number), BootNanos(1))]).unwrap();
     }
 }

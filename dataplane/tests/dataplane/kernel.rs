@@ -48,7 +48,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         assert!(matches!(unsent, DataplaneError::Unsent { unsent: 2, wanted: 2, .. }), "{unsent}");
 
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
-        gate.open_until(GROUP, ahead(LONG)).unwrap();
+        gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         kernel
             .announcer
             .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)))
@@ -210,7 +210,7 @@ fn strip_closes_and_unbinds_what_a_dead_daemon_left() {
         let mut kernel = bed::fenced_kernel(&pin_dir);
         kernel.reconcile(&bindings(), &BTreeSet::new(), LIFETIME).await.unwrap();
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
-        gate.open_until(GROUP, ahead(LONG)).unwrap();
+        gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         assert!(client.reaches(VIP.into()));
         drop(kernel);
 

@@ -51,7 +51,7 @@ fn a_vip_replies_from_the_virtual_mac_only_while_the_fence_is_open() {
             assert!(!client.probe(vip, PATIENCE), "{vip} is bound, and not open");
         }
         let mut gate = kernel.fence.as_ref().unwrap().gate().unwrap();
-        gate.open_until(GROUP, ahead(LONG)).unwrap();
+        gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         kernel
             .announcer
             .announce(group.iter().map(|vip| (&*vip.interface, vip.address)))

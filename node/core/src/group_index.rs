@@ -12,6 +12,8 @@ pub(crate) struct GroupIndex {
     groups: Arc<BTreeMap<String, GroupId>>,
     shares: Arc<Shares>,
     names: BTreeMap<GroupId, BTreeSet<String>>,
+    /// The name of the sync group, for each group that is one.
+    sync_groups: BTreeMap<GroupId, String>,
 }
 
 impl GroupIndex {
@@ -26,21 +28,26 @@ impl GroupIndex {
         }
         (self.groups, self.shares) = (state.groups.clone(), state.shares.clone());
         let before = std::mem::replace(&mut self.config, state.config.clone());
-        !(has_same_groups && Arc::ptr_eq(&before, &self.config))
+        let has_changed = !(has_same_groups && Arc::ptr_eq(&before, &self.config));
+        if has_changed {
+            let named = self.config.sync_groups.iter().filter_map(|(name, sync_group)| {
+                let group = sync_group.members.iter().find_map(|member| self.groups.get(member))?;
+                Some((*group, name.clone()))
+            });
+            self.sync_groups = named.collect();
+        }
+        has_changed
     }
 
     /// What the group's lease covers.
     pub(crate) fn unit(&self, group: GroupId) -> Option<Unit<'_>> {
         let names = self.names.get(&group)?;
-        let first = names.first()?;
-        let mut sync_groups = self.config.sync_groups.iter();
-        let sync_group = sync_groups.find(|(_, sync_group)| sync_group.members.contains(first));
+        let sync_group = self.sync_groups.get(&group);
         let members =
             names.iter().filter_map(|name| Some((&**name, self.config.instances.get(name)?)));
-        let name = sync_group.map_or(first, |(name, _)| name);
         Some(Unit {
-            name,
-            sync_group: sync_group.map(|(_, found)| found),
+            name: sync_group.or(names.first())?,
+            sync_group: sync_group.and_then(|name| self.config.sync_groups.get(name)),
             members: members.collect(),
         })
     }

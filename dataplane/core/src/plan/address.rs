@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
 
 use leasehold_model::{GroupId, Network, Scope, Zoned};
 
@@ -211,4 +212,10 @@ pub fn ahead_of_own(
 /// Indexes `desired` by VIP. If a VIP is listed twice, the first binding wins.
 fn by_vip(desired: &[Binding]) -> BTreeMap<Zoned, &Binding> {
     desired.iter().rev().map(|binding| (binding.vip(), binding)).collect()
+}
+
+/// The range of keys that have `address`, for a search in a sorted map or set.
+#[must_use]
+pub fn in_any_zone(address: IpAddr) -> RangeInclusive<Zoned> {
+    Zoned { address, zone: 0 }..=Zoned { address, zone: u32::MAX }
 }

@@ -14,7 +14,8 @@ mod source;
 mod tests;
 
 pub use address::{
-    AddressOp, Binding, Bound, ahead_of_own, diff, missing, scope_number, served_by_own,
+    AddressOp, Binding, Bound, ahead_of_own, diff, in_any_zone, missing, scope_number,
+    served_by_own,
 };
 pub use announce::{Announced, Announcements};
 pub use local_network::{LocalNetwork, local_networks};

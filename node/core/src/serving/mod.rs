@@ -16,7 +16,7 @@ use std::time::Duration;
 use leasehold_dataplane_core::plan::Binding;
 use leasehold_model::{BootNanos, GroupId, Zoned};
 
-use crate::member::{ANNOUNCED_WITHIN, Desired};
+use crate::member::{ANNOUNCED_WITHIN, Desired, yields};
 use crate::timers::services_within;
 use group::Group;
 
@@ -46,6 +46,7 @@ pub struct Serving {
     /// The configuration has changed since the last audit. That alone needs no pass before the next
     /// tick, but any pass is then an audit.
     has_new_config: bool,
+    may_yield: bool,
     ticks_until_audit: usize,
 }
 
@@ -87,7 +88,10 @@ impl Serving {
         let before = std::mem::replace(&mut self.desired, desired);
         let Desired { serial, open, owned, state, awaited } = &self.desired;
         self.needs_audit |= *owned != before.owned || *awaited > before.serial;
-        self.has_new_config |= !Arc::ptr_eq(&state.config, &before.state.config);
+        if !Arc::ptr_eq(&state.config, &before.state.config) {
+            self.has_new_config = true;
+            self.may_yield = state.config.instances.values().any(yields);
+        }
         let lacks_services =
             !state.config.virtual_servers.is_empty() && self.services_ready < *serial;
         let wait = ServicesWait { serial: *serial, until: now.after(services_within(ttl)) };
@@ -201,6 +205,12 @@ impl Serving {
     #[must_use]
     pub fn desired(&self) -> &Desired {
         &self.desired
+    }
+
+    /// Whether any instance has `foreign_master = yield`.
+    #[must_use]
+    pub fn may_yield(&self) -> bool {
+        self.may_yield
     }
 
     /// The VIPs that the passes have left bound.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_dataplane::fence::{Fence, boot_now};
-use leasehold_dataplane::plan::{Binding, Macvlan, missing};
+use leasehold_dataplane::plan::{Binding, Macvlan, in_any_zone, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{Config, GroupId, Instance, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
@@ -193,7 +193,7 @@ impl KernelThread {
         let own = self.kernel.own().iter().copied();
         let (vips, non_vips): (Vec<IpAddr>, Vec<IpAddr>) = {
             let desired = self.inputs.desired.borrow();
-            own.partition(|address| is_among(&desired.owned, address))
+            own.partition(|address| desired.owned.range(in_any_zone(*address)).next().is_some())
         };
         for address in vips.iter().filter(|vip| !self.ability.own_vips.contains(vip)) {
             tracing::error!(
@@ -317,12 +317,6 @@ impl KernelThread {
         outcomes.retain(|name, _| !waiting.contains(name.as_str()));
         Ok(outcomes)
     }
-}
-
-/// Whether `vips` contains `address` in any zone.
-fn is_among(vips: &BTreeSet<Zoned>, address: &IpAddr) -> bool {
-    let at = |zone| Zoned { address: *address, zone };
-    vips.range(at(0)..=at(u32::MAX)).next().is_some()
 }
 
 /// The interfaces that an instance uses at the director `name`, not counting its macvlan.

@@ -6,7 +6,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::{DataplaneError, Report};
 use leasehold_model::{GroupId, Zoned};
-use leasehold_node_core::member::{Desired, yields};
+use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::{Pass, PassOutcome};
 
@@ -34,8 +34,7 @@ impl KernelThread {
 
     /// Without the fence, and beside another program, only the kernel knows who answers.
     pub(super) fn audits_always(&self) -> bool {
-        let config = &self.serving.desired().state.config;
-        self.kernel.fence.is_none() || config.instances.values().any(yields)
+        self.kernel.fence.is_none() || self.serving.may_yield()
     }
 
     pub(super) async fn pass(&mut self) -> anyhow::Result<()> {
