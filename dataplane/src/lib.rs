@@ -7,6 +7,7 @@
 pub mod address;
 pub mod announce;
 mod balancer;
+pub mod connections;
 mod conntrack;
 pub mod control_traffic;
 mod error;

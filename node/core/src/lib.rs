@@ -8,6 +8,7 @@ pub mod catch_up;
 pub mod client_probes;
 pub mod cluster_file;
 pub mod cluster_health;
+pub mod departures;
 pub mod displacements;
 pub mod events;
 pub mod forks;

@@ -14,6 +14,7 @@ mod link_local;
 mod member_traffic;
 mod migration;
 mod open_flows;
+mod own_connections;
 mod pace;
 mod preemption;
 mod renewals;

@@ -73,6 +73,8 @@ pub enum PassOutcome<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AfterPass {
     pub announce: Vec<Binding>,
+    /// The VIPs that were bound before the pass, and are not any more.
+    pub unbound: Vec<Zoned>,
     /// The VIPs of the pass whose packets this machine may forward to their holders.
     pub forward: BTreeSet<Zoned>,
 }
@@ -178,10 +180,15 @@ impl Serving {
                 || self.groups[&binding.group].announced != self.desired.epoch(binding.group)
         });
         let announce = announce.cloned().collect();
+        let mut unbound = Vec::new();
         for id in &pass.groups {
             let Some(group) = self.groups.get_mut(id) else { continue };
             for vip in group.vips.iter().filter(|vip| !bound.contains(vip)) {
-                if self.bound.remove(vip) && !wanted.contains(vip) {
+                if !self.bound.remove(vip) {
+                    continue;
+                }
+                unbound.push(*vip);
+                if !wanted.contains(vip) {
                     self.just_unbound.insert(*vip, now.after(ANNOUNCED_WITHIN));
                 }
             }
@@ -199,7 +206,11 @@ impl Serving {
         }
         let is_elsewhere =
             |vip: &&Zoned| !wanted.contains(vip) && !self.just_unbound.contains_key(vip);
-        AfterPass { announce, forward: pass.vips.iter().filter(is_elsewhere).copied().collect() }
+        AfterPass {
+            announce,
+            unbound,
+            forward: pass.vips.iter().filter(is_elsewhere).copied().collect(),
+        }
     }
 
     #[must_use]

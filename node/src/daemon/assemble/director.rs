@@ -31,6 +31,7 @@ impl Daemon {
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;
         let inputs = kernel::Inputs {
+            node: settings.node,
             name: settings.name.clone(),
             fence,
             pin_dir: self.pin_dir.clone(),

@@ -10,6 +10,7 @@ mod claims;
 mod clearance;
 pub(crate) mod lifetime;
 mod neighbours;
+mod own_connections;
 mod pass;
 mod pending_work;
 mod refresh;
@@ -32,7 +33,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Backlog, Pace};
 use leasehold_dataplane::plan::Announcements;
 use leasehold_dataplane::{DataplaneError, Kernel, Sources, Watch};
-use leasehold_model::{GroupId, Zoned};
+use leasehold_model::{GroupId, NodeId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::report::Fact;
@@ -51,6 +52,7 @@ use ability::Ability;
 use address_conflicts::AddressConflicts;
 use claims::Claims;
 use neighbours::Announcement;
+use own_connections::OwnConnections;
 use pending_work::PendingWork;
 use repairs::FenceRepairs;
 use routing::Router;
@@ -62,6 +64,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// The thread's settings and channels.
 pub(crate) struct Inputs {
+    pub(crate) node: NodeId,
     /// This director's name in the configuration.
     pub(crate) name: String,
     pub(crate) state: watch::Receiver<Arc<State>>,
@@ -98,6 +101,7 @@ pub(crate) async fn run(inputs: Inputs) {
     if let Err(error) = thread.run().await {
         die(&format!("can't manage the kernel's addresses: {error:#}"));
     }
+    thread.finish_resets().await;
     if let Err(error) = thread.leave_in_transit().await {
         tracing::warn!(
             %error,
@@ -125,6 +129,7 @@ struct KernelThread {
     repairs: FenceRepairs,
     checks: TakeoverChecks,
     conflicts: AddressConflicts,
+    connections: OwnConnections,
 }
 
 impl KernelThread {
@@ -150,6 +155,7 @@ impl KernelThread {
                 inputs.report.clone(),
                 inputs.pace.clone(),
             ),
+            connections: OwnConnections::default(),
             inputs,
         })
     }
@@ -162,15 +168,7 @@ impl KernelThread {
         let mut scan = tokio::time::interval(SCAN_INTERVAL);
         scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut pending = PendingWork::default();
-        // Report unprobed instances before the interfaces, or this node could preempt their
-        // holders.
-        self.report_eligibility();
-        self.reread_links().await?;
-        let report = self.inputs.report.clone();
-        // May block: the test for IPVS runs `modprobe`.
-        tokio::task::spawn_blocking(move || {
-            report.send(Fact::HasIpvs(leasehold_dataplane::ipvs::is_available()));
-        });
+        self.send_first_reports().await?;
         loop {
             let (announce, due) = (self.announcements.poll_timeout(), self.serving.poll_timeout());
             tokio::select! {
@@ -222,8 +220,25 @@ impl KernelThread {
                 Some(name) = self.inputs.reannounce.recv() => self.reannounce_instance(&name),
                 () = wake::at_boot(announce) => self.announce_due().await,
                 () = wake::at_boot(self.backlog.poll_timeout()) => self.announce_backlog().await,
+                Some(found) = self.connections.job_ended() => self.reset_connections(found),
+                Ok(()) = self.inputs.state.changed(), if self.connections.awaits_holders() => {
+                    self.find_stranded_connections();
+                }
             }
         }
+    }
+
+    async fn send_first_reports(&mut self) -> anyhow::Result<()> {
+        // Report unprobed instances before the interfaces, or this node could preempt their
+        // holders.
+        self.report_eligibility();
+        self.reread_links().await?;
+        let report = self.inputs.report.clone();
+        // May block: the test for IPVS runs `modprobe`.
+        tokio::task::spawn_blocking(move || {
+            report.send(Fact::HasIpvs(leasehold_dataplane::ipvs::is_available()));
+        });
+        Ok(())
     }
 
     /// Follows the desired state, the services and the timers of [`Serving`].

@@ -71,12 +71,14 @@ impl KernelThread {
                 self.serving.end_pass(&pass, PassOutcome::Failed, boot_now())
             }
         };
+        self.connections.handle_pass(&after, &desired.owned);
         self.announce_taken(after.announce, &desired).await;
         self.update_short_lived(&desired);
         if pass.is_audit || !pass.groups.is_empty() {
             self.router.handle_addresses(&self.serving, &self.kernel);
         }
         self.router.add_missing(&self.serving).await;
+        self.find_stranded_connections();
         Ok(())
     }
 
