@@ -46,7 +46,8 @@ fn is_network_passed_in() -> Option<bool> {
     // the namespace file, which is as old as the mount that keeps the namespace alive.
     let is_the_hosts = Path::new("/proc/sys/net/core/netdev_max_backlog").exists();
     let kept_since = oldest_time(&fs::metadata("/proc/self/ns/net").ok()?);
-    Some(is_the_hosts || kept_since + TICK < start_of_init()?)
+    let life = LifeOfInit::read()?;
+    Some(is_the_hosts || kept_since + TICK < life.start || kept_since > life.now + TICK)
 }
 
 /// Whether the file system is older than PID 1. If so, it was passed into this container.
@@ -54,8 +55,34 @@ fn is_older_than_init(directory: &Path, device: u64) -> Option<bool> {
     // Some kernels create `progs.debug` in a new BPF file system, and nothing modifies it later.
     let paths = directory.ancestors().flat_map(|path| [path.to_owned(), path.join("progs.debug")]);
     let entries = paths.filter_map(|path| fs::metadata(path).ok());
-    let times = entries.filter(|entry| entry.dev() == device).map(|entry| oldest_time(&entry));
-    Some(times.min()? + TICK < start_of_init()?)
+    let entries: Vec<_> = entries.filter(|entry| entry.dev() == device).collect();
+    let life = LifeOfInit::read()?;
+    let mut times = entries.iter().flat_map(|entry| [entry.accessed(), entry.modified()]).flatten();
+    Some(times.any(|time| life.excludes(time)))
+}
+
+/// What the wall clock may have shown since PID 1 started. It can be set at any moment.
+struct LifeOfInit {
+    /// By the clock as it is set now.
+    start: SystemTime,
+    /// By the clock as it was set then. A container mounts `/proc` first.
+    proc_mounted: SystemTime,
+    now: SystemTime,
+}
+
+impl LifeOfInit {
+    fn read() -> Option<Self> {
+        let proc_mounted = fs::metadata("/proc").ok()?.modified().ok()?;
+        Some(Self { start: start_of_init()?, proc_mounted, now: SystemTime::now() })
+    }
+
+    /// Whether a file with this time is older than PID 1. Its time is in the future if the clock
+    /// was set back since, which proves its age only if that happened before PID 1 started.
+    fn excludes(&self, time: SystemTime) -> bool {
+        let set_back_at_most = (self.proc_mounted + 2 * TICK).duration_since(self.start);
+        time + TICK < self.start.min(self.proc_mounted)
+            || set_back_at_most.is_ok_and(|step| time > self.now + step)
+    }
 }
 
 /// Whether an ancestor process in another network namespace has mounted the file system, as in the
@@ -105,4 +132,20 @@ fn stat_field(pid: &str, number: usize) -> Option<String> {
 /// this old.
 fn oldest_time(entry: &Metadata) -> SystemTime {
     [entry.accessed(), entry.modified()].into_iter().flatten().min().unwrap_or(UNIX_EPOCH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_the_clock_does_not_make_a_containers_own_file_look_older() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let life = |proc_mounted| LifeOfInit { start: at(500), proc_mounted, now: at(510) };
+        for mounted in [100, 501, 900] {
+            assert!(!life(at(mounted)).excludes(at(mounted + 5)), "{mounted}");
+            assert!(!life(at(mounted)).excludes(at(505)), "{mounted}");
+        }
+        assert!(life(at(501)).excludes(at(490)) && life(at(501)).excludes(at(900)));
+    }
 }

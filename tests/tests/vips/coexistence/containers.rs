@@ -133,6 +133,20 @@ fn a_bpf_file_system_that_would_end_with_the_daemon_is_refused() -> Result<()> {
     with_the_hosts.kill_tree()
 }
 
+#[test]
+fn a_container_starts_on_a_host_whose_clock_was_set_back() -> Result<()> {
+    let mut cluster = serving(1)?;
+    cluster.stop(0)?;
+    let setup = format!(
+        "mount -t bpf bpf /sys/fs/bpf && touch -c -d tomorrow /sys/fs/bpf/* /sys/fs/bpf && \
+         set -- unshare {} \"$@\"",
+        CONTAINER.join(" ")
+    );
+    let daemon = run_confined(&cluster, &["--mount"], &setup)?;
+    daemon.wait_for_line(" up ", SOON)?;
+    daemon.kill_tree()
+}
+
 /// A `setup` that leaves the daemon only these capabilities.
 fn limited_to(capabilities: &str) -> String {
     format!("set -- setpriv --bounding-set=-all,+{} \"$@\"", capabilities.replace(' ', ",+"))
