@@ -144,6 +144,12 @@ impl Fence {
         self.0.unguarded()
     }
 
+    /// See [`raw::Fence::mark_erased_within`].
+    #[must_use]
+    pub fn mark_erased_within(&self, period: Duration) -> Option<u32> {
+        self.0.mark_erased_within(period)
+    }
+
     /// See [`raw::Transit::set`].
     pub(crate) fn set_transit(
         &mut self,

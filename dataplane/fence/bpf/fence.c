@@ -229,7 +229,10 @@ static ALWAYS_INLINE int gate(struct __sk_buff *skb, enum link link, enum direct
 	// An array always has its entries, but the verifier asks.
 	if (!frame.filter)
 		return ACT_DROP;
-	return link == ETHER ? ethernet_frame(frame) : any_frame(frame);
+	int verdict = link == ETHER ? ethernet_frame(frame) : any_frame(frame);
+	// If a later tcx program accepts the packet, the kernel overwrites the marks with this field.
+	skb->tc_classid = skb->tc_index;
+	return verdict;
 }
 
 SEC("classifier") int fence_in_ether(struct __sk_buff *skb) { return gate(skb, ETHER, IN); }

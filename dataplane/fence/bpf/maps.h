@@ -90,6 +90,23 @@ struct {
 	struct settings *value;
 } settings SEC(".maps");
 
+// For diagnosis only: no verdict depends on it.
+struct mark_watch {
+	// The last packet that came in from a closed VIP, and when.
+	u64 fingerprint;
+	u64 marked_at;
+	// When such a packet last reached egress without its mark, and where it had come in.
+	u64 erased_at;
+	u64 erased_on;
+};
+
+struct {
+	FIELD(type, MAP_PERCPU_ARRAY);
+	FIELD(max_entries, 1);
+	u32 *key;
+	struct mark_watch *value;
+} mark_watch SEC(".maps");
+
 // By direction + family.
 struct {
 	FIELD(type, MAP_PERCPU_ARRAY);

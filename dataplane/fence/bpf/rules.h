@@ -105,12 +105,40 @@ static ALWAYS_INLINE u32 source_mark(const struct address *vip)
 	return (BE32(vip->word[3]) % 14 + 1) << SOURCE_SHIFT;
 }
 
+// Forwarding a packet takes no longer than this.
+enum { FORWARDING_NS = 1000000 };
+
+// What neither routing nor translation changes in a packet from `vip`.
+static ALWAYS_INLINE u64 fingerprint(const struct __sk_buff *skb, const struct address *vip)
+{
+	u32 tail = 0;
+	skb_load(skb, skb->len - sizeof(tail), &tail, sizeof(tail));
+	return (u64)(tail ^ short_key(vip)) << 32 | (skb->ingress_ifindex << 16 ^ skb->len);
+}
+
+// A packet from `vip` is dropped at egress. If it has just come in so, its mark was erased.
+static ALWAYS_INLINE void note_erasure(const struct __sk_buff *skb, const struct address *vip)
+{
+	struct mark_watch *watch = only_entry(&mark_watch);
+	if (!watch || watch->fingerprint != fingerprint(skb, vip) ||
+	    boot_ns() - watch->marked_at > FORWARDING_NS)
+		return;
+	watch->erased_on = skb->ingress_ifindex;
+	watch->erased_at = watch->marked_at;
+}
+
 // A frame comes in whose sender is `address`: if that is a closed VIP, its holder sent the frame.
 static ALWAYS_INLINE void note_sender(struct __sk_buff *skb, const struct prefilter *filter,
 				      struct address *address)
 {
-	if (is_closed(skb, filter, address))
-		set_mark(skb, SOURCE_MARK, source_mark(address));
+	if (!is_closed(skb, filter, address))
+		return;
+	set_mark(skb, SOURCE_MARK, source_mark(address));
+	struct mark_watch *watch = only_entry(&mark_watch);
+	if (watch) {
+		watch->fingerprint = fingerprint(skb, address);
+		watch->marked_at = boot_ns();
+	}
 }
 
 // Whether an ARP request or a neighbour solicitation for `address` may come in.
@@ -174,8 +202,10 @@ static ALWAYS_INLINE int may_send_as(const struct __sk_buff *skb, const struct p
 {
 	if (!is_closed(skb, filter, address) || has_mark(skb, SOURCE_MARK, source_mark(address)))
 		return 1;
-	if (!is_bound_again(skb, address, claim))
+	if (!is_bound_again(skb, address, claim)) {
+		note_erasure(skb, address);
 		return 0;
+	}
 	u32 key = short_key(address);
 	map_delete(&short_keys, &key);
 	map_delete(&vips, address);

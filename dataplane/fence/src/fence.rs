@@ -1,15 +1,17 @@
 //! The life cycle of a fence: load or adopt it, attach it to the interfaces, keep it attached.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use aya::EbpfLoader;
+use aya::maps::{MapData, PerCpuArray};
 
 use crate::attach::{Hook, Programs};
 use crate::gate::{self, Gate};
 use crate::interfaces::Interface;
-use crate::layout::{self, SHAPES};
+use crate::layout::{self, MARK_WATCH, MarkWatch, SHAPES};
 use crate::position::{Position, Side};
 use crate::transit::Transit;
 use crate::zones::{ZoneOf, Zones};
@@ -37,7 +39,6 @@ pub struct Displaced {
 /// A fence that this process manages.
 ///
 /// Dropping it detaches nothing: the fence must outlive the process.
-#[derive(Debug)]
 pub struct Fence {
     /// The maps: VIPs, deadlines, drop counters.
     pub gate: Gate,
@@ -45,8 +46,15 @@ pub struct Fence {
     pin_dir: PathBuf,
     programs: Programs,
     zones: Zones,
+    mark_watch: PerCpuArray<MapData, MarkWatch>,
     /// Fences of other layouts. They are closed, and stay attached until this fence has its VIPs.
     predecessors: Vec<PathBuf>,
+}
+
+impl fmt::Debug for Fence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fence").field("pin_dir", &self.pin_dir).finish_non_exhaustive()
+    }
 }
 
 impl Fence {
@@ -97,7 +105,8 @@ impl Fence {
         gate.rebuild_index()?;
         let programs = Programs::load(object, hook, &directory)?;
         let zones = Zones::open(&directory, zone_of)?;
-        Ok(Self { gate, transit, pin_dir: pin_dir.to_path_buf(), programs, zones, predecessors })
+        let (mark_watch, pin_dir) = (maps::adopt(&directory, MARK_WATCH)?, pin_dir.to_owned());
+        Ok(Self { gate, transit, pin_dir, programs, zones, mark_watch, predecessors })
     }
 
     /// Another handle on this fence's maps.
@@ -185,6 +194,16 @@ impl Fence {
         })?;
         unguarded.dedup();
         Ok(unguarded)
+    }
+
+    /// The index of an interface on which another program has erased the fence's mark within the
+    /// last `period`, so that the fence dropped a packet from a VIP's holder.
+    #[must_use]
+    pub fn mark_erased_within(&self, period: Duration) -> Option<u32> {
+        let per_cpu = self.mark_watch.get(&0, 0).ok()?;
+        let (at, interface) = per_cpu.iter().map(|[.., at, interface]| (*at, *interface)).max()?;
+        let age = Duration::from_nanos(clock::boot_now_ns().saturating_sub(at));
+        interface.try_into().ok().filter(|_| at > 0 && age < period)
     }
 
     /// Removes the fences of other layouts. They are redundant as soon as this fence has its VIPs,

@@ -21,11 +21,12 @@ pub(crate) const VIPS: &str = "vips";
 pub(crate) const ZONES: &str = "zones";
 pub(crate) const DEADLINES: &str = "deadlines";
 pub(crate) const DROPS: &str = "drops";
-/// Earlier releases lack the following four maps.
+/// Earlier releases lack the following maps.
 pub(crate) const SHORT_KEYS: &str = "short_keys";
 pub(crate) const PREFILTER: &str = "prefilter";
 pub(crate) const TRANSIT: &str = "transit";
 pub(crate) const SETTINGS: &str = "settings";
+pub(crate) const MARK_WATCH: &str = "mark_watch";
 
 /// The most VIPs that the fence can hold.
 pub const MAX_VIPS: usize = 32768;
@@ -53,6 +54,8 @@ pub(crate) type Prefilter = [u8; 8192];
 pub(crate) type TransitValue = [u32; 2];
 /// The fence's tag, and whether its owner has stopped.
 pub(crate) type Settings = [u32; 2];
+/// Ends with when a packet's mark was last erased, and the index of the interface it came in on.
+pub(crate) type MarkWatch = [u64; 4];
 
 pub(crate) fn key((address, zone): Vip) -> Key {
     let mut key = match address {
@@ -87,7 +90,7 @@ pub(crate) struct Shape {
     max_entries: usize,
 }
 
-pub(crate) const SHAPES: [Shape; 8] = [
+pub(crate) const SHAPES: [Shape; 9] = [
     Shape::of::<Key, u32>(VIPS, MapType::Hash, MAX_VIPS),
     Shape::of::<u32, u64>(DEADLINES, MapType::Hash, MAX_SLOTS),
     Shape::of::<u32, u64>(DROPS, MapType::PerCpuArray, DROP_COUNTERS),
@@ -96,6 +99,7 @@ pub(crate) const SHAPES: [Shape; 8] = [
     Shape::of::<u32, Prefilter>(PREFILTER, MapType::Array, 1),
     Shape::of::<Key, TransitValue>(TRANSIT, MapType::Hash, MAX_VIPS),
     Shape::of::<u32, Settings>(SETTINGS, MapType::Array, 1),
+    Shape::of::<u32, MarkWatch>(MARK_WATCH, MapType::PerCpuArray, 1),
 ];
 
 impl Shape {

@@ -79,6 +79,9 @@ pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// last displacement.
 pub const DISPLACEMENT_LASTS: Duration = Duration::from_secs(60);
 
+/// A packet that the fence drops because its mark was erased is a condition for this long.
+pub const ERASED_MARK_LASTS: Duration = Duration::from_secs(60);
+
 /// How often a director that misses a machine looks for another history there.
 pub const STATEMENT_INTERVAL: Duration = Duration::from_millis(400);
 

@@ -10,9 +10,15 @@ use leasehold_fence::{Hook, Side};
 use super::{PATIENCE, SLOT, fence, hooks};
 use crate::bed::{self, Bed, VIP};
 
-/// Attaches a program that accepts every packet, ahead of the fence on both sides of `eth0`.
-/// Dropping the result detaches it.
-fn attach_accepting(bed: &Bed, hook: Hook) -> aya::Ebpf {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Place {
+    First,
+    Last,
+}
+
+/// Attaches a program that accepts every packet, on both sides of `eth0`. Dropping the result
+/// detaches it.
+pub(super) fn attach_accepting(bed: &Bed, hook: Hook, place: Place) -> aya::Ebpf {
     use aya::programs::tc::{NlOptions, TcAttachOptions};
     use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 
@@ -23,9 +29,11 @@ fn attach_accepting(bed: &Bed, hook: Hook) -> aya::Ebpf {
         program.load().unwrap();
         for side in [TcAttachType::Ingress, TcAttachType::Egress] {
             let options = match hook {
+                Hook::Tcx if place == Place::Last => TcAttachOptions::TcxOrder(LinkOrder::last()),
                 Hook::Tcx => TcAttachOptions::TcxOrder(LinkOrder::first()),
                 Hook::Clsact => {
-                    TcAttachOptions::Netlink(NlOptions { priority: 1, ..NlOptions::default() })
+                    let priority = if place == Place::First { 1 } else { 2 };
+                    TcAttachOptions::Netlink(NlOptions { priority, ..NlOptions::default() })
                 }
             };
             program.attach_with_options("eth0", side, options).unwrap();
@@ -41,7 +49,7 @@ fn the_fence_moves_back_ahead_of_another_program_each_time() {
         bed.bind(VIP.into());
         let (mut fence, client, mut agents) = (fence(&bed, hook), bed.client(), Vec::new());
         for _ in 0..2 {
-            agents.push(attach_accepting(&bed, hook));
+            agents.push(attach_accepting(&bed, hook, Place::First));
             assert!(client.reaches(VIP.into()), "{hook:?}: it does not bypass the fence");
             fence = bed.on_director(move || {
                 let displaced = fence.attach_all().unwrap().displaced;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use leasehold_dataplane::frame::{Arp, announcement};
 use leasehold_fence::{Fence, Hook, VipInterface};
 
+use super::programs::{Place, attach_accepting};
 use super::{PATIENCE, SLOT, fence, hooks};
 use crate::bed::{self, Bed, CLIENT_IP, Client, VIP, VIP6};
 
@@ -100,6 +101,26 @@ fn a_guest_behind_a_router_or_a_bridge_reaches_the_holder() {
 }
 
 #[test]
+fn a_later_program_that_accepts_packets_keeps_the_mark_or_is_noticed() {
+    for hook in hooks() {
+        let (bed, other) = (Bed::new(), Bed::new());
+        let guest = with_guest(&bed, &other);
+        route_guest(&bed, guest);
+        let fence = fence(&bed, hook);
+        let to = IpAddr::from([10, 78, 0, 2]);
+        let (holder, guest) = (socket(&bed.client, VIP.into()), socket(guest, to));
+        assert!(arrives(&holder, to, &guest, LONG), "{hook:?}");
+        while guest.recv(&mut [0; 1]).is_ok() {}
+
+        let agent = attach_accepting(&bed, hook, Place::Last);
+        assert_eq!(arrives(&holder, to, &guest, 5 * PATIENCE), hook == Hook::Tcx);
+        assert_eq!(fence.mark_erased_within(LONG).is_some(), hook == Hook::Clsact);
+        assert_eq!(fence.mark_erased_within(Duration::ZERO), None);
+        bed.on_director(move || drop(agent));
+    }
+}
+
+#[test]
 fn what_the_director_translates_to_or_from_a_closed_vip_is_dropped() {
     for hook in hooks() {
         let (bed, other) = (Bed::new(), Bed::new());
@@ -127,6 +148,12 @@ fn what_the_director_translates_to_or_from_a_closed_vip_is_dropped() {
         }
         assert!(!arrives(&client, VIP.into(), &server, PATIENCE), "{hook:?}: a request");
         assert!(!arrives(&server, CLIENT_IP.into(), &client, PATIENCE), "{hook:?}: a reply");
+
+        let agent = attach_accepting(&bed, hook, Place::Last);
+        assert!(hook == Hook::Clsact || !arrives(&client, VIP.into(), &server, PATIENCE));
+        assert!(!arrives(&server, CLIENT_IP.into(), &client, PATIENCE), "{hook:?}: accepted");
+        assert_eq!(fence.mark_erased_within(LONG), None);
+        bed.on_director(move || drop(agent));
     }
 }
 

@@ -84,6 +84,7 @@ pub enum Fact {
     /// Machines outside the cluster answer for VIPs of these instances.
     AddressConflicts(Reasons),
     FenceDisplaced(Option<String>),
+    FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
     AddressLost(Option<String>),
     /// The cluster file is invalid, or the cluster falls short of it.
@@ -175,6 +176,7 @@ impl ReportWriter {
             Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
             Fact::AddressConflicts(reasons) => self.replace_each(Code::AddressConflict, &reasons),
             Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
+            Fact::FenceMarkErased(why) => self.replace_of_member(Code::FenceMarkErased, why),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
             Fact::FileNotApplied(found) => {

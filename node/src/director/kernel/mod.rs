@@ -259,6 +259,7 @@ impl KernelThread {
     /// pass without groups checks the fence and the routes.
     async fn handle_tick(&mut self) -> anyhow::Result<()> {
         let links_changed = self.reread_links().await?;
+        self.report_erased_marks();
         self.update_serving();
         let is_due = self.serving.handle_tick();
         if is_due || links_changed || self.ability.has_doubts || self.audits_always() {

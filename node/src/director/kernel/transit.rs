@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::fence::VipInterface;
 use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
+use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::Pass;
+use leasehold_node_core::timers::ERASED_MARK_LASTS;
 
 use super::KernelThread;
 
@@ -52,6 +54,19 @@ impl KernelThread {
                  unable to reach the VIPs"
             );
         }
+    }
+
+    /// Reports whether the fence has dropped packets that it should have forwarded.
+    pub(super) fn report_erased_marks(&self) {
+        let Some(fence) = &self.kernel.fence else { return };
+        let index = fence.mark_erased_within(ERASED_MARK_LASTS);
+        let why = self.links.iter().find(|(_, link)| Some(link.index) == index).map(|(name, _)| {
+            format!(
+                "a BPF program or tc filter erases the fence's mark on packets from {name}, so \
+                 clients behind this director get no replies from VIPs that others hold"
+            )
+        });
+        self.inputs.report.send(Fact::FenceMarkErased(why));
     }
 
     /// Allows forwarding for every VIP that is not bound. Called when the daemon stops. A stopping

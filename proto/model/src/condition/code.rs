@@ -102,6 +102,8 @@ codes! {
         "free some space in the data directory's file system";
     FenceDisplaced, "fence_displaced", Impaired,
         "make the other BPF program attach last";
+    FenceMarkErased, "fence_mark_erased", Warning,
+        "keep that program off the interface, or move those clients off this director";
     InterfaceDown, "interface_down", Ineligible,
         "bring the interface up, correct its name, or set `director.NAME.interface` if it has \
          another name on this director";

@@ -53,6 +53,19 @@ fn a_container_reaches_the_vips_from_a_holder_a_standby_and_a_stopped_director()
 }
 
 #[test]
+fn a_filter_that_cuts_containers_off_from_a_vip_is_a_condition() -> Result<()> {
+    let cluster = serving(2)?;
+    let standby = &cluster.nodes()[1].host;
+    let container = container_on(standby)?;
+    wait_until_reached(&cluster, &container)?;
+    let accept = "tc qdisc replace dev eth0 clsact && \
+                  tc filter add dev eth0 ingress u32 match u32 0 0 flowid 1:1";
+    standby.run("sh", &["-c", accept])?;
+    assert!(!reaches(&container, VIP) && !reaches(&container, VIP6));
+    cluster.eventually_prints(0, &["status", "--json"], "mark on packets from eth0").map(drop)
+}
+
+#[test]
 fn a_former_holder_that_is_its_own_real_server_accepts_nothing_from_a_stale_client() -> Result<()> {
     let cluster = serving(3)?;
     let director = &cluster.nodes()[0];
