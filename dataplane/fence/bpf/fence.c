@@ -240,4 +240,7 @@ SEC("classifier") int fence_out_ether(struct __sk_buff *skb) { return gate(skb, 
 SEC("classifier") int fence_in_raw(struct __sk_buff *skb) { return gate(skb, RAW, IN); }
 SEC("classifier") int fence_out_raw(struct __sk_buff *skb) { return gate(skb, RAW, OUT); }
 
+// Keeps a place behind the fence for another program: see src/attach.rs.
+SEC("classifier") int fence_spacer(void) { return ACT_NEXT; }
+
 char terms[] SEC("license") = "Apache-2.0";

@@ -12,17 +12,25 @@ use std::path::{Path, PathBuf};
 use aya::Ebpf;
 use aya::programs::links::{FdLink, LinkOrder};
 use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
-use aya::programs::{ProgramError, SchedClassifier, tc};
+use aya::programs::{ProgramError, SchedClassifier, TcAttachType, tc};
 
 use crate::error::{AnyError, os_error, pin_error};
-use crate::filters::Filter;
+use crate::filters::{self, Filter};
 use crate::interfaces::{self, Interface};
 use crate::layout::{DEADLINES, LINKS};
 use crate::position::{Inspection, Position, Side, position};
+use crate::qdiscs::{self, OWN_ROOT};
 use crate::{FenceError, maps, pins, program_pins, sys};
 
 /// The highest priority: an earlier filter that accepts a packet would bypass the fence.
 const PRIORITY: u16 = 1;
+
+/// Cilium and others replace the filter with this handle, or add it in first place if there is
+/// none. So [`SPACER`], which does nothing, has this handle and runs after the fence.
+const COMMON_HANDLE: u32 = 1;
+const SPACER: &str = "fence_spacer";
+/// The handles of the fences' own filters start here.
+const OWN_HANDLES: u32 = 0x4c48_0000;
 
 /// How the fence is attached to an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +112,7 @@ impl Programs {
             Hook::Tcx => {
                 self.attach_tcx(interface, side)?;
                 // Earlier releases used clsact on any kernel before 6.6.
-                detach_filters(interface, side, &own_filters(inspection, interface, side)?)
+                detach_filters(interface, &own_filters(inspection, interface, side)?)
             }
             Hook::Clsact => self.attach_clsact(inspection, interface, side),
         }
@@ -138,7 +146,7 @@ impl Programs {
         let pin = self.pin(interface, side);
         let next = pin.with_file_name(format!("{}_next", interface.index));
 
-        let program = program_mut(&mut self.object, interface, side);
+        let program = program_mut(&mut self.object, side.program(interface));
         let attach = |program: &mut SchedClassifier| -> Result<_, ProgramError> {
             let options = TcAttachOptions::TcxOrder(LinkOrder::first());
             let id = program.attach_with_options(&interface.name, side.attach_type(), options)?;
@@ -174,34 +182,59 @@ impl Programs {
         interface: &Interface,
         side: Side,
     ) -> Result<(), FenceError> {
-        let failed = |error: AnyError| FenceError::attach(&interface.name, error);
-        match tc::qdisc_add_clsact(&interface.name) {
-            Err(error) if os_error(&error) != Some(libc::EEXIST) => {
-                return Err(failed(error.into()));
+        let parent = prepare_qdisc(inspection, interface, side)?;
+        let present = inspection.filters(interface, &[parent])?;
+        let at = |handle| {
+            let mut filters = present.iter();
+            filters.find(|(filter, _)| (filter.priority, filter.handle) == (PRIORITY, handle))
+        };
+        let mut older = own_filters(inspection, interface, side)?;
+        let mut needs_spacer = false;
+        match at(COMMON_HANDLE) {
+            // The fence works without a spacer, and another program may just have taken its place.
+            None => drop(self.add_filter(SPACER, interface, parent, COMMON_HANDLE)),
+            Some((spacer, program)) if program.tag == self.tags[SPACER] => {
+                older.retain(|filter| filter != spacer);
             }
-            // The existing qdisc may be `ingress`, which accepts an egress filter but runs it on
-            // incoming packets.
-            Err(_) if !inspection.has_clsact(interface)? => {
-                return Err(FenceError::IngressQdisc { interface: interface.name.clone() });
-            }
-            Ok(()) | Err(_) => {}
+            // The filter of an earlier release can go only after this one is attached.
+            Some((_, program)) => needs_spacer = program.is_own,
         }
-        let older = own_filters(inspection, interface, side)?;
-        let program = program_mut(&mut self.object, interface, side);
+        let mut handle = OWN_HANDLES | (self.deadlines & 0x7fff) << 1;
+        while at(handle).is_some() {
+            handle += 1;
+        }
+        match self.add_filter(side.program(interface), interface, parent, handle) {
+            Err(FenceError::Attach { .. }) if inspection.qdiscs(interface)?.has_ingress => {
+                return Err(no_room(interface, "the kernel refuses a BPF filter of priority 1"));
+            }
+            added => added?,
+        }
+        detach_filters(interface, &older)?;
+        let is_common = |filter: &Filter| filter.handle == COMMON_HANDLE;
+        if needs_spacer && !own_filters(inspection, interface, side)?.iter().any(is_common) {
+            return self.attach_clsact(inspection, interface, side);
+        }
+        Ok(())
+    }
+
+    /// Of the filters of one priority, the newest runs first.
+    fn add_filter(
+        &mut self,
+        name: &str,
+        interface: &Interface,
+        parent: u32,
+        handle: u32,
+    ) -> Result<(), FenceError> {
+        let program = program_mut(&mut self.object, name);
         program_pins::pin(program, &self.layout)?;
-        // Of the filters of one priority, the newest runs first.
-        let options =
-            NlOptions { priority: PRIORITY, handle: TcHandle::AUTO_ASSIGN, classid: None };
-        let id = program
-            .attach_with_options(
-                &interface.name,
-                side.attach_type(),
-                TcAttachOptions::Netlink(options),
-            )
-            .map_err(|error| failed(error.into()))?;
-        // aya would detach the filter when its link is dropped.
-        std::mem::forget(program.take_link(id).map_err(|error| failed(error.into()))?);
-        detach_filters(interface, side, &older)
+        let options = NlOptions { priority: PRIORITY, handle: handle.into(), classid: None };
+        let options = TcAttachOptions::Netlink(options);
+        program
+            .attach_with_options(&interface.name, TcAttachType::Custom(parent), options)
+            .and_then(|id| program.take_link(id))
+            // aya would detach the filter when its link is dropped.
+            .map(std::mem::forget)
+            .map_err(|error| FenceError::attach(&interface.name, error))
     }
 
     fn pin(&self, interface: &Interface, side: Side) -> PathBuf {
@@ -213,13 +246,44 @@ impl Programs {
     }
 }
 
-fn program_mut<'a>(
-    object: &'a mut Ebpf,
+/// Adds the qdisc that this side lacks, and returns the parent for its filter.
+fn prepare_qdisc(
+    inspection: &mut Inspection,
     interface: &Interface,
     side: Side,
-) -> &'a mut SchedClassifier {
+) -> Result<u32, FenceError> {
+    if let Err(error) = tc::qdisc_add_clsact(&interface.name)
+        && os_error(&error) != Some(libc::EEXIST)
+    {
+        return Err(FenceError::attach(&interface.name, error));
+    }
+    let present = inspection.reread_qdiscs(interface)?;
+    if let Some(parent) = present.parent(interface, side) {
+        return Ok(parent);
+    }
+    if !present.has_ingress {
+        return Err(FenceError::attach(&interface.name, "its qdisc was deleted meanwhile"));
+    }
+    // A network card would lose its parallel queues.
+    if !interface.is_guest_port {
+        return Err(no_room(interface, "it is no guest's port"));
+    }
+    match qdiscs::add_root(interface.index) {
+        Ok(()) => Ok(OWN_ROOT),
+        Err(error) if error.raw_os_error() == Some(libc::EEXIST) => {
+            Err(no_room(interface, "its root qdisc can let packets pass unfiltered"))
+        }
+        Err(error) => Err(no_room(interface, &format!("an htb qdisc can't be added ({error})"))),
+    }
+}
+
+fn no_room(interface: &Interface, reason: &str) -> FenceError {
+    FenceError::IngressQdisc { interface: interface.name.clone(), reason: reason.to_owned() }
+}
+
+fn program_mut<'a>(object: &'a mut Ebpf, name: &str) -> &'a mut SchedClassifier {
     object
-        .program_mut(side.program(interface))
+        .program_mut(name)
         .and_then(|program| program.try_into().ok())
         .expect("`load` has loaded this program")
 }
@@ -232,7 +296,7 @@ pub(crate) fn detach_layout(directory: &Path) -> Result<(), FenceError> {
     let mut inspection = Inspection::new(deadlines, directory);
     for interface in interfaces::list()? {
         for side in Side::BOTH {
-            detach_filters(&interface, side, &own_filters(&mut inspection, &interface, side)?)?;
+            detach_filters(&interface, &own_filters(&mut inspection, &interface, side)?)?;
         }
     }
     Ok(())
@@ -262,15 +326,16 @@ fn own_filters(
     interface: &Interface,
     side: Side,
 ) -> Result<Vec<Filter>, FenceError> {
-    let filters = inspection.filters(interface, side)?.into_iter();
+    let parents = inspection.qdiscs(interface)?.all_parents(side);
+    let filters = inspection.filters(interface, &parents)?.into_iter();
     Ok(filters.filter(|(_, program)| program.is_own).map(|(filter, _)| filter).collect())
 }
 
-fn detach_filters(interface: &Interface, side: Side, filters: &[Filter]) -> Result<(), FenceError> {
+fn detach_filters(interface: &Interface, filters: &[Filter]) -> Result<(), FenceError> {
     for filter in filters {
         SchedClassifierLink::attached(
             &interface.name,
-            side.attach_type(),
+            TcAttachType::Custom(filter.parent),
             filter.priority,
             TcHandle::from(filter.handle),
             None,
@@ -278,6 +343,12 @@ fn detach_filters(interface: &Interface, side: Side, filters: &[Filter]) -> Resu
         .map_err(|error| FenceError::attach(&interface.name, error))
         // Dropping the link detaches the filter.
         .map(drop)?;
+    }
+    let failed = |error| FenceError::attach(&interface.name, error);
+    if filters.iter().any(|filter| filter.parent == OWN_ROOT)
+        && filters::list(interface.index, OWN_ROOT).map_err(failed)?.is_empty()
+    {
+        qdiscs::delete_root(interface.index).map_err(failed)?;
     }
     Ok(())
 }

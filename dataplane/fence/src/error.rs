@@ -34,11 +34,11 @@ pub enum FenceError {
     TimeNamespace,
 
     #[error(
-        "{interface} has an `ingress` qdisc, so the fence cannot filter outgoing packets; run `tc \
-         qdisc del dev {interface} ingress && tc qdisc add dev {interface} clsact`, then add its \
-         filters again"
+        "the fence cannot cover {interface}, because it has an `ingress` qdisc and {reason}; \
+         remove its rate limit, move its filters to a clsact qdisc with a priority above 1, or \
+         use Linux 6.6 or later"
     )]
-    IngressQdisc { interface: String },
+    IngressQdisc { interface: String, reason: String },
 
     #[error(
         "{} is not on a BPF file system; choose a directory below /sys/fs/bpf", path.display()

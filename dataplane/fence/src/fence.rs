@@ -276,7 +276,9 @@ fn each_side(
         return Ok(());
     }
     let remaining = interfaces::list()?;
-    let lasting = failures.into_iter().find(|(interface, _)| remaining.contains(interface));
+    let lasting = failures.into_iter().find(|(failed, _)| {
+        remaining.iter().any(|other| other.index == failed.index && other.name == failed.name)
+    });
     lasting.map_or(Ok(()), |(_, error)| Err(error))
 }
 

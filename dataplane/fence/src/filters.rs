@@ -1,10 +1,9 @@
-//! Lists the BPF filters on an interface's clsact qdisc, and checks that the qdisc exists.
+//! Lists the BPF filters on a qdisc.
 //!
 //! Kernels before 6.6 have no tcx, and there aya can attach filters but not list them. So this
 //! module sends `RTM_GETTFILTER` itself, for one parent, and reads each filter's program ID,
 //! priority and handle.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use crate::netlink::{attribute, dump, u32_at};
@@ -12,31 +11,24 @@ use crate::netlink::{attribute, dump, u32_at};
 /// A filter of kind `bpf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Filter {
+    pub(crate) parent: u32,
     pub(crate) priority: u16,
     pub(crate) handle: u32,
     pub(crate) program: u32,
 }
 
-/// `TC_H_CLSACT` with `TC_H_MIN_INGRESS` or `TC_H_MIN_EGRESS`.
-pub(crate) const INGRESS: u32 = 0xffff_fff2;
-pub(crate) const EGRESS: u32 = 0xffff_fff3;
-/// The parent handle of both the `clsact` and the `ingress` qdisc.
-const TC_H_CLSACT: u32 = 0xffff_fff1;
-
-const TCMSG: usize = 20;
-const RTM_NEWQDISC: u16 = 36;
-const RTM_GETQDISC: u16 = 38;
+pub(crate) const TCMSG: usize = 20;
 const RTM_GETTFILTER: u16 = 46;
 const RTM_NEWTFILTER: u16 = 44;
-const TCA_KIND: u16 = 1;
-const TCA_OPTIONS: u16 = 2;
+pub(crate) const TCA_KIND: u16 = 1;
+pub(crate) const TCA_OPTIONS: u16 = 2;
 const TCA_CHAIN: u16 = 11;
 const TCA_BPF_ID: u16 = 11;
 
-/// The filters on one side of the interface, in execution order. Empty without a clsact qdisc.
+/// The filters of `parent`, in execution order. Empty if there is no such qdisc.
 pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     let mut filters = Vec::new();
-    dump(RTM_GETTFILTER, &request(ifindex, parent), |kind, body| {
+    dump(RTM_GETTFILTER, &request(ifindex, 0, parent), |kind, body| {
         if kind == RTM_NEWTFILTER {
             filters.extend(filter(body)?);
         }
@@ -45,29 +37,14 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     Ok(filters)
 }
 
-/// The indices of the interfaces with a clsact qdisc.
-/// The kind is checked too, because an `ingress` qdisc has the same parent handle.
-pub(crate) fn with_clsact() -> io::Result<BTreeSet<u32>> {
-    let mut indices = BTreeSet::new();
-    dump(RTM_GETQDISC, &request(0, 0), |kind, body| {
-        let (index, parent) = (u32_at(body, 4)?, u32_at(body, 12)?);
-        let name = attribute(body.get(TCMSG..).unwrap_or_default(), TCA_KIND);
-        if kind == RTM_NEWQDISC && parent == TC_H_CLSACT && name == Some(b"clsact\0") {
-            indices.insert(index);
-        }
-        Ok(())
-    })?;
-    Ok(indices)
-}
-
 /// A `struct tcmsg`: family and padding, interface, handle, parent, info.
-fn request(ifindex: u32, parent: u32) -> Vec<u8> {
-    [0, ifindex, 0, parent, 0].into_iter().flat_map(u32::to_ne_bytes).collect()
+pub(crate) fn request(ifindex: u32, handle: u32, parent: u32) -> Vec<u8> {
+    [0, ifindex, handle, parent, 0].into_iter().flat_map(u32::to_ne_bytes).collect()
 }
 
 /// Parses a bpf filter that has a program. `None` for other kinds and for the head of a chain.
 fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
-    let handle = u32_at(body, 8)?;
+    let (handle, parent) = (u32_at(body, 8)?, u32_at(body, 12)?);
     let priority = u16::try_from(u32_at(body, 16)? >> 16).unwrap_or(0);
     let attributes = body.get(TCMSG..).unwrap_or_default();
     if attribute(attributes, TCA_KIND) != Some(b"bpf\0") {
@@ -79,21 +56,14 @@ fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
     if attribute(attributes, TCA_CHAIN).is_some_and(|chain| chain != [0; 4]) {
         return Ok(None);
     }
-    Ok(Some(Filter { priority, handle, program: u32_at(program, 0)? }))
+    Ok(Some(Filter { parent, priority, handle, program: u32_at(program, 0)? }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::netlink::{HEADER, NLMSG_DONE, parse};
-
-    fn attr(kind: u16, value: &[u8]) -> Vec<u8> {
-        let mut bytes = u16::try_from(value.len() + 4).unwrap().to_ne_bytes().to_vec();
-        bytes.extend(kind.to_ne_bytes());
-        bytes.extend(value);
-        bytes.resize(bytes.len().next_multiple_of(4), 0);
-        bytes
-    }
+    use crate::netlink::{HEADER, NLMSG_DONE, encode, parse};
+    use crate::qdiscs::INGRESS;
 
     fn answer(kind: u16, body: &[u8]) -> Vec<u8> {
         let mut bytes = u32::try_from(body.len() + HEADER).unwrap().to_ne_bytes().to_vec();
@@ -119,11 +89,11 @@ mod tests {
     #[test]
     fn a_filter_is_read_and_the_end_is_seen() {
         let mut body = tcmsg(9, 1 << 16 | 3);
-        body.extend(attr(TCA_KIND, b"bpf\0"));
-        let options = [attr(7, b"name\0"), attr(TCA_BPF_ID, &42u32.to_ne_bytes())].concat();
-        body.extend(attr(TCA_OPTIONS | 0x8000, &options));
+        body.extend(encode(TCA_KIND, b"bpf\0"));
+        let options = [encode(7, b"name\0"), encode(TCA_BPF_ID, &42u32.to_ne_bytes())].concat();
+        body.extend(encode(TCA_OPTIONS | 0x8000, &options));
         let mut other = tcmsg(1, 2 << 16);
-        other.extend(attr(TCA_KIND, b"u32\0"));
+        other.extend(encode(TCA_KIND, b"u32\0"));
         let datagram = [
             answer(RTM_NEWTFILTER, &other),
             answer(RTM_NEWTFILTER, &body),
@@ -133,7 +103,7 @@ mod tests {
 
         let (filters, done) = read(&datagram);
         assert!(done.unwrap());
-        assert_eq!(filters, [Filter { priority: 1, handle: 9, program: 42 }]);
+        assert_eq!(filters, [Filter { parent: INGRESS, priority: 1, handle: 9, program: 42 }]);
     }
 
     #[test]
@@ -146,8 +116,8 @@ mod tests {
     #[test]
     fn a_truncated_reply_yields_no_filter() {
         let mut body = tcmsg(9, 1 << 16);
-        body.extend(attr(TCA_KIND, b"bpf\0"));
-        body.extend(attr(TCA_OPTIONS, &attr(TCA_BPF_ID, &42u32.to_ne_bytes())));
+        body.extend(encode(TCA_KIND, b"bpf\0"));
+        body.extend(encode(TCA_OPTIONS, &encode(TCA_BPF_ID, &42u32.to_ne_bytes())));
         let whole = answer(RTM_NEWTFILTER, &body);
         for len in 0..whole.len() {
             let (filters, _) = read(&whole[..len]);

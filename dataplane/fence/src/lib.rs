@@ -27,6 +27,7 @@ mod netlink;
 mod pins;
 mod position;
 mod program_pins;
+mod qdiscs;
 mod sys;
 mod transit;
 mod zones;

@@ -1,4 +1,4 @@
-//! Dump requests over rtnetlink, without a runtime.
+//! Requests over rtnetlink, without a runtime.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -11,6 +11,9 @@ pub(crate) const HEADER: usize = 16;
 pub(crate) const NLMSG_ERROR: u16 = 2;
 pub(crate) const NLMSG_DONE: u16 = 3;
 const NLM_F_REQUEST: u16 = 1;
+const NLM_F_ACK: u16 = 4;
+/// `NLM_F_CREATE` and `NLM_F_EXCL`.
+pub(crate) const CREATE_NEW: u16 = 0x600;
 const NLM_F_DUMP: u16 = 0x300;
 /// Limits the datagrams of a dump, in case it never ends.
 const MAX_PARTS: usize = 1 << 16;
@@ -19,16 +22,24 @@ const MAX_PARTS: usize = 1 << 16;
 pub(crate) fn dump(
     request: u16,
     body: &[u8],
-    mut each: impl FnMut(u16, &[u8]) -> io::Result<()>,
+    each: impl FnMut(u16, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
+    exchange(&message(request, NLM_F_DUMP, body), each)
+}
+
+/// Requests a change, and waits for its result.
+pub(crate) fn change(request: u16, flags: u16, body: &[u8]) -> io::Result<()> {
+    exchange(&message(request, NLM_F_ACK | flags, body), |_, _| Ok(()))
+}
+
+fn exchange(message: &[u8], mut each: impl FnMut(u16, &[u8]) -> io::Result<()>) -> io::Result<()> {
     let socket = socket(
         AddressFamily::Netlink,
         SockType::Raw,
         SockFlag::SOCK_CLOEXEC,
         SockProtocol::NetlinkRoute,
     )?;
-    let message = message(request, body);
-    sendto(socket.as_raw_fd(), &message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+    sendto(socket.as_raw_fd(), message, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let mut buffer = vec![0; 65536];
     for _ in 0..MAX_PARTS {
         let len = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
@@ -39,11 +50,11 @@ pub(crate) fn dump(
     Err(io::Error::other("the kernel's netlink dump did not end"))
 }
 
-fn message(request: u16, body: &[u8]) -> Vec<u8> {
+fn message(request: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let mut message = Vec::with_capacity(HEADER + body.len());
     message.extend(u32::try_from(HEADER + body.len()).unwrap_or(u32::MAX).to_ne_bytes());
     message.extend(request.to_ne_bytes());
-    message.extend((NLM_F_REQUEST | NLM_F_DUMP).to_ne_bytes());
+    message.extend((NLM_F_REQUEST | flags).to_ne_bytes());
     message.extend([0; 8]);
     message.extend(body);
     message
@@ -91,6 +102,13 @@ pub(crate) fn attribute(mut rest: &[u8], wanted: u16) -> Option<&[u8]> {
         rest = rest.get(len.next_multiple_of(4)..)?;
     }
     None
+}
+
+pub(crate) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
+    let len = u16::try_from(value.len() + 4).unwrap_or(u16::MAX);
+    let mut bytes = [&len.to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
 }
 
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> io::Result<u32> {

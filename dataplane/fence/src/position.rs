@@ -3,7 +3,7 @@
 //! If another program runs first and accepts a packet, the fence never sees that packet.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,7 @@ use aya::programs::{ProgramInfo, SchedClassifier, TcAttachType, loaded_programs}
 
 use crate::filters::{self, Filter};
 use crate::interfaces::Interface;
+use crate::qdiscs::{self, Qdiscs};
 use crate::{FenceError, Hook, program_pins, sys};
 
 /// The names of all fences' programs, of every release.
@@ -43,13 +44,6 @@ impl Side {
             Self::Egress => TcAttachType::Egress,
         }
     }
-
-    fn parent(self) -> u32 {
-        match self {
-            Self::Ingress => filters::INGRESS,
-            Self::Egress => filters::EGRESS,
-        }
-    }
 }
 
 impl fmt::Display for Side {
@@ -67,7 +61,7 @@ pub(crate) struct Program {
     id: u32,
     name: String,
     /// A hash of the program's instructions.
-    tag: u64,
+    pub(crate) tag: u64,
     /// The program uses the inspected fence's maps. It may belong to another release.
     pub(crate) is_own: bool,
 }
@@ -105,12 +99,12 @@ pub(crate) struct Inspection {
     /// The directory of the fence's maps.
     layout: PathBuf,
     programs: BTreeMap<u32, Program>,
-    with_clsact: Option<BTreeSet<u32>>,
+    qdiscs: Option<BTreeMap<u32, Qdiscs>>,
 }
 
 impl Inspection {
     pub(crate) fn new(deadlines: u32, layout: &Path) -> Self {
-        Self { deadlines, layout: layout.to_owned(), programs: BTreeMap::new(), with_clsact: None }
+        Self { deadlines, layout: layout.to_owned(), programs: BTreeMap::new(), qdiscs: None }
     }
 
     /// The programs of this hook, in the order in which they run.
@@ -132,14 +126,9 @@ impl Inspection {
                 Ok(self.describe(&ids, by_id))
             }
             Hook::Clsact => {
-                let filters = self.filters(interface, side)?;
-                // An `ingress` qdisc lists its filters for both sides.
-                let is_attached = !filters.is_empty() && self.has_clsact(interface)?;
-                Ok(filters
-                    .into_iter()
-                    .filter(|_| is_attached)
-                    .map(|(_, program)| program)
-                    .collect())
+                let parent = self.qdiscs(interface)?.parent(interface, side);
+                let filters = self.filters(interface, parent.as_slice())?;
+                Ok(filters.into_iter().map(|(_, program)| program).collect())
             }
         }
     }
@@ -148,9 +137,12 @@ impl Inspection {
     pub(crate) fn filters(
         &mut self,
         interface: &Interface,
-        side: Side,
+        parents: &[u32],
     ) -> Result<Vec<(Filter, Program)>, FenceError> {
-        let filters = filters::list(interface.index, side.parent()).map_err(failed(interface))?;
+        let mut filters = Vec::new();
+        for parent in parents {
+            filters.extend(filters::list(interface.index, *parent).map_err(failed(interface))?);
+        }
         let ids: Vec<_> = filters.iter().map(|filter| filter.program).collect();
         let programs = self.describe(&ids, || loaded_programs().flatten().collect());
         Ok(filters.into_iter().zip(programs).collect())
@@ -160,13 +152,17 @@ impl Inspection {
         self.programs.contains_key(&program)
     }
 
-    pub(crate) fn has_clsact(&mut self, interface: &Interface) -> Result<bool, FenceError> {
-        let has_it = |indices: &BTreeSet<u32>| indices.contains(&interface.index);
-        // Query again before returning false: the qdisc may be newer than the cache.
-        if !self.with_clsact.as_ref().is_some_and(has_it) {
-            self.with_clsact = Some(filters::with_clsact().map_err(failed(interface))?);
-        }
-        Ok(self.with_clsact.as_ref().is_some_and(has_it))
+    pub(crate) fn qdiscs(&mut self, interface: &Interface) -> Result<Qdiscs, FenceError> {
+        let all = match &mut self.qdiscs {
+            Some(all) => all,
+            none => none.insert(qdiscs::list().map_err(failed(interface))?),
+        };
+        Ok(all.get(&interface.index).copied().unwrap_or_default())
+    }
+
+    pub(crate) fn reread_qdiscs(&mut self, interface: &Interface) -> Result<Qdiscs, FenceError> {
+        self.qdiscs = None;
+        self.qdiscs(interface)
     }
 
     /// `by_id` opens the programs that no fence has pinned. Without `CAP_SYS_ADMIN` it finds none,

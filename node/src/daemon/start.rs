@@ -220,8 +220,11 @@ fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
     })?;
     let mut gate = fence.gate()?;
     gate.close_all()?;
-    fence.attach_all()?;
-    Ok((fence, gate))
+    match fence.attach_all() {
+        // This director still votes. It binds nothing, and reports why, until the fence is whole.
+        Ok(_) | Err(FenceError::IngressQdisc { .. }) => Ok((fence, gate)),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn open_store(directory: &mut Directory) -> anyhow::Result<store::Opened> {

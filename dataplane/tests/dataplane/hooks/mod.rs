@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test may fail it too")]
 
+mod filters;
 mod programs;
 mod transit;
 
@@ -88,18 +89,6 @@ fn all_of_this_holds_on_linux_6_1() {
     let ended = job.run().unwrap();
     assert_eq!(ended.status, 0, "{}", ended.output);
     assert!(!ended.output.contains(" 0 passed;"), "{}", ended.output);
-}
-
-#[test]
-fn an_ingress_qdisc_is_refused() {
-    let bed = Bed::new();
-    bed::run("tc", &format!("-n {} qdisc add dev eth0 ingress", bed.director));
-    let pin_dir = bed.pin_dir.clone();
-    let error = bed.on_director(move || {
-        let mut fence = Fence::open_with(&pin_dir, zone_of, Hook::Clsact).unwrap();
-        fence.attach_all().unwrap_err()
-    });
-    assert!(matches!(&error, FenceError::IngressQdisc { interface } if interface == "eth0"));
 }
 
 #[test]

@@ -64,12 +64,17 @@ fn stop(bed: &Bed, fence: &mut Fence) {
     fence.transit.set_stopped(true).unwrap();
 }
 
-fn socket(namespace: &str, address: IpAddr) -> UdpSocket {
+pub(super) fn socket(namespace: &str, address: IpAddr) -> UdpSocket {
     bed::in_ns(namespace, move || UdpSocket::bind((address, 7)).unwrap())
 }
 
 /// Sends datagrams to `to` for up to `patience`, and returns whether any arrives at `receiver`.
-fn arrives(sender: &UdpSocket, to: IpAddr, receiver: &UdpSocket, patience: Duration) -> bool {
+pub(super) fn arrives(
+    sender: &UdpSocket,
+    to: IpAddr,
+    receiver: &UdpSocket,
+    patience: Duration,
+) -> bool {
     receiver.set_read_timeout(Some(PATIENCE)).unwrap();
     (0..patience.as_millis() / PATIENCE.as_millis()).any(|_| {
         // The send fails if the fence drops the datagram.
