@@ -111,6 +111,14 @@ impl Fence {
         raw::Fence::open(pin_dir, zone_of).map(Self)
     }
 
+    /// See [`raw::Fence::try_loading`].
+    ///
+    /// # Errors
+    /// If BPF is unavailable.
+    pub fn try_loading(parent: &Path) -> Result<(), FenceError> {
+        raw::Fence::try_loading(parent)
+    }
+
     /// A handle on this fence's maps, for the thread that owns the leases.
     ///
     /// # Errors

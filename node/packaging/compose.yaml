@@ -7,6 +7,7 @@ services:
     stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]
+    # Debian 12's Docker and Podman allow bpf() only if you add SYS_ADMIN.
     cap_add: [NET_ADMIN, NET_RAW, BPF, PERFMON]
     # Docker's default profile forbids writing to /sys/fs/bpf.
     security_opt: [apparmor=unconfined]

@@ -65,12 +65,7 @@ pub(crate) struct Programs {
 
 impl Programs {
     pub(crate) fn load(mut object: Ebpf, hook: Hook, directory: &Path) -> Result<Self, FenceError> {
-        let mut tags = BTreeMap::new();
-        for (name, program) in object.programs_mut() {
-            let program: &mut SchedClassifier = program.try_into().map_err(FenceError::load)?;
-            program.load().map_err(FenceError::load)?;
-            tags.insert(name.to_owned(), program.info().map_err(FenceError::load)?.tag());
-        }
+        let tags = load_programs(&mut object)?;
         let deadlines = maps::id(&directory.join(DEADLINES))?;
         Ok(Self {
             object,
@@ -244,6 +239,17 @@ impl Programs {
         };
         self.links.join(format!("{}_{side}", interface.index))
     }
+}
+
+/// Loads all programs into the kernel, and returns their tags.
+pub(crate) fn load_programs(object: &mut Ebpf) -> Result<BTreeMap<String, u64>, FenceError> {
+    let mut tags = BTreeMap::new();
+    for (name, program) in object.programs_mut() {
+        let program: &mut SchedClassifier = program.try_into().map_err(FenceError::load)?;
+        program.load().map_err(FenceError::load)?;
+        tags.insert(name.to_owned(), program.info().map_err(FenceError::load)?.tag());
+    }
+    Ok(tags)
 }
 
 /// Adds the qdisc that this side lacks, and returns the parent for its filter.

@@ -1,6 +1,27 @@
 //! The capabilities of this process, so that a refusal can name those that are missing.
 
+use std::os::unix::fs::MetadataExt;
 use std::{fmt, fs};
+
+use crate::{FenceError, sys};
+
+/// `PROC_USER_INIT_INO`: the inode of the host's user namespace.
+const INITIAL_USER_NAMESPACE: u64 = 0xefff_fffd;
+
+/// Fails, with the cause, if this process may not use BPF.
+pub(crate) fn require_bpf() -> Result<(), FenceError> {
+    if fs::metadata("/proc/self/ns/user").is_ok_and(|own| own.ino() != INITIAL_USER_NAMESPACE) {
+        return Err(FenceError::UserNamespace);
+    }
+    Capability::require(&[Capability::NET_ADMIN, Capability::BPF])
+        .map_err(FenceError::Capabilities)?;
+    if !sys::is_blocked() {
+        return Ok(());
+    }
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let has_filter = status.lines().any(|line| line == "Seccomp:\t2");
+    Err(if has_filter { FenceError::Seccomp } else { FenceError::load("bpf() is unavailable") })
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capability {

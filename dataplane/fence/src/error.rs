@@ -55,6 +55,18 @@ pub enum FenceError {
     Capabilities(MissingCapabilities),
 
     #[error(
+        "an unprivileged container (a user namespace) may not load the fence; use a virtual \
+         machine or a privileged container"
+    )]
+    UserNamespace,
+
+    #[error(
+        "a seccomp filter denies the bpf() call that loads the fence; allow it in the profile, or \
+         add CAP_SYS_ADMIN to the container, as Debian 12's Docker and Podman require"
+    )]
+    Seccomp,
+
+    #[error(
         "the kernel refused the fence: {0}; it needs the BPF features of Linux 5.10, and before 5.11 `ulimit -l unlimited`"
     )]
     Load(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -91,6 +103,19 @@ pub enum FenceError {
 }
 
 impl FenceError {
+    /// Whether the cause is that this host or container does not offer BPF.
+    #[must_use]
+    pub fn is_bpf_unavailable(&self) -> bool {
+        matches!(
+            self,
+            Self::Load(_)
+                | Self::Capabilities(_)
+                | Self::UserNamespace
+                | Self::Seccomp
+                | Self::NotMounted { .. }
+        )
+    }
+
     pub(crate) fn attach(
         interface: &str,
         source: impl Into<Box<dyn std::error::Error + Send + Sync>>,

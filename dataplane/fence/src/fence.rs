@@ -15,7 +15,7 @@ use crate::layout::{self, MARK_WATCH, MarkWatch, SHAPES};
 use crate::position::{Position, Side};
 use crate::transit::Transit;
 use crate::zones::{ZoneOf, Zones};
-use crate::{Capability, FenceError, attach, clock, interfaces, maps, pins, transit};
+use crate::{FenceError, attach, capability, clock, interfaces, maps, pins, transit};
 
 /// What [`Fence::attach_all`] had to change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,8 +79,7 @@ impl Fence {
     /// As for [`open`](Self::open).
     pub fn open_with(pin_dir: &Path, zone_of: ZoneOf, hook: Hook) -> Result<Self, FenceError> {
         clock::check()?;
-        Capability::require(&[Capability::NET_ADMIN, Capability::BPF])
-            .map_err(FenceError::Capabilities)?;
+        capability::require_bpf()?;
         pins::prepare(pin_dir)?;
         let predecessors = pins::other_layouts(pin_dir)?;
         for other in &predecessors {
@@ -107,6 +106,18 @@ impl Fence {
         let zones = Zones::open(&directory, zone_of)?;
         let (mark_watch, pin_dir) = (maps::adopt(&directory, MARK_WATCH)?, pin_dir.to_owned());
         Ok(Self { gate, transit, pin_dir, programs, zones, mark_watch, predecessors })
+    }
+
+    /// Tries whether a fence could be opened below `parent`. Pins and attaches nothing.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub fn try_loading(parent: &Path) -> Result<(), FenceError> {
+        clock::check()?;
+        capability::require_bpf()?;
+        pins::check(parent)?;
+        let mut object = EbpfLoader::new().load(layout::OBJECT).map_err(FenceError::load)?;
+        attach::load_programs(&mut object).map(drop)
     }
 
     /// Another handle on this fence's maps.

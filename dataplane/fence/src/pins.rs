@@ -15,7 +15,7 @@ const BPFFS: &str = "/sys/fs/bpf";
 ///
 /// This function mounts nothing. A mount in the process's private mount namespace would vanish when
 /// the process dies. The fence would vanish too, exactly when it is needed.
-pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
+pub(crate) fn check(pin_dir: &Path) -> Result<(), FenceError> {
     if pin_dir.file_name().is_none_or(|name| name.to_string_lossy().contains('.')) {
         return Err(FenceError::DottedName { path: pin_dir.to_path_buf() });
     }
@@ -31,6 +31,12 @@ pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
     if existing != pin_dir && !mount::outlives_this_process(existing) {
         return Err(FenceError::PrivateMount);
     }
+    Ok(())
+}
+
+/// Checks `pin_dir`, and creates this layout's directories in it.
+pub(crate) fn prepare(pin_dir: &Path) -> Result<(), FenceError> {
+    check(pin_dir)?;
     let links = pin_dir.join(DIRECTORY).join(LINKS);
     fs::create_dir_all(&links).map_err(|source| FenceError::Pin {
         action: "create",

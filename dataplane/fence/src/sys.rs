@@ -39,6 +39,13 @@ struct Batch {
     flags: [u64; 2],
 }
 
+/// Whether `bpf` fails even before the kernel looks at the command.
+pub(crate) fn is_blocked() -> bool {
+    // SAFETY: the command does not exist, and has no attributes to read or write.
+    let result = unsafe { libc::syscall(libc::SYS_bpf, libc::c_int::MAX, 0_usize, 0_usize) };
+    matches!(Errno::result(result), Err(Errno::EPERM | Errno::ENOSYS))
+}
+
 /// Writes entries to `map`, which must map a `u32` to a `u64`. Some may be written despite an error.
 pub(crate) fn update_batch(map: BorrowedFd<'_>, entries: &[(u32, u64)]) -> nix::Result<()> {
     let (keys, values): (Vec<u32>, Vec<u64>) = entries.iter().copied().unzip();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
+use leasehold_dataplane::fence::Fence;
 use leasehold_model::Role;
 use leasehold_node_config::cluster_file::ListedMember;
 use leasehold_node_core::bootstrap::{Bootstrap, HostState, MemberIdentity, Step};
@@ -18,9 +19,11 @@ use leasehold_raft::identity::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-use super::start::require_rights;
+use super::start::{FenceKind, require_rights};
+use crate::director::kernel::lifetime;
 use crate::member::cluster_file::{ClusterFile, Enrolment, InquiryReply};
 use crate::member::{dial, own_address, timing};
+use crate::support::paths::PINS;
 use waiting::{InquiryServer, Progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,7 +32,12 @@ const ENROLMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns once `data_dir` holds a node, or at once if there is no cluster file. The file is read
 /// again in every round, so that a correction needs no restart.
-pub(super) async fn run(data_dir: &Path, path: &Path, name: Option<&str>) -> anyhow::Result<()> {
+pub(super) async fn run(
+    data_dir: &Path,
+    path: &Path,
+    name: Option<&str>,
+    fence: FenceKind,
+) -> anyhow::Result<()> {
     if Directory::is_occupied(data_dir) || !path.exists() {
         return Ok(());
     }
@@ -37,12 +45,19 @@ pub(super) async fn run(data_dir: &Path, path: &Path, name: Option<&str>) -> any
     Host::read(path, name)?;
     let mut progress = Progress::serve(data_dir)?;
     let mut founding = Founding::default();
+    let mut must_try_fence = fence == FenceKind::Bpf;
     while !Directory::is_occupied(data_dir) {
+        let host = Host::read(path, name);
+        // Running without BPF takes another timing, which only a running member could change later.
+        if must_try_fence && matches!(&host, Ok(Some(host)) if host.own.role == Role::Director) {
+            Fence::try_loading(Path::new(PINS)).map_err(lifetime::suggest)?;
+            must_try_fence = false;
+        }
         let round = async {
-            let Some(host) = Host::read(path, name)? else {
+            let Some(host) = host? else {
                 bail!("this machine has none of the addresses in {}", path.display());
             };
-            founding.run_round(data_dir, &host).await
+            founding.run_round(data_dir, &host, fence).await
         };
         if let Err(why) = round.await {
             progress.set(format!("{why:#}"));
@@ -142,7 +157,12 @@ struct Founding {
 
 impl Founding {
     /// The error says why this host is still empty.
-    async fn run_round(&mut self, data_dir: &Path, host: &Host) -> anyhow::Result<()> {
+    async fn run_round(
+        &mut self,
+        data_dir: &Path,
+        host: &Host,
+        fence: FenceKind,
+    ) -> anyhow::Result<()> {
         let (members, own) = (&host.file.members, &host.own);
         if self.server.as_ref().is_some_and(|server| !server.is_for(own, members)) {
             self.stop_server().await;
@@ -161,6 +181,11 @@ impl Founding {
             Step::Confirm => Ok(()),
             Step::Wait(why) => bail!(why),
             Step::Found => {
+                ensure!(
+                    fence == FenceKind::Bpf || lifetime::suits(&host.file.first_timing()),
+                    "--fence address-lifetime needs a longer ttl; {}",
+                    lifetime::SET_TIMING
+                );
                 server.set_joining();
                 let timing = timing::initial(host.file.first_timing());
                 let cluster = found(data_dir, &own.name, own.address.as_str(), timing)?.cluster;

@@ -60,7 +60,7 @@ pub(crate) enum FenceKind {
 pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     require_writable(&settings.data_dir)?;
     if let Some(file) = &settings.cluster_file {
-        bootstrap::run(&settings.data_dir, file, settings.name.as_deref()).await?;
+        bootstrap::run(&settings.data_dir, file, settings.name.as_deref(), settings.fence).await?;
     }
     let mut directory = Directory::open(&settings.data_dir)?;
     require_rights(directory.settings().role)?;
@@ -211,13 +211,7 @@ fn unfit(settings: &Settings, timing: &Timing) -> BTreeMap<Profile, String> {
 /// Loads the fence, or adopts the pinned fence of an earlier run. Then closes the fence: the
 /// earlier run's VIPs must stop passing traffic before the log ends their leases.
 fn fence(directory: &Directory) -> anyhow::Result<(Fence, Gate)> {
-    let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(|error| {
-        if matches!(error, FenceError::Load(_) | FenceError::Capabilities(_)) {
-            anyhow!("{error}; or run with --fence address-lifetime, which gives weaker guarantees")
-        } else {
-            error.into()
-        }
-    })?;
+    let mut fence = Fence::open(&pin_dir(&directory.identity())).map_err(lifetime::suggest)?;
     let mut gate = fence.gate()?;
     gate.close_all()?;
     match fence.attach_all() {

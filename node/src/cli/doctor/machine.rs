@@ -13,6 +13,7 @@ use nix::sys::utsname::uname;
 use nix::time::{ClockId, clock_getres, clock_gettime};
 
 use super::Finding;
+use crate::director::kernel::lifetime;
 
 /// Other programs that move addresses between machines.
 const COMPETING_PROGRAMS: [&str; 6] =
@@ -21,8 +22,10 @@ const COMPETING_PROGRAMS: [&str; 6] =
 /// The coarsest acceptable clock resolution. A kernel with HZ=100 has a tick of 10 ms.
 const COARSE: Duration = Duration::from_millis(1);
 
-pub(super) fn examine() -> Vec<Finding> {
-    let mut found = vec![kernel(), fence(), clocksource(), synchronised(), security()];
+/// `runs_without_bpf` says that the daemon is running, and has loaded no fence.
+pub(super) fn examine(runs_without_bpf: bool) -> Vec<Finding> {
+    let mut found =
+        vec![kernel(), fence(runs_without_bpf), clocksource(), synchronised(), security()];
     found.extend(virtual_machine());
     found.extend(competing_programs());
     found
@@ -42,14 +45,17 @@ fn kernel() -> Finding {
 }
 
 /// Loads the fence without attaching it to an interface, and removes it again.
-fn fence() -> Finding {
+fn fence(runs_without_bpf: bool) -> Finding {
     let probe = format!("/sys/fs/bpf/leasehold/doctor-{}", std::process::id());
     let path = Path::new(&probe);
     let tried = Fence::open(path).map(drop);
     let removed = Fence::remove(path);
     match tried.and(removed) {
         Ok(()) => Finding::ok("fence", "the fence's BPF programs can be loaded and pinned"),
-        Err(error) => Finding::failure("fence", error.to_string()),
+        Err(error) if runs_without_bpf && error.is_bpf_unavailable() => {
+            Finding::warning("fence", format!("this member runs without the BPF fence: {error}"))
+        }
+        Err(error) => Finding::failure("fence", lifetime::suggest(error).to_string()),
     }
 }
 

@@ -92,8 +92,10 @@ pub(crate) struct DaemonReport {
 
 /// Runs all checks. `report` is an error if the daemon could not be reached.
 pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String>) -> Vec<Finding> {
-    let mut found = machine::examine();
-    let node = match Identity::read(data_dir) {
+    let node = Identity::read(data_dir);
+    let has_no_fence = node.as_ref().is_ok_and(|(_, identity)| !pin_dir(identity).exists());
+    let mut found = machine::examine(report.is_ok() && has_no_fence);
+    let node = match node {
         Ok(node) => node,
         Err(error) => {
             let is_empty = matches!(error, Error::NoNode { .. });

@@ -10,7 +10,8 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
+use leasehold_dataplane::fence::FenceError;
 use leasehold_model::BootNanos;
 use leasehold_raft::lease::Timing;
 
@@ -20,6 +21,21 @@ const LATE: Duration = Duration::from_secs(2);
 
 /// The most that a lifetime loses by being rounded down to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
+
+/// How to give a cluster the timing that this kind of fence needs.
+pub(crate) const SET_TIMING: &str =
+    "put `timing = \"lifetime\"` under `[cluster]` in every host's cluster file";
+
+/// Adds the way to run without BPF to `error`, if that would help.
+pub(crate) fn suggest(error: FenceError) -> anyhow::Error {
+    if !error.is_bpf_unavailable() {
+        return error.into();
+    }
+    anyhow!(
+        "{error}; or, for weaker protection without BPF, {SET_TIMING}, and \
+         `LEASEHOLD_OPTS=\"--fence address-lifetime\"` into /etc/default/leasehold"
+    )
+}
 
 fn least_ttl(timing: &Timing) -> Duration {
     timing.leader_loss() + timing.margin + LATE + ROUNDING
@@ -37,9 +53,9 @@ pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
         let name = timing.name().map(|name| format!(" (profile {name})")).unwrap_or_default();
         bail!(
             "--fence address-lifetime removes an address up to {:?} before its lease ends, so it \
-             needs a ttl of at least {least:?}, but this cluster's ttl is {:?}{name}; create the \
-             cluster with `leasehold init --profile lifetime`, or run `leasehold timing lifetime` \
-             before this director joins",
+             needs a ttl of at least {least:?}, but this cluster's ttl is {:?}{name}; run \
+             `leasehold timing lifetime` on a running member; if none has ever run, empty the \
+             data directories, and {SET_TIMING} or use `leasehold init --profile lifetime`",
             timing.margin + LATE + ROUNDING,
             timing.ttl
         );

@@ -165,6 +165,73 @@ fn limited_to(capabilities: &str) -> String {
     format!("set -- setpriv --bounding-set=-all,+{} \"$@\"", capabilities.replace(' ', ",+"))
 }
 
+const SYS_BPF: u32 = if cfg!(target_arch = "x86_64") { 321 } else { 280 };
+const EPERM: i32 = 1;
+const EINVAL: i32 = 22;
+
+/// A `setup` with a seccomp filter under which calls of `bpf` fail with `errno`: all of them, or
+/// those with this command.
+fn denying_bpf(command: Option<u32>, errno: i32) -> String {
+    let (call, skips, command) = (SYS_BPF, u8::from(command.is_some()), command.unwrap_or(0));
+    format!(
+        r#"set -- python3 -c '
+import ctypes, os, struct, sys
+load = lambda offset: struct.pack("HBBI", 32, 0, 0, offset)
+skip_unless = lambda value, count: struct.pack("HBBI", 21, 0, count, value)
+verdict = lambda action, data: struct.pack("HBBI", 6, 0, 0, action << 16 | data)
+rules = load(0) + skip_unless({call}, 3) + load(16) + skip_unless({command}, {skips})
+rules += verdict(5, {errno}) + verdict(32767, 0)
+header = struct.pack("HP", len(rules) // 8, ctypes.cast(rules, ctypes.c_void_p).value)
+sys.exit(ctypes.CDLL(None).prctl(22, 2, header) or os.execv(sys.argv[1], sys.argv[1:]))
+' "$@""#
+    )
+}
+
+#[test]
+fn a_director_whose_guest_leaves_no_room_for_the_fence_starts_and_says_so() -> Result<()> {
+    let mut cluster = serving(1)?;
+    cluster.stop(0)?;
+    let host = &cluster.nodes()[0].host;
+    let limit = "ip link add guest up type veth && tc qdisc add dev guest ingress && \
+                 tc qdisc add dev guest root tbf rate 1mbit burst 9k limit 9k";
+    // A kernel without tcx does not understand the fence's `BPF_PROG_QUERY`.
+    let setup = format!("{limit} && {}", denying_bpf(Some(16), EINVAL));
+    let daemon = run_confined(&cluster, &[], &setup)?;
+    cluster.eventually_prints(0, &["status", "--json"], "the fence cannot cover guest")?;
+    assert!(!host.ip("address")?.contains(&VIP.to_string()));
+    host.run("tc", &["qdisc", "del", "dev", "guest", "root"])?;
+    wait_until_reached(&cluster, &cluster.client)?;
+    daemon.kill_tree()
+}
+
+#[test]
+fn an_unprivileged_container_founds_nothing_until_it_follows_the_advice() -> Result<()> {
+    let (host, folder, binary) = (Host::new("ds1")?, Scratch::new()?, find_binary()?);
+    let (file, data) = (folder.join("cluster.toml"), folder.join("data"));
+    let members = "[cluster.directors]\nds1 = \"192.168.1.1\"\n";
+    fs::write(&file, members).expect("a file");
+    let secret = folder.join("secret").display().to_string();
+    host.run(&binary.display().to_string(), &["secret", "create", &secret])?;
+    let contained = || {
+        let script = "ip link set lo up && ip address add 192.168.1.1 dev lo && exec \"$@\"";
+        let program = Program::new("confined", "unshare").args(["--map-root-user", "--net"]);
+        program.args(["sh", "-c", script, "-"]).arg(&binary).arg("--data-dir").arg(&data)
+    };
+    let run = || contained().args(["run", "--cluster-file"]).arg(&file);
+    let refused = run().start(&host)?;
+    refused.wait_for_line("LEASEHOLD_OPTS=\"--fence address-lifetime\"", SOON)?;
+    assert_eq!(refused.wait(SOON)?.code(), Some(1));
+
+    let daemon = run().args(["--fence", "address-lifetime"]).start(&host)?;
+    daemon.wait_for_line("`timing = \"lifetime\"` under `[cluster]`", SOON)?;
+    assert!(!data.join("node.json").exists());
+    fs::write(&file, format!("[cluster]\ntiming = \"lifetime\"\n{members}")).expect("a file");
+    daemon.wait_for_line(" up ", SOON)?;
+    let doctor = contained().arg("doctor").start(&host)?;
+    doctor.wait_for_line("runs without the BPF fence: an unprivileged container", SOON)?;
+    daemon.kill_tree()
+}
+
 #[test]
 fn a_refusal_names_the_missing_capability_or_mount() -> Result<()> {
     let mut cluster = serving(3)?;
@@ -172,6 +239,7 @@ fn a_refusal_names_the_missing_capability_or_mount() -> Result<()> {
     for (setup, advice) in [
         (&*limited_to("bpf"), "add CAP_NET_ADMIN and CAP_NET_RAW to"),
         (&limited_to("net_admin net_raw"), "add CAP_BPF to"),
+        (&denying_bpf(None, EPERM), "add CAP_SYS_ADMIN to"),
         ("mount -t tmpfs -o ro tmpfs /run", "-v /run/leasehold:/run/leasehold"),
     ] {
         let daemon = run_confined(&cluster, &CONTAINER, setup)?;
