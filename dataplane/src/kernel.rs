@@ -157,7 +157,15 @@ impl Kernel {
         owned: &BTreeSet<Zoned>,
         valid_for: Duration,
     ) -> Result<Report, DataplaneError> {
-        let fence = self.prepare_fence(desired)?;
+        let fence = self.prepare_fence(desired);
+        let has_gap = |fence: &Fence| fence.unguarded().is_ok_and(|names| !names.is_empty());
+        if matches!(fence, Err(DataplaneError::Fence(_)))
+            && self.fence.as_ref().is_some_and(has_gap)
+        {
+            // The leases are given up next, and a bound VIP would go on answering through the gap.
+            self.converge(&[], owned, valid_for).await?;
+        }
+        let fence = fence?;
         let report = self.converge(desired, owned, valid_for).await?;
         Ok(Report { fence, ..report })
     }

@@ -201,6 +201,11 @@ fn a_director_whose_guest_leaves_no_room_for_the_fence_starts_and_says_so() -> R
     assert!(!host.ip("address")?.contains(&VIP.to_string()));
     host.run("tc", &["qdisc", "del", "dev", "guest", "root"])?;
     wait_until_reached(&cluster, &cluster.client)?;
+
+    let replace = "tc qdisc replace dev guest root handle 1: tbf rate 1mbit burst 9k limit 9k";
+    host.run("sh", &["-c", replace])?;
+    cluster.eventually_prints(0, &["status", "--json"], "the fence cannot cover guest")?;
+    assert!(!host.ip("address")?.contains(&VIP.to_string()), "it answers the guest");
     daemon.kill_tree()
 }
 
