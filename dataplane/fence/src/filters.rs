@@ -30,7 +30,7 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
     let mut filters = Vec::new();
     dump(RTM_GETTFILTER, &request(ifindex, 0, parent), |kind, body| {
         if kind == RTM_NEWTFILTER {
-            filters.extend(filter(body)?);
+            filters.extend(filter(body, parent)?);
         }
         Ok(())
     })?;
@@ -43,8 +43,8 @@ pub(crate) fn request(ifindex: u32, handle: u32, parent: u32) -> Vec<u8> {
 }
 
 /// Parses a bpf filter that has a program. `None` for other kinds and for the head of a chain.
-fn filter(body: &[u8]) -> io::Result<Option<Filter>> {
-    let (handle, parent) = (u32_at(body, 8)?, u32_at(body, 12)?);
+fn filter(body: &[u8], parent: u32) -> io::Result<Option<Filter>> {
+    let handle = u32_at(body, 8)?;
     let priority = u16::try_from(u32_at(body, 16)? >> 16).unwrap_or(0);
     let attributes = body.get(TCMSG..).unwrap_or_default();
     if attribute(attributes, TCA_KIND) != Some(b"bpf\0") {
@@ -80,7 +80,7 @@ mod tests {
     fn read(datagram: &[u8]) -> (Vec<Filter>, io::Result<bool>) {
         let mut filters = Vec::new();
         let done = parse(datagram, &mut |_, body| {
-            filters.extend(filter(body)?);
+            filters.extend(filter(body, INGRESS)?);
             Ok(())
         });
         (filters, done)

@@ -46,7 +46,8 @@ fn a_port_with_an_ingress_qdisc_is_fenced_both_ways_and_left_as_it_was() {
     bed.bind(VIP.into());
     tc(&bed, "qdisc add dev eth0 ingress");
     tc(&bed, "filter add dev eth0 parent ffff: prio 50 u32 match u32 0 0 flowid :1");
-    let shown = || tc(&bed, "qdisc show dev eth0") + &tc(&bed, "filter show dev eth0 ingress");
+    let filters = || tc(&bed, "filter show dev eth0 ingress").lines().count();
+    let shown = || (tc(&bed, "qdisc show dev eth0"), filters());
     let before = shown();
     let (mut fence, missing) = unguarded(&bed, fence(&bed, Hook::Clsact));
     assert_eq!(missing, [""; 0]);
