@@ -225,6 +225,7 @@ impl Daemon {
             state: self.raft.state(),
             liveness: self.channels.liveness.reader(),
             sources: self.dialer.sources.clone(),
+            pace: self.pace.clone(),
             report: self.report.clone(),
         };
         thread::spawn("client-probes", move || client_probes::run(inputs)).map(drop)

@@ -10,7 +10,8 @@ use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::health::Prober;
-use leasehold_dataplane::route_lookup::exit_to;
+use leasehold_dataplane::pace::Pace;
+use leasehold_dataplane::route_lookup::{Exit, exit_to};
 use leasehold_dataplane::{Sources, sysctl};
 use leasehold_model::{
     CLIENT_TIMEOUT_MS, Check, CheckKind, ClientFailure, ClientView, Config, NodeId,
@@ -37,10 +38,11 @@ pub(crate) struct Inputs {
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) liveness: watch::Receiver<Liveness>,
     pub(crate) sources: Sources,
+    pub(crate) pace: Pace,
     pub(crate) report: ReportSender,
 }
 
-pub(crate) async fn run(Inputs { node, state, liveness, sources, report }: Inputs) {
+pub(crate) async fn run(Inputs { node, state, liveness, sources, pace, report }: Inputs) {
     priority::lower_thread();
     let addresses = match Addresses::open() {
         Ok(addresses) => addresses,
@@ -59,8 +61,9 @@ pub(crate) async fn run(Inputs { node, state, liveness, sources, report }: Input
         }
         let (state, liveness) = (state.borrow().clone(), liveness.borrow().clone());
         for probe in probes.handle_round(node, &state, &liveness) {
+            let pace = &pace;
             running.push(async move {
-                let outcome = client.send(&probe).await;
+                let outcome = client.send(&probe, pace).await;
                 (probe, outcome)
             });
         }
@@ -109,6 +112,7 @@ pub(crate) async fn preflight(
             && !before.is_balanced_on_standbys(service)
         {
             tries.push(async move {
+                exit_to(client.addresses.handle(), service.ip()).await?;
                 match client.check(service, &check).await {
                     Outcome::Passed => Some((name.clone(), None)),
                     Outcome::Failed(failure) => Some((name.clone(), Some(failure.why))),
@@ -129,25 +133,26 @@ pub(crate) struct Client<'a> {
 }
 
 impl Client<'_> {
-    async fn send(self, probe: &Probe) -> Outcome {
-        if let Some((service, check)) = probe.check.as_deref() {
-            return self.check(*service, check).await;
-        }
+    async fn send(self, Probe { vip, interface, check, .. }: &Probe, pace: &Pace) -> Outcome {
         // Nobody has asked for pings, so they stay on the VIP's link.
-        let exit = exit_to(self.addresses.handle(), probe.vip).await;
-        let Some(_interface) = exit.and_then(|exit| {
-            exit.interface
-                .filter(|interface| exit.is_on_link || Some(interface) == probe.interface.as_ref())
-        }) else {
+        let is_allowed = |exit: &Exit| {
+            check.is_some()
+                || exit.is_on_link
+                || (interface.is_some() && exit.interface == *interface)
+        };
+        let Some(exit) = exit_to(self.addresses.handle(), *vip).await.filter(is_allowed) else {
             return Outcome::Impossible;
         };
-        self.ping(probe.vip, CLIENT_TIMEOUT_MS).await
+        if exit.is_on_link && exit.interface.is_some_and(|name| !pace.may_probe(&name, *vip)) {
+            return Outcome::Postponed;
+        }
+        match check.as_deref() {
+            Some((service, check)) => self.check(*service, check).await,
+            None => self.ping(*vip, CLIENT_TIMEOUT_MS).await,
+        }
     }
 
     async fn check(self, service: SocketAddr, check: &Check) -> Outcome {
-        if exit_to(self.addresses.handle(), service.ip()).await.is_none() {
-            return Outcome::Impossible;
-        }
         let mut outcome = self.probe(service, check).await;
         if let Outcome::Failed(failure) = &mut outcome {
             failure.is_reachable =

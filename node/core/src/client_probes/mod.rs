@@ -118,6 +118,8 @@ impl ClientProbes {
                 due.push(vip);
             }
         }
+        // A pace lets only the first few pass.
+        due.sort_by_key(|vip| self.targets[vip].last_tried);
         let begin = |vip| self.targets.get_mut(&vip)?.begin_probe(vip, self.round);
         let probes: Vec<_> = due.into_iter().filter_map(begin).collect();
         self.unanswered

@@ -17,6 +17,8 @@ pub(super) struct Target {
     pub(super) check: Option<Arc<(SocketAddr, Check)>>,
     /// A probe has passed, on any holder.
     pub(super) has_answered: bool,
+    /// The round of the last probe that has ended, and was not postponed.
+    pub(super) last_tried: u32,
     /// The lease that is tried, if any.
     epoch: Option<Epoch>,
     results: Results,
@@ -44,7 +46,7 @@ impl Target {
         check: Option<Arc<(SocketAddr, Check)>>,
     ) -> Self {
         let (interface, results) = (interface.map(str::to_owned), Results::default());
-        Self { interface, network, check, has_answered: false, epoch: None, results }
+        Self { interface, network, check, has_answered: false, last_tried: 0, epoch: None, results }
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -97,9 +99,10 @@ impl Target {
             Outcome::Failed(ClientFailure { is_reachable, .. }) => {
                 results.failure.iter_mut().for_each(|known| known.is_reachable = is_reachable);
             }
-            Outcome::Postponed => {}
+            Outcome::Postponed => return,
             Outcome::Impossible => self.forget_results(round),
         }
+        self.last_tried = round;
     }
 
     pub(super) fn is_unanswered(&self) -> bool {
