@@ -73,6 +73,8 @@ impl ControlStream {
     pub fn new(stream: TcpStream) -> Self {
         // An accepted socket does not inherit its listener's priority on every kernel.
         prioritise(&stream);
+        // Calls are small and rare, so TCP should repeat a lost one without backing off.
+        let _ = SockRef::from(&stream).set_tcp_thin_linear_timeouts(true);
         Self { stream, is_bulk: false }
     }
 

@@ -16,7 +16,8 @@ const TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A reply is late after two round trips and this allowance for scheduling.
 const JITTER: Duration = Duration::from_millis(2);
 
-/// A path is reported as down after this long without a reply: two tests have then failed.
+/// A path is reported as down after this long without a reply. Until then it carries every renewal,
+/// so that a few lost packets do not count.
 const DOWN_AFTER: Duration = Duration::from_millis(1800);
 
 /// A way to reach another member.
@@ -96,6 +97,7 @@ impl PeerPaths {
         let is_due = |known: &&mut TrackedPath| {
             preferred.is_none_or(|path| path == known.path)
                 || now.since(known.last_used) >= TEST_INTERVAL
+                || (!known.works(now) && known.unanswered_for(now) < DOWN_AFTER)
         };
         let send = |known: &mut TrackedPath| {
             known.last_used = now;

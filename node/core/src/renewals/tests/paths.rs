@@ -44,7 +44,9 @@ fn the_first_renewal_takes_every_path_and_a_spare_is_tested_once_a_second() {
 fn one_missing_reply_switches_to_the_spare_and_a_test_switches_back() {
     let mut sender = Sender::default();
     sender.renew(&[UDP, LINK]);
-    assert_eq!([sender.renew(&[LINK]), sender.renew(&[LINK])], [[UDP], [LINK]]);
+    assert_eq!(sender.renew(&[LINK]), [UDP]);
+    assert!((0..17).all(|_| sender.renew(&[LINK]) == [UDP, LINK]), "it may only be lossy");
+    assert_eq!(sender.renew(&[LINK]), [LINK]);
     assert_eq!(sender.status_after(20, &[LINK]), [(UDP, false), (LINK, true)]);
     assert_eq!(sender.status_after(10, &[UDP, LINK]), [(UDP, true), (LINK, true)]);
     assert!(sender.renew(&[UDP, LINK]).contains(&UDP));

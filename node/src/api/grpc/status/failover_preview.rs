@@ -1,6 +1,6 @@
 //! The failover preview: which director would take over each instance. Only the leader computes it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::placement::FailoverPreview;
@@ -11,6 +11,9 @@ use crate::api::grpc::control::ControlService;
 
 /// After this timeout, the status is shown without the failover preview.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
+
+/// The same while the renewals show that the leader is alive. TCP may be repeating a lost packet.
+const FETCHED_FROM_LIVE_LEADER_WITHIN: Duration = Duration::from_secs(2);
 
 impl ControlService {
     pub(crate) fn read_failover_preview(&self) -> Result<Response<OutlookResponse>, Status> {
@@ -24,7 +27,22 @@ impl ControlService {
 
     /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
     pub(crate) async fn fetch_failover_preview(&self) -> Option<FailoverPreview> {
-        self.fetch_failover_preview_within(FETCHED_WITHIN).await
+        let until = Instant::now() + FETCHED_FROM_LIVE_LEADER_WITHIN;
+        loop {
+            let preview = self.fetch_failover_preview_within(FETCHED_WITHIN).await;
+            if preview.is_some() || Instant::now() >= until || !self.is_leader_alive() {
+                return preview;
+            }
+            tokio::time::sleep(self.raft.timing().heartbeat).await;
+        }
+    }
+
+    fn is_leader_alive(&self) -> bool {
+        let leader = self.raft.leadership().borrow().leader;
+        let liveness = self.view.liveness.borrow().clone();
+        liveness.has_quorum
+            && leader.is_some_and(|node| !liveness.failed.contains_key(&node))
+            && self.view.no_quorum.borrow().is_none()
     }
 
     pub(crate) async fn fetch_failover_preview_within(
