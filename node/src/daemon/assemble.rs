@@ -95,7 +95,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         dialer: dialer.clone(),
         cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, directory.path().into())),
     };
-    let node = raft.node();
+    let (node, incarnation) = (raft.node(), daemon.settings.incarnation);
     daemon.start_events(operators);
     daemon.start_client_probes()?;
     let store = directory.store();
@@ -120,14 +120,13 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (control, ending) =
         daemon.control(daemon.view(address.clone()), Probe::new(&store), parts.unfit);
     daemon.start_operator_tasks(&control, operators);
-    let run = (node, daemon.settings.incarnation);
+    let run = (node, incarnation);
     tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
     let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
     let (recorder, orders) = (daemon.recorder(), daemon.orders);
-    let (node, incarnation) = run;
     Ok(Running {
         address,
         node,

@@ -23,7 +23,7 @@ use leasehold_node_core::timers::{CLIENT_ROUND, PREFLIGHT_CHECK_WITHIN};
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::support::priority;
 
@@ -143,7 +143,9 @@ impl Client<'_> {
         let Some(exit) = exit_to(self.addresses.handle(), *vip).await.filter(is_allowed) else {
             return Outcome::Impossible;
         };
-        if exit.is_on_link && exit.interface.is_some_and(|name| !pace.may_probe(&name, *vip)) {
+        if let Some(name) = exit.interface.filter(|_| exit.is_on_link)
+            && timeout(CLIENT_ROUND, wait_for_turn(pace, &name, *vip)).await.is_err()
+        {
             return Outcome::Postponed;
         }
         match check.as_deref() {
@@ -175,5 +177,11 @@ impl Client<'_> {
             }
             Err(_) => Outcome::Impossible,
         }
+    }
+}
+
+async fn wait_for_turn(pace: &Pace, interface: &str, vip: IpAddr) {
+    while !pace.may_probe(interface, vip) {
+        sleep(pace.interval(vip)).await;
     }
 }

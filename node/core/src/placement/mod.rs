@@ -76,14 +76,18 @@ impl Director<'_> {
 
     /// Whether the quorum is lost if `node` fails.
     pub(crate) fn is_needed_for_quorum(all: &[Self], node: NodeId) -> bool {
-        Self::find(all, node).is_some_and(Self::counts_for_quorum) && Self::spare_voters(all) == 0
+        Self::find(all, node).is_some_and(Self::is_voting) && Self::spare_voters(all) == 0
     }
 
     /// A failover needs a log entry, so a voter that lacks recent entries is of no use for it.
     fn counts_for_quorum(&self) -> bool {
+        self.is_voting() && matches!(self.lag, Lag::None | Lag::Probation)
+    }
+
+    fn is_voting(&self) -> bool {
         self.votes
             && self.report.is_some_and(|report| !report.stopping)
-            && matches!(self.lag, Lag::None | Lag::Probation)
+            && !matches!(self.lag, Lag::Stuck | Lag::Unreached)
     }
 
     /// The name of `node`, or its number if it is not among `all`.

@@ -279,7 +279,7 @@ impl ConnectivityThread {
         self.reconcile_monitors(&links);
         // Send a hello at once. After a restart, the other directors consider this director
         // unreachable until they receive a hello. With a pace, a burst of changes must not do so.
-        if self.caught_up.is_none() || self.config.global.garp_interval_us.is_none() {
+        if self.caught_up.is_none() || self.config.global.garp_interval_us.unwrap_or(0) == 0 {
             self.send_hellos(&links)?;
         }
         self.check_faults(&links).await?;

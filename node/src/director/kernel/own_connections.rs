@@ -76,7 +76,13 @@ impl KernelThread {
     }
 
     pub(super) fn reset_connections(&mut self, mut found: Vec<Connection>) {
-        found.retain(|connection| self.may_reset(connection.local));
+        let is_fenced = found.iter().any(|connection| connection.local.is_ipv6())
+            && self
+                .kernel
+                .fence
+                .as_ref()
+                .is_some_and(|fence| fence.unguarded().is_ok_and(|gaps| gaps.is_empty()));
+        found.retain(|connection| self.may_reset(connection.local, is_fenced));
         if found.is_empty() {
             return self.find_stranded_connections();
         }
@@ -99,11 +105,10 @@ impl KernelThread {
     }
 
     /// IPv6 sends the reset even from an address that is gone. So if another machine may serve the
-    /// VIP, the fence must be there to drop it.
-    fn may_reset(&self, vip: IpAddr) -> bool {
+    /// VIP, the fence must be on every interface to drop it.
+    fn may_reset(&self, vip: IpAddr, is_fenced: bool) -> bool {
         let is_owned = self.serving.desired().owned.range(in_any_zone(vip)).next().is_some();
-        let is_safe = vip.is_ipv4()
-            || (self.kernel.fence.is_some() && (is_owned || !self.serving.may_yield()));
+        let is_safe = vip.is_ipv4() || (is_fenced && (is_owned || !self.serving.may_yield()));
         is_safe && !self.kernel.has_address(vip)
     }
 }

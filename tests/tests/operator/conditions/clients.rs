@@ -231,7 +231,6 @@ fn a_network_that_blocks_pings_from_the_start_is_no_alarm() -> Result<()> {
 
 /// `LOSS_SECONDS=1800` makes this a soak test.
 #[test]
-#[expect(clippy::print_stdout, reason = "the record of a long run")]
 fn a_busy_cluster_that_loses_packets_raises_no_alarm() -> Result<()> {
     let seconds = std::env::var("LOSS_SECONDS").map_or(10, |text| text.parse().expect("a number"));
     let pinged = "[instance.www]\nvirtual_router_id = 52\ninterface = \"eth0\"\n\
