@@ -88,7 +88,9 @@ fn a_killed_process_leaves_the_deadline_and_the_next_one_adopts() {
         .env("LEASEHOLD_TEST_PIN_DIR", &bed.pin_dir)
         .spawn();
     let holder = Killed(holder.unwrap());
+    let limit = ahead(LONG);
     let gate = loop {
+        assert!(boot_now() < limit, "the other process has not opened the fence");
         match Gate::adopt(&bed.pin_dir) {
             Ok(gate) if gate.deadline(GROUP).unwrap().is_some() => break gate,
             Ok(_) | Err(_) => std::thread::yield_now(),

@@ -43,7 +43,7 @@ fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<
 
     run(&site, &examples("recovery.md", "sh")[0])?;
     let backup = fs::read_to_string(site.path(0, "backup.toml")).expect("the backup");
-    assert!(backup.contains("timing = \"3s\""), "{backup}");
+    assert!(backup.contains("timing = \"3000ms\""), "{backup}");
     for host in 0..3 {
         site.stop_and_wipe(host)?;
         fs::write(site.path(host, "cluster.toml"), &backup).expect("the file");

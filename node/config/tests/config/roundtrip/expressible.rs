@@ -27,6 +27,8 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
         *instance = each(instance, nodes, inherited);
         // A single director has no equal.
         instance.rebalance |= nodes.len() == 1;
+        // keepalived sends no pings, so the export loses nothing.
+        instance.client_ping = true;
     }
     for process in config.processes.values_mut() {
         self::process(process);
@@ -285,6 +287,7 @@ fn instance(target: &mut Instance, path: &[&str]) {
         }
         // The export writes `lo` unchanged and only warns.
         ["interface"] => assert_eq!(target.interface, "lo"),
+        ["client_check"] => target.client_check = None,
         ["track_gateway"] => target.track_gateway.clear(),
         ["use_vmac", "name"] => target.use_vmac.as_mut().unwrap().name = None,
         ["garp", "master_delay_s"] => target.garp.master_delay_s = None,
