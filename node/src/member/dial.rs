@@ -145,6 +145,9 @@ async fn dial(
     }
     let (stream, _) = select_ok(attempts).await?;
     stream.set_nodelay(true)?;
+    // Otherwise the kernel delivers an abandoned call when a partition heals, even after this
+    // daemon's end. The peer would take that for a sign of life.
+    stream.set_zero_linger()?;
     Ok(TokioIo::new(Gathered::new(ControlStream::new(stream))))
 }
 

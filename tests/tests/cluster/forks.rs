@@ -164,6 +164,8 @@ fn the_old_voter_yields_to_the_recovered_cluster_for_good() -> Result<()> {
     let mut site = Site::start(2, false)?;
     site.cut_off(0)?;
     site.cluster.stop(1)?;
+    let unsent = site.cluster.nodes()[1].host.run("ss", &["-Htn", "dport = :7400"])?;
+    assert_eq!(unsent, "", "a late renewal would make the recovery look stale");
     site.recover(1, "ds1\n")?;
     site.wait_for_answer(1)?;
     site.change(1)?;
