@@ -161,7 +161,10 @@ fn the_holder_keeps_its_lease_and_its_paths_on_a_full_link() -> Result<()> {
     let counters = host.run("tc", &["-s", "qdisc", "show", "dev", "eth0"])?;
     assert!(numbers_after(&counters, "dropped ")[0] > 1000, "{counters}");
     let status = cluster.cli(holder, &["status"])?;
-    assert!(status.contains("OK: 1 of 1 instances served; survives 1"), "{status}");
+    assert!(status.contains("1 of 1 instances served; survives 1"), "{status}");
+    // Pings wait in the queue with the clients' packets, and may rightly time out.
+    let mut faults = status.lines().filter(|line| line.ends_with(']') && !line.contains("notice"));
+    assert!(faults.all(|line| line.ends_with("[ping_unanswered]")), "{status}");
     let after = events()?;
     for text in ["without a lease", "does not reach"] {
         assert_eq!(after.matches(text).count(), before.matches(text).count(), "{after}");
