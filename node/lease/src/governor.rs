@@ -136,8 +136,9 @@ impl Governor {
                 self.leader.handle_leadership(term, now);
             }
             Event::Report(from, report, answer) => {
-                // Allow for two rare heartbeats, so that a leader notices its own isolation first.
-                let limit = self.raft.reply_limit() + self.raft.idle_interval() * 2;
+                // Allow for four rare heartbeats, so that a leader notices its own isolation first,
+                // and a lossy path has time for several new connections.
+                let limit = self.raft.reply_limit() + self.raft.idle_interval() * 4;
                 let contact = Contact {
                     answers: self.raft.reaches(from, limit),
                     votes: self.raft.members().voters.contains_key(&from),

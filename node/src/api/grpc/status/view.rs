@@ -389,8 +389,8 @@ impl View {
     /// Whether connectivity is one-way: this node reaches the leader, but the leader's requests do
     /// not arrive here.
     pub(super) fn is_unreached(&self, leadership: &Leadership) -> bool {
-        // Like the leader, allow for a lost heartbeat and a new connection.
-        let limit = self.raft.connection_timeout() * 2 + self.raft.idle_interval();
+        // Like the leader, allow for lost heartbeats and new connections.
+        let limit = self.raft.connection_timeout() * 2 + self.raft.idle_interval() * 3;
         let reached = self.raft.leader_sent_within(leadership.term, limit);
         !leadership.is_leader && !reached && self.raft.has_leader()
     }
