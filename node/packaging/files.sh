@@ -14,12 +14,6 @@ put_output() {
     put /dev/null "$file"
     "$@" >"$root/$file"
 }
-libraries() {
-    dpkg-query -W -f 'glibc ${Version} (${Architecture}): LGPL-2.1-or-later\n' libc6-dev
-    dpkg-query -W -f 'OpenSSL ${Version} (${Architecture}): Apache-2.0\n' libssl-dev
-    crates="$(cargo tree --locked --edges normal,no-proc-macro --prefix none --no-dedupe --format '{p}: {l}')"
-    echo "$crates" | grep -vF ' (/' | sort -u
-}
 
 install -D "$2" "$root/usr/bin/leasehold"
 put node/systemd/leasehold.service usr/lib/systemd/system/leasehold.service
@@ -32,7 +26,12 @@ put node/packaging/firewalld.xml usr/lib/firewalld/services/leasehold.xml
 put_output usr/share/bash-completion/completions/leasehold "$tool" completion bash
 put_output usr/share/zsh/site-functions/_leasehold "$tool" completion zsh
 put_output usr/share/fish/vendor_completions.d/leasehold.fish "$tool" completion fish
-put_output $doc/libraries.txt libraries
+# Ansible looks here by default.
+install -d "$root/usr/share/ansible/roles"
+cp -r node/ansible/leasehold "$root/usr/share/ansible/roles/"
+# These are outside the documentation, which minimal systems do not install.
+sh node/packaging/licenses.sh "$root/usr/share/licenses/leasehold"
+put "$root/usr/share/licenses/leasehold/libraries.txt" $doc/libraries.txt
 cp -r README.md CHANGELOG.md LICENSE docs "$root/$doc/"
 # The manual links to these.
 cp --parents CONTRIBUTING.md node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"

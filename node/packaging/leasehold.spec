@@ -17,20 +17,22 @@ IP addresses, programs IPVS and checks real servers.
 %install
 cp -a %{_topdir}/root/. %{buildroot}
 gzip -9n %{buildroot}/usr/share/man/man8/*
-# Every file, but no directory that other packages share.
+# The files in directories that other packages share.
 cd %{buildroot}
-find usr -type f -not -path 'usr/share/doc/*' -printf '/%%p\n' >%{_topdir}/files
+find usr -type d -name leasehold -prune -o -type f -printf '/%%p\n' >%{_topdir}/files
 
 %files -f %{_topdir}/files
 %dir /etc/leasehold
 %config(noreplace) /etc/default/leasehold
 %doc /usr/share/doc/leasehold
+%license /usr/share/licenses/leasehold
+/usr/share/ansible/roles/leasehold
 
 %post
 #SCRIPTS#
 if [ -d /run/systemd/system ]; then
     before_restart
-    [ "$1" != 1 ] || apply_sysctls
+    [ "$1" != 1 ] || after_first_installation
     systemctl daemon-reload || true
     systemctl try-restart leasehold.service || true
     witnesses try-restart
@@ -48,4 +50,6 @@ if [ "$1" = 0 ] && [ / -ef /proc/1/root ]; then
 fi
 
 %postun
+#SCRIPTS#
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
+[ "$1" != 0 ] || report_kept_keys ""

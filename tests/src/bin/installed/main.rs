@@ -153,7 +153,8 @@ fn cluster_file(site: &mut Site) -> Result<()> {
     site.expect(&format!("leasehold wait; ! {leave}"), "/etc/leasehold/shop/cluster.toml lists")?;
     site.expect(&format!("rm -r /etc/leasehold/shop; {leave}"), "web1 has left")?;
     site.show("systemctl disable --now leasehold-witness@shop; ip netns del web1")?;
-    site.show("dpkg --purge leasehold; rm -rf /etc/leasehold").map(drop)
+    site.expect("dpkg --purge leasehold", "not deleting /etc/leasehold/secret")?;
+    site.show("rm -r /etc/leasehold").map(drop)
 }
 
 fn join(site: &mut Site) -> Result<()> {

@@ -82,7 +82,8 @@ pub(crate) fn run(packages: &Path) -> Result<()> {
     if outcome.is_err() {
         guest.show("journalctl --no-pager -n 60 -u leasehold")?;
     }
-    outcome
+    outcome?;
+    guest.expect("dpkg --purge leasehold", "not deleting /var/lib/private/leasehold-witness/shop")
 }
 
 /// The profile is not the default, because an emulated voter replies slowly.
