@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::frame::{Arp, ArpOperation, Mac, Nd, Solicitation};
+use leasehold_dataplane_core::plan::remote_address;
 use leasehold_model::Family;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -59,6 +60,34 @@ pub fn who_answers(
     let source = needs_source
         .then(|| source_of(interface, Family::Inet6, &addresses.iter().copied().collect()));
     ask(interface, link, source.flatten(), addresses, within, pacing).map_err(failed)
+}
+
+/// Like [`who_answers`], without the machines that answer for any address, as a cloud's gateway does.
+///
+/// # Errors
+/// If frames cannot be sent or received on the interface.
+pub fn who_claims(
+    interface: &str,
+    addresses: &[IpAddr],
+    within: Duration,
+    pacing: Pacing<'_>,
+) -> Result<Option<Answers>, DataplaneError> {
+    let Some(mut answers) = who_answers(interface, addresses, within, pacing)? else {
+        return Ok(None);
+    };
+    let unused: BTreeSet<_> =
+        answers.keys().map(|address| remote_address(address.is_ipv4())).collect();
+    if unused.is_empty() {
+        return Ok(Some(answers));
+    }
+    let proxies = who_answers(interface, &Vec::from_iter(unused), within, pacing)?;
+    Ok(proxies.map(|proxies| {
+        answers.retain(|_, macs| {
+            macs.retain(|mac| proxies.values().all(|proxies| !proxies.contains(mac)));
+            !macs.is_empty()
+        });
+        answers
+    }))
 }
 
 fn ask(

@@ -23,7 +23,7 @@ const HIDDEN: &str = "(hidden)";
 const PUBLIC: &str = "interface interface_at interface_names dev iif oif bind_if label instance \
     members name router_id user group script_user script_group file track_file notify_fifo \
     vrrp_notify_fifo lvs_notify_fifo trust client_certificate persistence_engine helo_name \
-    smtp_helo_name sni";
+    smtp_helo_name sni elastic_ip route_tables";
 
 const PUBLIC_IN_CLUSTER: [&str; 6] =
     ["directors", "witnesses", "secret_file", "profile", "timing", "quorum"];
@@ -148,7 +148,10 @@ impl Redactor {
                 }
                 self.hide(text)
             }
-            "url" | "url_at" | "path" | "client_check" => self.shorten(text, &public_part(text)),
+            "token_file" if text.starts_with('/') => text.to_owned(),
+            "url" | "url_at" | "api_url" | "metadata_url" | "path" | "client_check" => {
+                self.shorten(text, &public_part(text))
+            }
             _ if is_command => {
                 let program = text.split_whitespace().next().filter(|word| !word.contains('='));
                 self.shorten(text, program.unwrap_or_default())

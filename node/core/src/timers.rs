@@ -50,6 +50,12 @@ pub const CLIENT_STEADY_AFTER: Duration = Duration::from_secs(60);
 /// The same, if the fault has followed the VIP. It is probably behind all directors, and may recur.
 pub const CLIENT_STEADY_AFTER_FAILURE: Duration = Duration::from_secs(3600);
 
+/// How long calls to a cloud provider must fail before that is a condition.
+pub const CLOUD_FAILS_AFTER: Duration = Duration::from_secs(3);
+
+/// How long a provider may take to show an address that it has agreed to attach.
+pub const CLOUD_CONFIRMS_WITHIN: Duration = Duration::from_secs(30);
+
 /// The pauses between failed bind probes.
 pub const BIND_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -144,6 +150,8 @@ mod tests {
             format!("in its first {} s", s(NEW_FAULT_FOR)),
             format!("{CLIENT_FAILURES} failed probes, {} ms apart", CLIENT_ROUND.as_millis()),
             format!("passed there for {} s", s(CLIENT_STEADY_AFTER)),
+            format!("have failed for {} s", s(CLOUD_FAILS_AFTER)),
+            format!("unconfirmed for {} s", s(CLOUD_CONFIRMS_WITHIN)),
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
             format!("at least {} s", s(services_within(Duration::ZERO))),

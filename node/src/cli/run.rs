@@ -50,6 +50,7 @@ pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
             .http
             .0
             .map(|address| daemon::Http { address, keepalived_names: args.keepalived_metrics }),
+        holder_probe: args.holder_probe,
         operators: operators.handle().clone(),
     };
     let result = runtime.block_on(daemon::run(settings));

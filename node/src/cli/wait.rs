@@ -15,7 +15,7 @@ use crate::support::out;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 10] = [
+const NOT_READY: [Code; 11] = [
     Code::Fork,
     Code::NoQuorum,
     Code::NotReached,
@@ -26,6 +26,7 @@ const NOT_READY: [Code; 10] = [
     Code::TrackingPending,
     Code::BindUntested,
     Code::RoutesUnchecked,
+    Code::CloudUntested,
 ];
 
 pub(super) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 mod director;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -66,6 +67,7 @@ pub(super) struct Parts {
     pub(super) listeners: Vec<TcpListener>,
     pub(super) socket: UnixListener,
     pub(super) http: Option<Http>,
+    pub(super) holder_probe: Option<SocketAddr>,
     pub(super) cluster_file: Option<PathBuf>,
 }
 
@@ -97,7 +99,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     };
     let (node, incarnation) = (raft.node(), daemon.settings.incarnation);
     daemon.start_events(operators);
-    daemon.start_client_probes()?;
+    daemon.start_probes(parts.holder_probe)?;
     let store = directory.store();
     disk_space::watch(&store, report.clone())?;
     let guarded = guard::Settings {
@@ -218,7 +220,20 @@ impl Daemon {
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
 
-    fn start_client_probes(&self) -> anyhow::Result<()> {
+    fn holder_probe(&self) -> http::HolderProbe {
+        http::HolderProbe {
+            node: self.settings.node,
+            state: self.raft.state(),
+            holding: self.channels.holding(),
+        }
+    }
+
+    /// Starts the threads that answer a load balancer's probes, and that probe the other members.
+    fn start_probes(&self, holder_probe: Option<SocketAddr>) -> anyhow::Result<()> {
+        if let Some(address) = holder_probe {
+            let (probe, report) = (self.holder_probe(), self.report.clone());
+            thread::spawn("holder-probe", move || probe.listen(address, report))?;
+        }
         let inputs = client_probes::Inputs {
             node: self.settings.node,
             state: self.raft.state(),
@@ -274,7 +289,7 @@ impl Daemon {
             tracked: self.channels.tracked.reader(),
             keepalived_names: http.keepalived_names,
         };
-        let site = http::Site::new(control, sources);
+        let site = http::Site::new(control, sources, self.holder_probe());
         thread::spawn("http", async move || {
             // HTTP is unauthenticated, so its clients must not take CPU time from heartbeats.
             priority::lower_thread();

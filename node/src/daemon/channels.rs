@@ -1,12 +1,12 @@
 //! The watch channels between the daemon's threads. Each field is documented as "writer → readers",
 //! and the threads' input structs use the same field names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_dataplane::service::Health;
-use leasehold_model::GroupId;
+use leasehold_model::{Epoch, GroupId};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::director::adverts::Farewell;
 use crate::director::health::summary::Reasons;
+use crate::director::holding::Holding;
 use crate::director::lease::Lateness;
 use crate::director::notify::Tallies;
 use crate::director::services::Loads;
@@ -43,6 +44,8 @@ pub(super) struct Channels {
     pub(super) handed_over: Latest<u64>,
     /// kernel → notify: the groups that may have an address bound.
     pub(super) bound: Latest<BTreeSet<GroupId>>,
+    /// kernel → cloud, holder probe: the leases under which all VIPs were bound.
+    pub(super) taken: Latest<BTreeMap<GroupId, Epoch>>,
     /// kernel → vrrp: the VIPs that another program on this machine has bound.
     pub(super) claims: Latest<BTreeSet<IpAddr>>,
     /// vrrp → lease: the adverts that the guard sends if the daemon dies.
@@ -71,6 +74,12 @@ pub(super) struct Channels {
     pub(super) tallies: Latest<Tallies>,
     /// tracking → metrics, preflight: the result of every tracked item.
     pub(super) tracked: Latest<Facts>,
+}
+
+impl Channels {
+    pub(super) fn holding(&self) -> Holding {
+        Holding { open: self.open.reader(), taken: self.taken.reader() }
+    }
 }
 
 /// Both ends of a [`watch`] channel.

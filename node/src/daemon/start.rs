@@ -39,6 +39,7 @@ pub(crate) struct Settings {
     /// The watchdog device to use, if any.
     pub(crate) watchdog: Option<(PathBuf, watchdog::Need)>,
     pub(crate) http: Option<Http>,
+    pub(crate) holder_probe: Option<SocketAddr>,
     /// The runtime for control API calls.
     pub(crate) operators: Handle,
 }
@@ -122,6 +123,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
         listeners,
         socket,
         http: settings.http,
+        holder_probe: settings.holder_probe,
         cluster_file: settings.cluster_file,
     };
     let running = assemble(parts, &settings.operators)?;

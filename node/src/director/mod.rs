@@ -5,6 +5,7 @@
 pub(crate) mod preflight;
 
 pub(crate) mod after_fork;
+pub(crate) mod cloud;
 pub(crate) mod connectivity;
 pub(crate) mod health;
 pub(crate) mod lease;
@@ -19,6 +20,7 @@ pub(crate) mod tracking;
 pub(crate) mod vrrp;
 
 pub(crate) mod adverts;
+pub(crate) mod holding;
 pub(crate) mod leftovers;
 pub(crate) mod script;
 

@@ -18,7 +18,7 @@ use leasehold_node_core::report::{Fact, Machine, ReportWriter, obstacles};
 use leasehold_node_core::tracking::{Facts, evaluate};
 use leasehold_raft::state::State;
 
-use super::{connectivity, health, services, tracking};
+use super::{cloud, connectivity, health, services, tracking};
 use crate::member::client_probes::{self, Client};
 
 /// What the director knows under the running configuration.
@@ -42,11 +42,12 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     tracking::preflight::read_files(before, after, &name, &mut tracked).await;
     let numbers = Arc::new(tracked.files.clone());
     let mut found = Findings { report, ..Findings::default() };
-    let (tracked, pools, unprogrammable, network, client_checks) = tokio::join!(
+    let (tracked, pools, unprogrammable, network, clouds, client_checks) = tokio::join!(
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
         connectivity::preflight::probe(before, after, &name, &addresses, &links, &pace, &mut found),
+        cloud::preflight(before, after, &name, &sources),
         client_probes::preflight(
             before,
             after,
@@ -72,6 +73,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     for (instance, why) in new {
         found.report.conditions.add(&instance, Code::BindFailed, why);
     }
+    cloud::add_preflight_results(clouds, &mut found.report);
     Ok(found)
 }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use serde::{Deserialize, Serialize};
 
 use crate::client_check::ClientCheck;
+use crate::cloud::Cloud;
 use crate::endpoint::TrackEndpoint;
 use crate::load::{Dataplane, LvsTimeouts, SyncDaemon};
 use crate::notify::{Alerts, Notify};
@@ -155,6 +156,8 @@ pub struct Instance {
     /// `notify_master` is repeated until it succeeds, because clients depend on it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry_notify_master: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud: Option<Box<Cloud>>,
     /// Per-director overrides, by director name.
     #[serde(default, rename = "director", skip_serializing_if = "BTreeMap::is_empty")]
     pub directors: BTreeMap<String, Candidate>,
@@ -315,6 +318,7 @@ impl Instance {
             client_ping: true,
             notify: Notify::default(),
             retry_notify_master: false,
+            cloud: None,
             directors: BTreeMap::new(),
         }
     }

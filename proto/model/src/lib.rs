@@ -8,6 +8,7 @@ mod cause;
 mod change;
 mod check;
 mod client_check;
+mod cloud;
 mod condition;
 mod config;
 mod connectivity;
@@ -45,6 +46,7 @@ pub use check::{
 pub use client_check::{
     CLIENT_TIMEOUT_MS, ClientCheck, ClientCheckResult, ClientFailure, ClientView, UnansweredPings,
 };
+pub use cloud::{AttachmentStatus, AwsSettings, Cloud, CloudCommands, CloudUrls, HetznerSettings};
 pub use condition::{Code, Condition, Conditions, Severity, Since};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::client_check::ClientView;
+use crate::cloud::AttachmentStatus;
 use crate::condition::{Code, Condition, Conditions, Severity};
 use crate::connectivity::Connectivity;
 use crate::id::{NodeId, Revision};
@@ -145,6 +146,8 @@ pub struct Eligibility {
     pub ways: Option<Connectivity>,
     /// Whether the VIPs of the other members answer this member.
     pub client_view: ClientView,
+    /// For each instance with `cloud`.
+    pub attachments: BTreeMap<String, AttachmentStatus>,
     /// The peers that have not responded since this member last searched for a leader.
     pub silent_peers: BTreeSet<NodeId>,
     /// Peers could not connect to this member the last time it was the leader.

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClientView, Code, Condition, Conditions, Connectivity, Down, Eligibility, ForeignRouter,
-    NodeId, Revision, ScriptResult, Severity,
+    AttachmentStatus, ClientView, Code, Condition, Conditions, Connectivity, Down, Eligibility,
+    ForeignRouter, NodeId, Revision, ScriptResult, Severity,
 };
 
 /// A reason for each instance.
@@ -39,6 +39,8 @@ pub(crate) struct EncodedReport {
     ways: Option<Connectivity>,
     #[serde(skip_serializing_if = "crate::config::is_default")]
     client_view: ClientView,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    attachments: BTreeMap<String, AttachmentStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     other_clusters_checked: Option<Revision>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -81,6 +83,7 @@ impl From<Eligibility> for EncodedReport {
             down: report.down,
             ways: report.ways,
             client_view: report.client_view,
+            attachments: report.attachments,
             other_clusters_checked: report.other_clusters_checked,
             silent_peers: report.silent_peers,
             avoids_leading: report.avoids_leading,
@@ -127,6 +130,7 @@ impl From<EncodedReport> for Eligibility {
             down: encoded.down,
             ways: encoded.ways,
             client_view: encoded.client_view,
+            attachments: encoded.attachments,
             silent_peers: encoded.silent_peers,
             avoids_leading: encoded.avoids_leading,
             secret_fingerprint: encoded.secret_fingerprint,

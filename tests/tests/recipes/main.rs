@@ -1,5 +1,8 @@
 //! Runs the files and client commands of docs/recipes with the real programs.
 
+mod cloud;
 mod forwarding;
+mod load_balancer;
+mod moto;
 mod patroni;
 mod services;

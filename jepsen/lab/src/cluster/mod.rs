@@ -57,6 +57,8 @@ pub struct Plan {
     pub interface: &'static str,
     /// Arguments for `run`, besides the data directory.
     pub run: Vec<&'static str>,
+    /// Environment variables of the daemons.
+    pub env: &'static [(&'static str, &'static str)],
     /// The directory for the daemons' logs, one file per start.
     pub logs: Option<PathBuf>,
     /// Whether the daemons log every grant, for [`Cluster::grants`].
@@ -87,6 +89,7 @@ impl Plan {
             subnet6: None,
             interface: "eth0",
             run: Vec::new(),
+            env: &[],
             logs: None,
             logs_grants: false,
             disk: None,
@@ -137,6 +140,7 @@ pub struct Cluster {
     directory: Scratch,
     interface: &'static str,
     run: Vec<&'static str>,
+    env: &'static [(&'static str, &'static str)],
     logs: Option<PathBuf>,
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
@@ -163,6 +167,7 @@ impl Cluster {
             directory,
             interface: plan.interface,
             run: plan.run.clone(),
+            env: plan.env,
             logs: plan.logs.clone(),
             disk: plan.disk,
             wall_clocks: plan.wall_clocks,
@@ -278,6 +283,7 @@ impl Cluster {
             None => program.arg("--data-dir").arg(&node.data_dir).arg("run").args(arguments),
             Some(_) => pair::with_arguments(program, &node.data_dir),
         };
+        program = self.env.iter().fold(program, |program, (key, value)| program.env(key, value));
         if node.is_witness {
             program = witness::as_its_unit_does(program, &node.data_dir)?;
         }

@@ -85,6 +85,7 @@ impl Cluster {
             directory: Scratch::new()?,
             interface: "eth0",
             run: Vec::new(),
+            env: &[],
             logs: pair.logs.clone(),
             disk: None,
             wall_clocks: false,

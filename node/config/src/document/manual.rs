@@ -52,9 +52,8 @@ fn rows(
     let mut all = Vec::new();
     for key in &table.keys {
         let name = format!("{prefix}{}", key.name);
-        if let Shape::List(item) = shape
-            && let Shape::Variants { each, .. } = &**item
-        {
+        let item = if let Shape::List(item) = shape { &**item } else { shape };
+        if let Shape::Variants { each, .. } = item {
             all.extend(variant_rows(&name, key, each));
         } else {
             all.push(row(format!("`{name}`"), cells(key)));

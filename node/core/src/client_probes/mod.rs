@@ -97,8 +97,13 @@ impl ClientProbes {
             *other != node && liveness.has_quorum && !liveness.failed.contains_key(other)
         };
         let holders = state.members.keys().copied().filter(renews).collect();
-        if !Arc::ptr_eq(state, &self.state) || holders != self.holders {
-            (self.state, self.holders) = (state.clone(), holders);
+        let before = std::mem::replace(&mut self.state, state.clone());
+        let has_same_targets = Arc::ptr_eq(state, &before)
+            || (Arc::ptr_eq(&state.config, &before.config)
+                && state.leases == before.leases
+                && state.members == before.members);
+        if !has_same_targets || holders != self.holders {
+            self.holders = holders;
             self.load_targets(node);
         }
         self.round += 1;

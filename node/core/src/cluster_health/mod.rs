@@ -171,6 +171,16 @@ pub struct LeaderFindings {
     pub spare_directors: Option<usize>,
 }
 
+impl LeaderFindings {
+    /// The first condition with this code that concerns `instance`.
+    #[must_use]
+    pub fn find(&self, instance: &str, code: Code) -> Option<&ListedCondition> {
+        self.conditions
+            .iter()
+            .find(|found| found.code == code && found.instances.contains(instance))
+    }
+}
+
 /// The fields are in the order of the [status document](crate::status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterHealth {

@@ -14,7 +14,7 @@ use super::{Collector, LeaderFindings};
 use crate::placement::{Candidacy, Clients, Director, Lag, Slot, member_conditions};
 
 /// The codes that concern a whole member. They are listed once, and not for each instance.
-const OF_MEMBER: [Code; 7] = [
+const OF_MEMBER: [Code; 8] = [
     Code::ForkLost,
     Code::Witness,
     Code::MemberUnreachable,
@@ -22,11 +22,12 @@ const OF_MEMBER: [Code; 7] = [
     Code::Stopping,
     Code::Lagging,
     Code::FenceDisplaced,
+    Code::HolderProbeDown,
 ];
 
 /// Checks that end by themselves, within seconds.
-pub(crate) const PENDING: [Code; 3] =
-    [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked];
+pub(crate) const PENDING: [Code; 4] =
+    [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked, Code::CloudUntested];
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
 pub(crate) fn survey<'a>(
@@ -149,7 +150,7 @@ fn of_group(
             Code::TrackingWarning if holds && slot.paused && has_sound_rival() => Severity::Down,
             code if PENDING.contains(&code) => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
-            Code::RoleStandby => Severity::Notice,
+            Code::RoleStandby | Code::CloudRecovered => Severity::Notice,
             Code::RoleClaimed => {
                 let claims = all
                     .iter()
@@ -210,7 +211,11 @@ fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
     matches!(code, Code::BalancingFailed | Code::BalancingLate | Code::TooFewRealServers)
         || matches!(
             code,
-            Code::InterfaceDown | Code::BindFailed | Code::SharedOnLink | Code::HookFailed
+            Code::InterfaceDown
+                | Code::BindFailed
+                | Code::SharedOnLink
+                | Code::HookFailed
+                | Code::CloudUnattached
         )
         || (is_certain && matches!(code, Code::ClientNetwork | Code::OtherCluster))
 }

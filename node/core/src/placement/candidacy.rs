@@ -133,6 +133,15 @@ impl Candidacy {
         self.conditions.iter().filter(lowers).min_by_key(|condition| Reverse(condition.severity))
     }
 
+    /// Whether the director ranks lower for a fault that is no mere guess.
+    pub(super) fn is_impaired(&self) -> bool {
+        let lacks_access = |found: &Condition| {
+            found.code == Code::CloudFailed && found.severity == Severity::Suspect
+        };
+        self.impairment().is_some_and(|found| found.severity >= Severity::Impaired)
+            || self.conditions.iter().any(lacks_access)
+    }
+
     /// The warnings, on one line.
     #[must_use]
     pub fn remark(&self) -> Option<String> {

@@ -10,7 +10,7 @@ use leasehold_model::{
     Cause, ClientCheckResult, ClientFailure, ClientView, Code, Condition, Network, Role, Severity,
 };
 
-use super::{Candidacy, Director, Slot, networks};
+use super::{Candidacy, Director, Slot, cloud, networks};
 
 /// A failure of the holder that the members agree on.
 #[derive(Clone, Debug)]
@@ -35,7 +35,8 @@ impl<'a, 'b> Clients<'a, 'b> {
 
     /// At most one failure for each instance.
     pub(crate) fn failures(&self) -> impl Iterator<Item = AgreedFailure<'a>> {
-        self.slot.members.iter().filter_map(|(name, instance)| {
+        let is_reachable = cloud::is_settled(self.holder, self.slot);
+        self.slot.members.iter().filter(move |_| is_reachable).filter_map(|(name, instance)| {
             let vips = || networks(instance, self.holder.name);
             let mut checked = vips().take_while(|_| instance.client_check.is_some());
             checked.find_map(|(.., vip)| self.failed_check(name, vip.address)).or_else(|| {

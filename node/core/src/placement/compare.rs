@@ -17,7 +17,7 @@ use leasehold_model::{
 };
 
 use super::candidacy::{Candidacy, candidacy};
-use super::{Clients, Director, Slot};
+use super::{Clients, Director, Slot, cloud};
 
 /// A director's worst connectivity problem; `None` if it has no problem.
 type Trouble = Option<Condition>;
@@ -70,6 +70,7 @@ impl<'a> Comparison<'a> {
             self.directors.iter().map(|director| candidacy(director, slot)).collect();
         for (director, candidacy) in self.directors.iter().zip(&mut all) {
             candidacy.conditions.iter_mut().for_each(|found| self.excuse(director, slot, found));
+            cloud::judge(self.directors, director, slot, &mut candidacy.conditions);
         }
         if self.alike {
             return all;
@@ -196,6 +197,10 @@ impl<'a> Comparison<'a> {
 
     /// The links that the instance needs. Each link is a list of interface names, one per director.
     fn links_of<'b>(&self, instance: &'b Instance) -> BTreeSet<Vec<&'b str>> {
+        // The provider routes the addresses, so the directors need no common link.
+        if instance.cloud.is_some() {
+            return BTreeSet::new();
+        }
         let names = |name: &dyn Fn(&str) -> &'b str| -> Vec<&'b str> {
             self.directors.iter().map(|director| name(director.name)).collect()
         };

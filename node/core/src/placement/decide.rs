@@ -182,8 +182,7 @@ impl<'a> Board<'a> {
             Some(ways) => ways.lacks.iter().filter(matters).count(),
             None => 0,
         };
-        let impairment = self.candidacy(slot, node)?.impairment();
-        Some((impairment.is_none_or(|found| found.severity < Severity::Impaired), Reverse(lacks)))
+        Some((!self.candidacy(slot, node)?.is_impaired(), Reverse(lacks)))
     }
 
     fn load(&self, node: NodeId) -> usize {

@@ -16,6 +16,7 @@
 
 mod candidacy;
 mod clients;
+mod cloud;
 mod compare;
 mod decide;
 mod explain;

@@ -1,6 +1,7 @@
 //! The placement rules, one per test.
 
 mod clients;
+mod cloud;
 mod conditions;
 mod connectivity;
 mod maintenance;

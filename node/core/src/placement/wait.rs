@@ -5,7 +5,7 @@
 //! program the new service. Their reports arrive one by one, so for a moment one director looks
 //! better than the others. Without the wait, a VIP would go there and then move again.
 
-use leasehold_model::{BootNanos, Cause, Code, Eligibility, NodeId, Revision};
+use leasehold_model::{BootNanos, Cause, Code, Eligibility, Instance, NodeId, Revision};
 
 use super::{Director, Slot};
 use crate::timers::CHECKED_WITHIN;
@@ -58,8 +58,10 @@ impl Wait {
         let priority = is_current(report.tracked);
         let health = is_current(report.services_checked)
             && is_current(report.ways.as_ref().map(|ways| ways.revision));
-        let is_tested = |(name, _): &(&str, _)| {
+        let is_tested = |(name, instance): &(&str, &Instance)| {
             report.conditions.find(Some(name), Code::BindUntested).is_none()
+                && (instance.cloud.is_none()
+                    || report.attachments.get(*name).is_some_and(|status| status.is_tested))
         };
         match self.rival {
             Some(_) if cause == Cause::Unserviceable => health,

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    BootNanos, ClientView, Code, Condition, Connectivity, Down, Eligibility, ForeignRouter, NodeId,
-    OtherClusters, Revision, ScriptResult, Since,
+    AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, Eligibility,
+    ForeignRouter, NodeId, OtherClusters, Revision, ScriptResult, Since,
 };
 
 use crate::timers::LATE_REPORT_INTERVAL;
@@ -74,6 +74,9 @@ pub enum Fact {
     /// `None` if the director can't check its connectivity.
     Connectivity(Option<Connectivity>),
     ClientView(ClientView),
+    /// For each instance with `cloud`.
+    Attachments(BTreeMap<String, (AttachmentStatus, Option<Condition>)>),
+    HolderProbeDown(Option<String>),
     /// The entries of the conntrack table, and their limit.
     Conntrack {
         count: u64,
@@ -167,6 +170,8 @@ impl ReportWriter {
             }
             Fact::Connectivity(connectivity) => set(&mut report.ways, connectivity),
             Fact::ClientView(view) => set(&mut report.client_view, view),
+            Fact::Attachments(all) => self.handle_attachments(&all),
+            Fact::HolderProbeDown(why) => self.replace_of_member(Code::HolderProbeDown, why),
             Fact::Conntrack { count, max } => self.handle_conntrack(count, max),
             Fact::OtherClusters(others) => {
                 let all = others.iter().flat_map(OtherClusters::conditions);
@@ -216,6 +221,17 @@ impl ReportWriter {
         advance(&mut self.report.tracked, checked, self.awaited)
             .max(set(&mut self.report.priority_delta, deltas.collect()))
             .max(self.replace(&codes, conditions))
+    }
+
+    fn handle_attachments(
+        &mut self,
+        all: &BTreeMap<String, (AttachmentStatus, Option<Condition>)>,
+    ) -> Update {
+        let statuses = all.iter().map(|(name, (status, _))| (name.clone(), *status));
+        let conditions =
+            all.iter().filter_map(|(name, (_, found))| Some((Some(name.as_str()), found.clone()?)));
+        set(&mut self.report.attachments, statuses.collect())
+            .max(self.replace(&[Code::CloudFailed, Code::CloudRecovered], conditions))
     }
 
     /// The condition ends at a lower level than it begins, so that it does not come and go.

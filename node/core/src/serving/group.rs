@@ -34,12 +34,15 @@ pub(super) struct Group {
     pub(super) vips: Vec<Zoned>,
     /// The epoch of the last pass. Under another epoch, another director may have held the VIPs.
     pub(super) announced: Option<Epoch>,
+    /// The epoch of the open lease, once the group has reached [`Step::Serving`] under it.
+    pub(super) taken: Option<Epoch>,
 }
 
 impl Group {
     /// `plan` is `None` if the lease has closed. `wait` is set if new VIPs lack their services.
     pub(super) fn handle_plan(&mut self, plan: Option<&GroupPlan>, wait: Option<ServicesWait>) {
         self.vips.extend(plan.into_iter().flat_map(GroupPlan::vips));
+        self.taken.take_if(|taken| plan.is_none_or(|plan| plan.epoch != *taken));
         self.step = match (plan, wait) {
             (None, _) => Step::Releasing,
             (Some(_), None) => Step::Binding,
@@ -65,6 +68,9 @@ impl Group {
         self.announced = Some(plan.epoch);
         if self.wait().is_none() {
             self.step = if self.vips.iter().all(is_bound) { Step::Serving } else { Step::Binding };
+        }
+        if self.step == Step::Serving {
+            self.taken = Some(plan.epoch);
         }
     }
 

@@ -1,10 +1,11 @@
 //! Decides which VIPs to bind, announce, unbind and forward, as leases open and close. Each group
-//! goes through its own [`Step`]s.
+//! goes through its own [`Step`]s. In a cloud, each of its instances then has an [`attachment`].
 //!
 //! After each event, the caller takes a [`Pass`] from [`begin_pass`](Serving::begin_pass), applies
 //! it to the kernel, and returns it to [`end_pass`](Serving::end_pass). A pass covers only the groups
 //! that have changed. An *audit* is a pass that covers everything, and so repairs outside changes.
 
+pub mod attachment;
 mod group;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::Binding;
-use leasehold_model::{BootNanos, GroupId, Zoned};
+use leasehold_model::{BootNanos, Epoch, GroupId, Zoned};
 
 use crate::member::{ANNOUNCED_WITHIN, Desired, yields};
 use crate::timers::services_within;
@@ -234,6 +235,12 @@ impl Serving {
     #[must_use]
     pub fn step(&self, group: GroupId) -> Option<Step> {
         self.groups.get(&group).map(|group| group.step)
+    }
+
+    /// The epoch of the group's open lease, once all its VIPs have been bound under that lease.
+    #[must_use]
+    pub fn taken_epoch(&self, group: GroupId) -> Option<Epoch> {
+        self.groups.get(&group)?.taken
     }
 
     fn planned<'a>(&'a self, groups: &'a BTreeSet<GroupId>) -> impl Iterator<Item = &'a Binding> {

@@ -5,6 +5,7 @@
 //! duration.
 
 mod cache;
+mod holder_probe;
 mod routes;
 
 use std::collections::VecDeque;
@@ -13,12 +14,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use hyper::Request;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
+pub(crate) use holder_probe::HolderProbe;
+use routes::Answer;
 pub(crate) use routes::Site;
 
 /// The maximum number of concurrent connections. At the limit, the oldest connection is closed, so
@@ -40,7 +45,23 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// Serves HTTP as long as the daemon runs. An HTTP error never stops the daemon, because the daemon
 /// holds the VIPs.
 pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
-    let listener = bind(address).await;
+    let warn = |error| {
+        tracing::warn!(
+            "no metrics or status page until {address} can be bound ({error}); use --http to \
+         choose another address, or --http off"
+        )
+    };
+    let listener = bind(address, warn).await;
+    tracing::info!("metrics and the status page are at http://{address}/");
+    accept(listener, move |request| site.clone().answer(request, address.ip().is_loopback())).await;
+}
+
+async fn accept<F>(
+    listener: TcpListener,
+    answer: impl Fn(Request<()>) -> F + Clone + Send + 'static,
+) where
+    F: Future<Output = Answer> + Send + 'static,
+{
     let mut clients: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -53,37 +74,29 @@ pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
         {
             oldest.abort();
         }
-        clients.push_back(tokio::spawn(serve(stream, site.clone(), address.ip().is_loopback())));
+        clients.push_back(tokio::spawn(serve(stream, answer.clone())));
         // Yield to the new connection. Otherwise a burst of connections could evict it before it is
         // served.
         tokio::task::yield_now().await;
     }
 }
 
-async fn bind(address: SocketAddr) -> TcpListener {
-    let mut is_logged = false;
+/// Tries until it succeeds, and passes the first error to `warn`.
+async fn bind(address: SocketAddr, warn: impl FnOnce(std::io::Error)) -> TcpListener {
+    match TcpListener::bind(address).await {
+        Ok(listener) => return listener,
+        Err(error) => warn(error),
+    }
     loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => {
-                tracing::info!("metrics and the status page are at http://{address}/");
-                return listener;
-            }
-            Err(_) if is_logged => {}
-            Err(error) => tracing::warn!(
-                "no metrics or status page until {address} can be bound ({error}); use --http to \
-                 choose another address, or --http off"
-            ),
-        }
-        is_logged = true;
         tokio::time::sleep(BIND_AGAIN).await;
+        if let Ok(listener) = TcpListener::bind(address).await {
+            return listener;
+        }
     }
 }
 
-async fn serve(stream: TcpStream, site: Arc<Site>, is_loopback: bool) {
-    let service = service_fn(|request| {
-        let site = site.clone();
-        async move { Ok::<_, Infallible>(site.answer(request.map(drop), is_loopback).await) }
-    });
+async fn serve<F: Future<Output = Answer>>(stream: TcpStream, answer: impl Fn(Request<()>) -> F) {
+    let service = service_fn(move |request| answer(request.map(drop)).map(Ok::<_, Infallible>));
     let connection = http1::Builder::new()
         .keep_alive(false)
         .half_close(true)

@@ -13,6 +13,7 @@ use leasehold_node_core::events::{describe_event, known_events};
 use leasehold_node_core::placement::FailoverPreview;
 
 use super::cache::Cache;
+use super::holder_probe::{self, HolderProbe};
 use crate::api::grpc::control::ControlService;
 use crate::api::metrics;
 
@@ -25,20 +26,25 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
-type Answer = Response<Full<Bytes>>;
+pub(super) type Answer = Response<Full<Bytes>>;
 
 pub(crate) struct Site {
     control: ControlService,
     sources: metrics::Sources,
+    holder: HolderProbe,
     metrics: Cache,
     status: Cache,
     events: Cache,
 }
 
 impl Site {
-    pub(crate) fn new(control: ControlService, sources: metrics::Sources) -> Arc<Self> {
+    pub(crate) fn new(
+        control: ControlService,
+        sources: metrics::Sources,
+        holder: HolderProbe,
+    ) -> Arc<Self> {
         let (metrics, status, events) = Default::default();
-        Arc::new(Self { control, sources, metrics, status, events })
+        Arc::new(Self { control, sources, holder, metrics, status, events })
     }
 
     pub(super) async fn answer(self: Arc<Self>, request: Request<()>, is_loopback: bool) -> Answer {
@@ -63,6 +69,7 @@ impl Site {
             "/" => ("text/html; charset=utf-8", Some(Bytes::from_static(PAGE.as_bytes()))),
             "/healthz" => return line(StatusCode::OK, "ok"),
             "/readyz" => return self.readiness(),
+            path if path.starts_with(holder_probe::PATH) => return self.holder.answer(path),
             "/metrics" => {
                 let scrape = async move {
                     let preview = site.control.fetch_failover_preview().await;
@@ -81,8 +88,8 @@ impl Site {
             _ => {
                 return line(
                     StatusCode::NOT_FOUND,
-                    "not found; the paths are /, /metrics, /healthz, /readyz, /status.json and \
-                     /events.json",
+                    "not found; the paths are /, /metrics, /healthz, /readyz, /holder/INSTANCE, \
+                     /status.json and /events.json",
                 );
             }
         };
@@ -141,7 +148,7 @@ fn is_local(host: &HeaderValue) -> bool {
     })
 }
 
-fn line(status: StatusCode, text: &str) -> Answer {
+pub(super) fn line(status: StatusCode, text: &str) -> Answer {
     answer(status, TEXT, format!("{text}\n").into())
 }
 

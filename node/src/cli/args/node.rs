@@ -168,6 +168,10 @@ pub(crate) struct Run {
     /// unauthenticated. A port without an address listens on 127.0.0.1.
     #[arg(long, default_value = "127.0.0.1:9740", value_name = "[IP:]PORT|off", value_parser = http)]
     pub(crate) http: Http,
+    /// A further address that serves only /holder/INSTANCE, for a load balancer's health check. A
+    /// port without an address listens on 0.0.0.0.
+    #[arg(long, value_name = "[IP:]PORT", value_parser = holder_probe)]
+    pub(crate) holder_probe: Option<SocketAddr>,
     /// Also export the metrics of keepalived-exporter, for existing dashboards and alerts.
     #[arg(long)]
     pub(crate) keepalived_metrics: bool,
@@ -181,13 +185,18 @@ fn http(text: &str) -> Result<Http, String> {
     if text == "off" {
         return Ok(Http(None));
     }
-    let port = text.parse().map(|port: u16| (Ipv4Addr::LOCALHOST, port).into());
-    match port.or_else(|_| text.parse::<SocketAddr>()) {
-        Ok(address) if address.port() != 0 => Ok(Http(Some(address))),
-        Ok(_) | Err(_) => {
-            Err("expected a port, an address such as 0.0.0.0:9740, or off".to_owned())
-        }
-    }
+    let address = listen_address(text, Ipv4Addr::LOCALHOST);
+    Ok(Http(Some(address.ok_or("expected a port, an address such as 0.0.0.0:9740, or off")?)))
+}
+
+fn holder_probe(text: &str) -> Result<SocketAddr, &'static str> {
+    listen_address(text, Ipv4Addr::UNSPECIFIED)
+        .ok_or("expected a port, or an address such as [::]:9741")
+}
+
+fn listen_address(text: &str, default: Ipv4Addr) -> Option<SocketAddr> {
+    let port = text.parse().map(|port: u16| SocketAddr::from((default, port)));
+    port.or_else(|_| text.parse()).ok().filter(|address| address.port() != 0)
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -72,7 +72,9 @@ fn peers(settings: &Settings, status: Option<&Status>) -> Vec<(NodeId, String, S
 pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) -> Vec<Finding> {
     let mut by_interface: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     let mut held_here: Vec<IpAddr> = Vec::new();
-    for (name, instance) in config.instances_at(&settings.name) {
+    for (name, instance) in
+        config.instances_at(&settings.name).filter(|(_, own)| own.cloud.is_none())
+    {
         let holder = status.instances.iter().find(|entry| entry.name == **name);
         let ours = holder.is_some_and(|entry| entry.holder.as_ref() == Some(&settings.name));
         for vip in instance.vips() {
@@ -95,7 +97,7 @@ pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) 
     for (interface, mut addresses) in by_interface {
         let total = addresses.len();
         addresses.truncate(pace.frames_within(PROBE_FOR, addresses.iter().copied()));
-        let answers = match probe::who_answers(&interface, &addresses, LISTEN, pacing) {
+        let answers = match probe::who_claims(&interface, &addresses, LISTEN, pacing) {
             Ok(answers) => answers.unwrap_or_default(),
             Err(error) => {
                 found.push(Finding::warning("vips", error.to_string()));

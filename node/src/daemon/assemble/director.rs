@@ -8,7 +8,7 @@ use super::Daemon;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
 use crate::director::{
-    after_fork, connectivity, handover, health, kernel, notify, services, tracking, vrrp,
+    after_fork, cloud, connectivity, handover, health, kernel, notify, services, tracking, vrrp,
 };
 use crate::support::paths;
 use crate::support::thread::{self, Thread};
@@ -28,6 +28,7 @@ impl Daemon {
         let reports = self.eligibility.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
         self.start_tracking()?;
+        self.start_cloud()?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;
         let inputs = kernel::Inputs {
@@ -47,6 +48,7 @@ impl Daemon {
             programmed: channels.programmed.writer(),
             report: self.report.clone(),
             bound: channels.bound.writer(),
+            taken: channels.taken.writer(),
             claims: channels.claims.writer(),
             reporter: self.reporter.clone(),
             orders: self.orders.clone(),
@@ -82,6 +84,19 @@ impl Daemon {
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
         // The notify thread exits last: it reports STOP after the leases are closed.
         Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+    }
+
+    fn start_cloud(&self) -> anyhow::Result<()> {
+        let inputs = cloud::Inputs {
+            name: self.settings.name.clone(),
+            state: self.state.clone(),
+            holding: self.channels.holding(),
+            liveness: self.channels.liveness.reader(),
+            sources: self.dialer.sources.clone(),
+            report: self.report.clone(),
+            reporter: self.reporter.clone(),
+        };
+        thread::spawn("cloud", move || cloud::run(inputs)).map(drop)
     }
 
     /// Starts the tracking and connectivity threads, which determine this director's eligibility.

@@ -11,7 +11,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::probe::{self, Pacing};
-use leasehold_model::GroupId;
+use leasehold_model::{GroupId, Instance};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -121,10 +121,15 @@ impl AddressConflicts {
         let addresses: Vec<_> = bindings.iter().map(|binding| binding.address).collect();
         let is_cancelled = &|| self.desired.has_changed().is_err();
         let pacing = Pacing { pace: &self.pace, purpose: Purpose::ConflictProbe, is_cancelled };
-        let Ok(Some(heard)) = probe::who_answers(interface, &addresses, REPLY_TIMEOUT, pacing)
+        let Ok(Some(mut heard)) = probe::who_claims(interface, &addresses, REPLY_TIMEOUT, pacing)
         else {
             return;
         };
+        if !heard.is_empty() {
+            // The provider alone decides who has such an address, and answers for it.
+            let in_cloud = before.state.config.instances.values().filter(|own| own.cloud.is_some());
+            in_cloud.flat_map(Instance::vips).for_each(|vip| drop(heard.remove(&vip.address)));
+        }
         // If the lease has moved during the probe, the reply was the next holder's.
         let now = self.desired.borrow().clone();
         bindings.retain(|binding| before.epoch(binding.group) == now.epoch(binding.group));

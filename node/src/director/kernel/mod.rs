@@ -33,7 +33,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Backlog, Pace};
 use leasehold_dataplane::plan::Announcements;
 use leasehold_dataplane::{DataplaneError, Kernel, Sources, Watch};
-use leasehold_model::{GroupId, NodeId, Zoned};
+use leasehold_model::{Epoch, GroupId, NodeId, Zoned};
 use leasehold_node_core::member::{Desired, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::report::Fact;
@@ -84,6 +84,8 @@ pub(crate) struct Inputs {
     pub(crate) reannounce: mpsc::Receiver<String>,
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Sender<BTreeSet<GroupId>>,
+    /// See [`Serving::taken_epoch`].
+    pub(crate) taken: watch::Sender<BTreeMap<GroupId, Epoch>>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
     /// The initial timing. The thread replaces it when the log sets another.

@@ -71,6 +71,7 @@ impl KernelThread {
                 self.serving.end_pass(&pass, PassOutcome::Failed, boot_now())
             }
         };
+        self.publish_taken(&pass.groups);
         self.connections.handle_pass(&after, &desired.owned);
         self.announce_taken(after.announce, &desired).await;
         self.update_short_lived(&desired);
@@ -125,6 +126,18 @@ impl KernelThread {
         let unbound = pass.groups.iter().filter(|group| !has_vips(desired, **group));
         self.publish_bound(|groups| unbound.for_each(|group| _ = groups.remove(group)));
         self.update_transit(pass, forward, &desired.state.config);
+    }
+
+    fn publish_taken(&self, groups: &BTreeSet<GroupId>) {
+        self.inputs.taken.send_if_modified(|taken| {
+            let mut has_changed = false;
+            for group in groups {
+                let epoch = self.serving.taken_epoch(*group);
+                has_changed |= taken.remove(group) != epoch;
+                taken.extend(epoch.map(|epoch| (*group, epoch)));
+            }
+            has_changed
+        });
     }
 
     /// `change` must only add groups, or only remove them.

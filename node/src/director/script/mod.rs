@@ -17,11 +17,12 @@ use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::{Capability, MissingCapabilities};
-use leasehold_model::{Alerts, Script};
+use leasehold_model::{Alerts, BootNanos, Script};
 pub(crate) use leasehold_node_config::words::{WordsError, split};
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::{Gid, Pid, Uid, User};
+use nix::unistd::{AccessFlags, Gid, Pid, Uid, User, access};
 use tokio::process::{Child, Command};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -54,6 +55,8 @@ pub(crate) struct Job {
     /// True if no lease depends on the result. The program and its children then run at normal CPU
     /// priority.
     pub(crate) is_patient: bool,
+    /// The program is not started after this time.
+    pub(crate) start_by: Option<BootNanos>,
 }
 
 /// The user and group of a program. The names are resolved at each start, because accounts may
@@ -120,6 +123,8 @@ pub(crate) enum StartError {
          script_user"
     )]
     NoDefault,
+    #[error("looking up its user and path took longer than the lease")]
+    Late,
     #[error("program {0} was not found in {PATH}; install it, or give its full path")]
     NotFound(String),
     #[error("{0}: {1}")]
@@ -132,7 +137,7 @@ impl From<StartError> for Ended {
     fn from(error: StartError) -> Self {
         use nix::errno::Errno::{self, EACCES, ELOOP, ENOENT, ENOEXEC, ENOTDIR, EPERM};
         let lasts = match &error {
-            StartError::Lookup(..) => false,
+            StartError::Lookup(..) | StartError::Late => false,
             StartError::Spawn(_, error, _)
             | StartError::Unsafe(_, Unsafe::Unreadable { error, .. }) => {
                 let errno = Errno::from_raw(error.raw_os_error().unwrap_or(0));
@@ -167,7 +172,7 @@ impl Job {
         };
         let configured = alerts.script_environment.iter().filter_map(|entry| variable(entry));
         let env = configured.chain(env).collect();
-        Ok(Self { argv: words, run_as, env, timeout, is_patient: false })
+        Ok(Self { argv: words, run_as, env, timeout, is_patient: false, start_by: None })
     }
 }
 
@@ -348,11 +353,16 @@ impl Drop for Program {
     }
 }
 
-/// Spawns the program. Every step may block: name services, file servers, the fork.
-fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
-    let Some((name, arguments)) = job.argv.split_first() else {
-        return Err(StartError::NotFound(String::new()));
-    };
+/// Finds the usual reasons why a program would not start, without running it. This may block.
+pub(crate) fn check_startable(job: &Job) -> Result<(), StartError> {
+    let (path, user, _) = resolve(job)?;
+    access(&path, AccessFlags::X_OK)
+        .map_err(|errno| StartError::Spawn(path.display().to_string(), errno.into(), user.uid))
+}
+
+/// The program's path, user and group.
+fn resolve(job: &Job) -> Result<(PathBuf, Account, Gid), StartError> {
+    let name = job.argv.first().ok_or_else(|| StartError::NotFound(String::new()))?;
     let (user, gid) = account(&job.run_as)?;
     let uid = user.uid;
     if (uid, gid) != (Uid::effective(), Gid::effective()) {
@@ -363,6 +373,13 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     if uid.is_root() {
         path = security::check(&path).map_err(|why| StartError::Unsafe(name.clone(), why))?;
     }
+    Ok((path, user, gid))
+}
+
+/// Spawns the program. Every step may block: name services, file servers, the fork.
+fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
+    let (path, user, gid) = resolve(job)?;
+    let (name, arguments, uid) = (&job.argv[0], &job.argv[1..], user.uid);
     let mut command = Command::new(&path);
     command.arg0(OsString::from(name)).args(arguments);
     command.env_clear().env("PATH", PATH).envs(job.env.iter().map(|(key, value)| (key, value)));
@@ -378,6 +395,9 @@ fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     }
     // When root sets a uid, the standard library also drops the supplementary groups.
     command.process_group(0).uid(uid.as_raw()).gid(gid.as_raw());
+    if job.start_by.is_some_and(|limit| boot_now() >= limit) {
+        return Err(StartError::Late);
+    }
     let child = command.spawn().map_err(failed)?;
     let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
     if let Some(group) = group {

@@ -28,6 +28,7 @@ fn job(words: &[&str], timeout: Duration) -> Job {
         env: Vec::new(),
         timeout,
         is_patient: false,
+        start_by: None,
     }
 }
 

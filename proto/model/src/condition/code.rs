@@ -154,6 +154,16 @@ codes! {
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     Flapping, "flapping", Notice,
         "set the `preempt_delay_ms` or the ttl that the condition gives";
+    CloudUnattached, "cloud_unattached", Warning,
+        "wait for the provider, or see the holder's other conditions";
+    CloudFailed, "cloud_failed", Impaired,
+        "check the director's credentials and its route to the provider";
+    CloudUntested, "cloud_untested", Impaired,
+        "wait a few seconds";
+    CloudRecovered, "cloud_recovered", Suspect,
+        "wait for the holder's next call";
+    HolderProbeDown, "holder_probe_down", Impaired,
+        "free the port, or give `--holder-probe` another address";
     HookFailed, "hook_failed", Warning,
         "remove the cause, which the director's log shows, or move the instance";
     NotifyKilled, "notify_killed", Warning,

@@ -14,7 +14,7 @@ use super::format::{CHANGES, FIRST, SHARED};
 const ENDPOINTS: u8 = 8;
 
 /// The first format with `never_holds`, `interface_names`, `interface_at`, `rebalance`,
-/// `client_check`, `client_ping`,
+/// `client_check`, `client_ping`, `cloud`,
 /// `notify_timeout_ms`, `script_environment`, and any printable name for an instance or sync group.
 const NEVER_HOLDS: u8 = 9;
 
@@ -65,6 +65,7 @@ fn instance_needs_format_9(instance: &Instance) -> bool {
     !instance.rebalance
         || !instance.client_ping
         || instance.client_check.is_some()
+        || instance.cloud.is_some()
         || instance.directors.values().any(|own| own.never_holds || !own.interface_names.is_empty())
 }
 

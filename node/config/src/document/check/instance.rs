@@ -367,6 +367,7 @@ fn is_idle(config: &Config, name: &str, instance: &Instance) -> bool {
         server.instance.as_ref().map_or(config.instances.len() == 1, |owner| owner == name)
     };
     instance.vips().next().is_none()
+        && instance.cloud.is_none()
         && instance.virtual_routes.is_empty()
         && !notify.any(|scripts| scripts.notify.is_some() || scripts.notify_master.is_some())
         && !config.virtual_servers.iter().any(is_served)

@@ -3,6 +3,7 @@
 mod auth_hmac;
 mod backend;
 mod checker;
+mod cloud;
 mod command;
 mod endpoint;
 mod global;
@@ -169,6 +170,7 @@ pub(super) fn findings_in(config: &Config, syntax: Syntax) -> Vec<Finding> {
     check.weights(config);
     check.virtual_servers(config);
     check.shared(config);
+    check.clouds(config);
     if config.global.dataplane == Dataplane::Nftables {
         check.nftables(config);
     }

@@ -7,6 +7,7 @@ use leasehold_model::{
     Garp, HmacKey, HmacMode, Instance, Scope, SyncGroup, SyncGroupDirector, Vip, Vmac, VrrpVersion,
 };
 
+use super::cloud::cloud;
 use super::notify::notify;
 use super::route::{route, rule, scope};
 use super::track::tracking;
@@ -74,6 +75,8 @@ pub(super) fn instance() -> Settings<Instance> {
         /// Repeats `notify_master` until it succeeds or the lease ends. Meanwhile the instance counts
         /// as down.
         retry_notify_master: boolean(),
+        /// The cloud provider that must attach the addresses to the holder.
+        cloud: cloud().optional(),
         /// Settings for individual directors.
         directors as "director": named(director()).layout(Sections),
     }

@@ -20,6 +20,7 @@
 //! A rule that involves other settings belongs in [`check`](super::check).
 
 mod checker;
+mod cloud;
 pub(super) mod compared;
 mod global;
 mod instance;

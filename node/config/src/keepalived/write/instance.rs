@@ -69,6 +69,9 @@ impl Writer<'_> {
                 "keepalived can't share a VIP: only one director holds it at a time",
             );
         }
+        if instance.cloud.is_some() {
+            self.leave_out("cloud", "keepalived needs a notify_master script to move the address");
+        }
         if instance.client_check.is_some() {
             self.leave_out("client_check", "keepalived's backups do not check the master");
         }

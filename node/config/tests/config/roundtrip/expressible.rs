@@ -288,6 +288,7 @@ fn instance(target: &mut Instance, path: &[&str]) {
         // The export writes `lo` unchanged and only warns.
         ["interface"] => assert_eq!(target.interface, "lo"),
         ["client_check"] => target.client_check = None,
+        ["cloud"] => target.cloud = None,
         ["track_gateway"] => target.track_gateway.clear(),
         ["use_vmac", "name"] => target.use_vmac.as_mut().unwrap().name = None,
         ["garp", "master_delay_s"] => target.garp.master_delay_s = None,

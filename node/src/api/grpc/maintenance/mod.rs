@@ -1,5 +1,6 @@
 //! The maintenance calls. None of them changes the configuration.
 
+mod attachment;
 pub(super) mod overrides;
 mod pause;
 mod placement;

@@ -36,6 +36,7 @@ impl ControlService {
             let index = self.propose_for(author, Command::Pin { group, node }).await?.index;
             match self.wait_for_pin(Pin { group, node, index }, &request).await? {
                 PinOutcome::Arrived => {
+                    self.wait_for_attachments(&[group]).await?;
                     self.wait_for_vote(&message).await?;
                     return Ok(done_if(state.pins.get(&group) != Some(&node), message));
                 }
@@ -107,6 +108,8 @@ impl ControlService {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         self.wait_for_state(empty, why).await?;
+        let held: Vec<_> = state.held_by(node).iter().map(|instance| instance.group).collect();
+        self.wait_for_attachments(&held).await?;
         self.wait_for_vote(&format!("{name} is drained")).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));

@@ -298,7 +298,16 @@ impl View {
                 since_unix_ms: lease.since_unix_ms,
                 state: held.to_owned(),
                 tracking: tracking.remove(name).unwrap_or_default(),
-                unserved: presence.unserved(lease, prospect),
+                unserved: presence.unserved(lease, prospect).or_else(|| {
+                    Some(
+                        outlook?
+                            .findings
+                            .as_ref()?
+                            .find(name, Code::CloudUnattached)?
+                            .reason
+                            .clone(),
+                    )
+                }),
                 vips,
                 vrrp: vrrp.instances.get(name).map(adverts),
             }

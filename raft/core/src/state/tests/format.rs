@@ -109,6 +109,7 @@ fn new_settings_and_names_need_format_9_whole_as_changes_and_in_a_snapshot() {
     for document in [
         instance("a", "rebalance", json!(false)),
         instance("a", "client_check", json!(80)),
+        instance("a", "cloud", json!({"aws": {}})),
         instance("a", "client_ping", json!(false)),
         instance("a", "director", json!({"ds1": {"never_holds": true}})),
         instance("a", "director", json!({"ds1": {"interface_names": {"eth1": "ens4"}}})),

@@ -1,0 +1,147 @@
+//! The cloud thread: has a provider attach an instance's addresses to its holder.
+//!
+//! Each instance has its own task and connections, so a slow call delays nothing else.
+
+mod aws;
+mod command;
+mod hetzner;
+mod http;
+mod provider;
+mod task;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use leasehold_dataplane::Sources;
+use leasehold_model::{AttachmentStatus, Code, Condition, Config, Eligibility, Role};
+use leasehold_node_core::renewals::Liveness;
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::serving::attachment::{Attachment, Intervals};
+use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_node_lease::ReportSender;
+use leasehold_raft::state::State;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::holding::Holding;
+use crate::member::events::Reporter;
+use crate::support::paced::Paced;
+use provider::{Provider, Target};
+use task::Task;
+
+#[derive(Clone)]
+pub(crate) struct Inputs {
+    pub(crate) name: String,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) holding: Holding,
+    pub(crate) liveness: watch::Receiver<Liveness>,
+    pub(crate) sources: Sources,
+    pub(crate) report: ReportSender,
+    pub(crate) reporter: Reporter,
+}
+
+/// What the tasks report, by instance.
+type Statuses = BTreeMap<String, (AttachmentStatus, Option<Condition>)>;
+
+struct RunningTask {
+    target: Target,
+    intervals: watch::Sender<Intervals>,
+    handle: JoinHandle<()>,
+}
+
+impl Drop for RunningTask {
+    fn drop(&mut self) {
+        self.handle.abort();
+    }
+}
+
+/// Runs until the daemon stops.
+pub(crate) async fn run(mut inputs: Inputs) {
+    let (statuses, mut changes) = watch::channel(Statuses::new());
+    let mut tasks = BTreeMap::<String, RunningTask>::new();
+    let (mut config, mut directors) = (Arc::<Config>::default(), 0);
+    loop {
+        let state = inputs.state.borrow_and_update().clone();
+        let count = state.members.values().filter(|member| member.role == Role::Director).count();
+        if !Arc::ptr_eq(&state.config, &config) || count != directors {
+            (config, directors) = (state.config.clone(), count);
+            reconcile(&mut tasks, (&config, directors), &inputs, &statuses);
+        }
+        tokio::select! {
+            changed = inputs.state.changed() => if changed.is_err() { return },
+            _ = changes.changed() => {
+                let all = changes.borrow_and_update().clone();
+                inputs.report.send(Fact::Attachments(all));
+            }
+        }
+    }
+}
+
+/// Replaces the tasks whose settings have changed.
+fn reconcile(
+    tasks: &mut BTreeMap<String, RunningTask>,
+    (config, directors): (&Config, usize),
+    inputs: &Inputs,
+    statuses: &watch::Sender<Statuses>,
+) {
+    let targets = Target::all(config, &inputs.name);
+    let ended: Vec<_> =
+        tasks.extract_if(.., |name, task| targets.get(name) != Some(&task.target)).collect();
+    let (before, mut after) = (statuses.borrow().clone(), Statuses::new());
+    for (name, target) in targets {
+        let wanted = Intervals::of(&target.cloud, config, directors);
+        if let Some(task) = tasks.get(&name) {
+            task.intervals.send_replace(wanted);
+            after.insert(name.clone(), before[&name].clone());
+            continue;
+        }
+        let same = ended.iter().filter(|(_, old)| old.target.has_same_addresses(&target));
+        let known = same.max_by_key(|(old, _)| *old == name).map(|(old, _)| before[old].0);
+        let attachment = Attachment::resume(known.unwrap_or_default());
+        after.insert(name.clone(), (attachment.status(), None));
+        let (intervals, reader) = watch::channel(wanted);
+        let task = Task::new(&target, attachment, inputs.clone(), reader, statuses.clone());
+        let handle = tokio::spawn(task.run(Provider::new(target.clone(), &inputs.sources)));
+        tasks.insert(name, RunningTask { target, intervals, handle });
+    }
+    statuses.send_replace(after);
+}
+
+/// The instances whose `cloud` has changed, each with the failure of its new settings.
+type PreflightResults = BTreeMap<String, Option<String>>;
+
+/// Tests the access that `after` needs, and moves nothing.
+pub(crate) async fn preflight(
+    before: &Config,
+    after: &Config,
+    name: &str,
+    sources: &Sources,
+) -> PreflightResults {
+    let (mut old, mut new) = (Target::all(before, name), Target::all(after, name));
+    new.retain(|instance, target| old.remove(instance).as_ref() != Some(target));
+    let tries = new.into_iter().map(|(instance, target)| async move {
+        let mut provider = Provider::new(target, sources);
+        let failure = match timeout(PREFLIGHT_CHECK_WITHIN, provider.read_and_test()).await {
+            Ok(result) => result.err().map(|error| format!("{error:#}")),
+            Err(_) => Some("the cloud provider did not answer in time".to_owned()),
+        };
+        (instance, failure)
+    });
+    let removed = old.into_keys().map(|instance| (instance, None));
+    join_all(tries).await.into_iter().chain(removed).collect()
+}
+
+pub(crate) fn add_preflight_results(results: PreflightResults, report: &mut Eligibility) {
+    report.conditions.retain(|instance, found| {
+        found.code != Code::CloudFailed || instance.is_none_or(|name| !results.contains_key(name))
+    });
+    for (instance, failure) in results {
+        match failure {
+            // Unlike `CloudFailed`, this counts even if every director has it.
+            Some(why) => report.conditions.add(&instance, Code::BindFailed, why),
+            None => report.attachments.entry(instance).or_default().is_tested = true,
+        }
+    }
+}

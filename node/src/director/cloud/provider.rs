@@ -1,0 +1,137 @@
+//! What all providers have in common: three calls, and the permit to change something.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use anyhow::{Context, ensure};
+use leasehold_dataplane::Sources;
+use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance};
+use leasehold_node_core::serving::attachment::{Call, Outcome};
+
+use super::aws::Aws;
+use super::command::Commands;
+use super::hetzner::Hetzner;
+use super::http::Client;
+use crate::director::holding::Holding;
+
+const LEASE_ENDED: &str = "the lease has ended";
+
+/// All settings on which an instance's calls depend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    pub(super) instance: String,
+    pub(super) director: String,
+    pub(super) interface: String,
+    pub(super) vips: Vec<IpAddr>,
+    pub(super) cloud: Cloud,
+    /// Only the user, group and environment of commands.
+    pub(super) alerts: Alerts,
+}
+
+impl Target {
+    /// Whether both attach the same addresses, whatever their other settings.
+    pub(super) fn has_same_addresses(&self, other: &Self) -> bool {
+        (&self.vips, &self.interface) == (&other.vips, &other.interface)
+            && match (&self.cloud, &other.cloud) {
+                (Cloud::Aws(own), Cloud::Aws(other)) => {
+                    (&own.elastic_ip, &own.route_tables) == (&other.elastic_ip, &other.route_tables)
+                }
+                (Cloud::Command(own), Cloud::Command(other)) => own.check == other.check,
+                (own, other) => own.provider() == other.provider(),
+            }
+    }
+
+    /// The targets of `director`, by instance.
+    pub(super) fn all(config: &Config, director: &str) -> BTreeMap<String, Self> {
+        let target = |(name, instance): (&String, &Instance)| {
+            let cloud = instance.cloud.as_deref()?.clone();
+            let mut alerts = Alerts::default();
+            if matches!(cloud, Cloud::Command(_)) {
+                let Alerts { script_user, script_group, script_environment, .. } =
+                    config.global.alerts.clone();
+                alerts = Alerts { script_user, script_group, script_environment, ..alerts };
+            }
+            let target = Self {
+                instance: name.clone(),
+                director: director.to_owned(),
+                interface: instance.interface_at(director).to_owned(),
+                vips: instance.vips().map(|vip| vip.address).collect(),
+                cloud,
+                alerts,
+            };
+            Some((name.clone(), target))
+        };
+        config.instances_at(director).filter_map(target).collect()
+    }
+}
+
+/// The lease under which a call may move an address.
+pub(super) struct Permit {
+    holding: Holding,
+    group: GroupId,
+    pub(super) epoch: Epoch,
+}
+
+impl Permit {
+    pub(super) fn new(holding: &Holding, group: GroupId) -> Option<Self> {
+        holding.epoch(group).map(|epoch| Self { holding: holding.clone(), group, epoch })
+    }
+
+    /// The lease's deadline, for a call that another thread begins.
+    pub(super) fn deadline(&self) -> anyhow::Result<BootNanos> {
+        self.check()?;
+        Ok(self.holding.open.borrow().get(&self.group).context(LEASE_ENDED)?.until)
+    }
+
+    /// Call this as late as possible before each request.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        ensure!(self.holding.epoch(self.group) == Some(self.epoch), LEASE_ENDED);
+        Ok(())
+    }
+}
+
+/// An error becomes a condition, so it is one line. It quotes nothing of an API but the error code.
+pub(super) enum Provider {
+    Aws(Box<Aws>),
+    Hetzner(Box<Hetzner>),
+    Command(Box<Commands>),
+}
+
+impl Provider {
+    pub(super) fn new(target: Target, sources: &Sources) -> Self {
+        let client = Client::new(sources.clone());
+        match target.cloud.clone() {
+            Cloud::Aws(settings) => Self::Aws(Aws::new(settings, target, client).into()),
+            Cloud::Hetzner(settings) => {
+                Self::Hetzner(Hetzner::new(settings, target.vips, client).into())
+            }
+            Cloud::Command(settings) => Self::Command(Commands::new(settings, target).into()),
+        }
+    }
+
+    /// Dropping the future abandons the call.
+    pub(super) async fn call(
+        &mut self,
+        call: Call,
+        permit: Option<&Permit>,
+    ) -> anyhow::Result<Outcome> {
+        let permit = || permit.context(LEASE_ENDED);
+        match (self, call) {
+            (Self::Aws(aws), Call::Read) => return aws.read().await,
+            (Self::Aws(aws), Call::Attach) => aws.attach(permit()?).await?,
+            (Self::Aws(aws), Call::Test) => aws.test().await?,
+            (Self::Hetzner(hetzner), Call::Read) => return hetzner.read().await,
+            (Self::Hetzner(hetzner), Call::Attach) => hetzner.attach(permit()?).await?,
+            (Self::Hetzner(hetzner), Call::Test) => hetzner.test().await?,
+            (Self::Command(commands), Call::Read) => return commands.read().await,
+            (Self::Command(commands), Call::Attach) => commands.attach(permit()?).await?,
+            (Self::Command(commands), Call::Test) => commands.test().await?,
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) async fn read_and_test(&mut self) -> anyhow::Result<()> {
+        self.call(Call::Read, None).await?;
+        self.call(Call::Test, None).await.map(drop)
+    }
+}

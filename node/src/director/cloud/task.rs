@@ -1,0 +1,143 @@
+//! Makes the calls that one instance's [`Attachment`] asks for.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_model::{Code, Epoch, NodeId};
+use leasehold_node_core::serving::attachment::{Attachment, Call, Intervals, Outcome};
+use leasehold_raft::state::EventKind;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::provider::{Permit, Provider, Target};
+use super::{Inputs, Statuses};
+
+/// Each pause is longer by up to this time, so that tasks and directors do not call in step.
+const JITTER: Duration = Duration::from_millis(100);
+
+/// How often to look at a lease whose deadline has passed. Its renewal wakes nobody.
+const EXPIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct Task {
+    instance: String,
+    inputs: Inputs,
+    intervals: watch::Receiver<Intervals>,
+    statuses: watch::Sender<Statuses>,
+    attachment: Attachment,
+    failed_members: BTreeSet<NodeId>,
+}
+
+impl Task {
+    pub(super) fn new(
+        target: &Target,
+        attachment: Attachment,
+        inputs: Inputs,
+        intervals: watch::Receiver<Intervals>,
+        statuses: watch::Sender<Statuses>,
+    ) -> Self {
+        let failed_members = BTreeSet::new();
+        Self {
+            instance: target.instance.clone(),
+            inputs,
+            intervals,
+            statuses,
+            attachment,
+            failed_members,
+        }
+    }
+
+    pub(super) async fn run(mut self, mut provider: Provider) {
+        loop {
+            let permit = self.permit();
+            let lease = permit.as_ref().map(|permit| permit.epoch);
+            self.update(lease);
+            let ((call, at), begun) = (self.attachment.next_call(), boot_now());
+            if begun < at {
+                let (mut liveness, mut intervals) =
+                    (self.inputs.liveness.clone(), self.intervals.clone());
+                tokio::select! {
+                    () = self.lease_differs_from(lease) => {}
+                    Ok(()) = liveness.changed() => {}
+                    Ok(()) = intervals.changed() => {}
+                    () = sleep(at.since(begun) + JITTER.mul_f32(rand::random())) => {}
+                }
+                continue;
+            }
+            let result = tokio::select! {
+                biased;
+                () = self.lease_differs_from(lease) => continue,
+                result = provider.call(call, permit.as_ref()) => result,
+            };
+            let outcome = result.unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
+            match call {
+                Call::Attach => tracing::info!(
+                    instance = self.instance,
+                    ?outcome,
+                    "asked the provider to attach the addresses"
+                ),
+                Call::Read | Call::Test => tracing::debug!(
+                    instance = self.instance,
+                    ?call,
+                    ?outcome,
+                    "called the provider"
+                ),
+            }
+            // If the process was frozen, the outcome says nothing about the time of the lease.
+            if self.permit().map(|permit| permit.epoch) == lease
+                && self.attachment.handle_outcome(call, outcome, begun, boot_now())
+            {
+                self.report_repair();
+            }
+        }
+    }
+
+    fn permit(&self) -> Option<Permit> {
+        let group = *self.inputs.state.borrow().groups.get(&self.instance)?;
+        Permit::new(&self.inputs.holding, group)
+    }
+
+    async fn lease_differs_from(&mut self, lease: Option<Epoch>) {
+        while self.permit().map(|permit| permit.epoch) == lease {
+            let group = self.inputs.state.borrow().groups.get(&self.instance).copied();
+            let is_open =
+                group.is_some_and(|group| self.inputs.holding.open.borrow().contains_key(&group));
+            tokio::select! {
+                Ok(()) = self.inputs.holding.changed() => {}
+                Ok(()) = self.inputs.state.changed() => {}
+                () = sleep(EXPIRED_POLL_INTERVAL), if is_open && lease.is_none() => {}
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Passes the latest inputs to the attachment, and publishes its status.
+    fn update(&mut self, lease: Option<Epoch>) {
+        let now = boot_now();
+        self.attachment.handle_intervals(*self.intervals.borrow_and_update(), now);
+        self.attachment.handle_lease(lease, now);
+        let failed = self.inputs.liveness.borrow_and_update().failed.keys().copied().collect();
+        if !self.failed_members.is_subset(&failed) {
+            self.attachment.handle_member_back(now);
+        }
+        self.failed_members = failed;
+
+        let status = (self.attachment.status(), self.attachment.condition());
+        if self.statuses.borrow().get(&self.instance) == Some(&status) {
+            return;
+        }
+        if let Some(failure) = status.1.as_ref().filter(|found| found.code == Code::CloudFailed) {
+            tracing::warn!(instance = self.instance, "{}", failure.reason);
+        }
+        self.statuses.send_modify(|all| drop(all.insert(self.instance.clone(), status)));
+    }
+
+    fn report_repair(&self) {
+        let repair = format!(
+            "something else moved a cloud address of {} away, so it is attached again",
+            self.instance
+        );
+        tracing::warn!("{repair}");
+        self.inputs.reporter.report(|node| EventKind::Repaired { node, repair });
+    }
+}

@@ -1,0 +1,32 @@
+//! Tells, at the moment of asking, whether this director serves a group.
+
+use std::collections::BTreeMap;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_model::{Epoch, GroupId};
+use leasehold_node_core::member::OpenLeases;
+use tokio::sync::watch;
+use tokio::sync::watch::error::RecvError;
+
+#[derive(Clone)]
+pub(crate) struct Holding {
+    pub(crate) open: watch::Receiver<OpenLeases>,
+    pub(crate) taken: watch::Receiver<BTreeMap<GroupId, Epoch>>,
+}
+
+impl Holding {
+    /// The epoch of the group's lease, if its VIPs are bound and its deadline has not passed. That
+    /// is right even if the lease thread hangs, or has not run since the process was frozen.
+    pub(crate) fn epoch(&self, group: GroupId) -> Option<Epoch> {
+        let lease = *self.open.borrow().get(&group)?;
+        let is_taken = self.taken.borrow().get(&group) == Some(&lease.epoch);
+        (is_taken && boot_now() < lease.until).then_some(lease.epoch)
+    }
+
+    pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
+        tokio::select! {
+            changed = self.open.changed() => changed,
+            changed = self.taken.changed() => changed,
+        }
+    }
+}

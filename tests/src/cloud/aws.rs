@@ -1,0 +1,114 @@
+//! The fake provider as EC2 and its metadata service. Only moto checks signatures.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::Kind;
+use super::fake::{Fake, Refusal, SECRET};
+use super::server::{Request, Response};
+
+const ALLOCATION: &str = "eipalloc-0123456789abcdef0";
+const TABLE: &str = "rtb-0123456789abcdef0";
+
+pub(super) fn metadata(fake: &Fake, request: &Request) -> Response {
+    let director = request.director;
+    if request.target == "PUT /latest/api/token"
+        && !request.field("x-aws-ec2-metadata-token-ttl-seconds").is_empty()
+    {
+        return (200, SECRET.to_owned());
+    }
+    if request.field("x-aws-ec2-metadata-token") != SECRET {
+        return (401, String::new());
+    }
+    let path = request.target.trim_start_matches("GET /latest/meta-data/");
+    let body = match path
+        .replace(&format!("network/interfaces/macs/{}", fake.macs[director]), "own")
+        .as_str()
+    {
+        "services/domain" => "invalid".to_owned(),
+        "placement/region" => "eu-west-1".to_owned(),
+        "iam/security-credentials/" => "director".to_owned(),
+        "iam/security-credentials/director" => {
+            json!({"AccessKeyId": "ASIAEXAMPLE", "SecretAccessKey": SECRET, "Token": SECRET})
+                .to_string()
+        }
+        "own/interface-id" => format!("eni-{director}"),
+        "own/subnet-ipv4-cidr-block" => "192.168.1.0/24".to_owned(),
+        // The metadata goes on listing an address that has left.
+        "own/local-ipv4s" if fake.state().has_had_address(director) => {
+            format!("192.168.1.{}\n{}", director + 1, fake.kind.address())
+        }
+        "own/local-ipv4s" => format!("192.168.1.{}", director + 1),
+        _ => return (404, String::new()),
+    };
+    (200, body)
+}
+
+/// The parameters of the call that attaches the address to `director`.
+pub(super) fn attach_form(kind: Kind, director: usize) -> String {
+    let address = kind.address();
+    let action = if kind == Kind::AwsPrivate {
+        format!("AssignPrivateIpAddresses&PrivateIpAddress.1={address}&AllowReassignment=true")
+    } else if kind == Kind::AwsElastic {
+        format!("AssociateAddress&AllocationId={ALLOCATION}&AllowReassociation=true")
+    } else {
+        format!("ReplaceRoute&RouteTableId={TABLE}&DestinationCidrBlock={address}/32")
+    };
+    format!("Action={action}&NetworkInterfaceId=eni-{director}")
+}
+
+pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>) -> Response {
+    // The message of a real error can quote the request's token too.
+    let error = |status, code| {
+        (
+            status,
+            format!(
+                "<Response><Errors><Error><Code>{code}</Code><Message>{SECRET}</Message></Error></Errors></Response>"
+            ),
+        )
+    };
+    match refusal {
+        Some(Refusal::Expired) => return error(400, "RequestExpired"),
+        Some(Refusal::ReadOnly) => return error(403, "UnauthorizedOperation"),
+        Some(Refusal::Throttled | Refusal::Down) => return error(503, "RequestLimitExceeded"),
+        None if request.field("x-amz-security-token") != SECRET => {
+            return error(401, "AuthFailure");
+        }
+        None => {}
+    }
+    let owner = fake
+        .state()
+        .owner
+        .map(|owner| format!("<networkInterfaceId>eni-{owner}</networkInterfaceId>"));
+    let (owner, address, action) =
+        (owner.unwrap_or_default(), fake.kind.address(), request.field("Action"));
+    let form = attach_form(fake.kind, request.director);
+    let is_attach = form
+        .split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .all(|(key, value)| request.field(key) == value);
+    let result = match action {
+        "DescribeAddresses" if request.field("AllocationId.1") == ALLOCATION => {
+            format!("<addressesSet><item>{owner}</item></addressesSet>")
+        }
+        "DescribeAddresses" => return error(400, "InvalidAllocationID.NotFound"),
+        "DescribeRouteTables" => format!(
+            "<routeTableSet><item><routeTableId>{TABLE}</routeTableId><routeSet><item>\
+             <destinationCidrBlock>{address}/32</destinationCidrBlock>{owner}</item></routeSet>\
+             </item></routeTableSet>"
+        ),
+        "DescribeNetworkInterfaces" if fake.state().owner == Some(request.director) => format!(
+            "<networkInterfaceSet><item><privateIpAddressesSet><item><privateIpAddress>{address}\
+             </privateIpAddress></item></privateIpAddressesSet></item></networkInterfaceSet>"
+        ),
+        "DescribeNetworkInterfaces" => String::new(),
+        _ if !is_attach => return error(400, "InvalidParameterValue"),
+        _ if request.field("DryRun") == "true" => return error(412, "DryRunOperation"),
+        _ => {
+            fake.attach(request.director);
+            "<return>true</return>".to_owned()
+        }
+    };
+    (200, format!("<{action}Response>{result}</{action}Response>"))
+}

@@ -1,0 +1,145 @@
+//! An address follows the lease in a fake cloud, whose gateway steers the client's packets.
+
+use anyhow::Result;
+use leasehold_tests::cloud::{DELAY, Kind, Refusal, SECRET, Scenario, Site, plan};
+
+/// Tests of a lasting failure would take minutes with the default interval.
+const QUICK: &str = "interval_ms = 500\ntimeout_ms = 2500\n";
+
+fn follows_the_lease(kind: Kind) -> Result<()> {
+    let site = Site::serving(kind, &plan()?, "")?;
+    let late = Scenario::FrozenInCall.run(&site)?;
+    assert_eq!(late.attaches, [1, 0]);
+    site.cluster.eventually_prints(
+        2,
+        &["events"],
+        "ds1: something else moved a cloud address of web",
+    )?;
+    site.wait_until_ok()?;
+    site.cli("doctor")?;
+    let lost = Scenario::PowerLoss.run(&site)?;
+    assert_eq!(lost.attaches, [1]);
+    assert!((DELAY..DELAY * 20).contains(&lost.outage), "{lost:?}");
+    Ok(())
+}
+
+#[test]
+fn a_private_address_follows_the_lease() -> Result<()> {
+    follows_the_lease(Kind::AwsPrivate)
+}
+
+#[test]
+fn an_elastic_ip_follows_the_lease() -> Result<()> {
+    follows_the_lease(Kind::AwsElastic)
+}
+
+#[test]
+fn a_route_follows_the_lease() -> Result<()> {
+    follows_the_lease(Kind::AwsRoute)
+}
+
+#[test]
+fn a_floating_ip_follows_the_lease() -> Result<()> {
+    follows_the_lease(Kind::Hetzner)
+}
+
+#[test]
+fn a_commands_address_follows_the_lease() -> Result<()> {
+    follows_the_lease(Kind::Command)
+}
+
+#[test]
+fn a_served_instance_moves_only_if_the_holder_alone_lacks_access() -> Result<()> {
+    let site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    assert!(Scenario::ProviderDown.run(&site)?.attaches.is_empty());
+    assert_eq!(Scenario::ExpiredOnHolder.run(&site)?.attaches, [1]);
+    Ok(())
+}
+
+#[test]
+fn a_director_that_cannot_attach_gives_the_instance_back_and_no_credential_shows() -> Result<()> {
+    for (kind, answer) in
+        [(Kind::AwsPrivate, "UnauthorizedOperation"), (Kind::Hetzner, "token_readonly")]
+    {
+        let mut plan = plan()?;
+        plan.run.extend(["--log-level", "debug"]);
+        let site = Site::serving(kind, &plan, "")?;
+        site.fake.state().refusals[1] = Some(Refusal::ReadOnly);
+        assert!(site.cli("move web --to ds2").is_err());
+        let status = site.cluster.eventually_prints(0, &["status"], answer)?;
+        site.wait_until_served_by(0)?;
+        let log = site.cluster.daemon(1)?.output().concat();
+        assert!(log.contains(answer));
+        for text in [status, log, site.cli("events")?, site.cli("export")?] {
+            assert!(!text.contains(SECRET), "{text}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_standby_finds_out_that_it_may_only_read() -> Result<()> {
+    for kind in [Kind::AwsElastic, Kind::Hetzner] {
+        let site = Site::unconfigured(kind, &plan()?)?;
+        site.fake.state().refusals[0] = Some(Refusal::ReadOnly);
+        site.cluster.apply("toml", &site.config())?;
+        site.wait_until_served_by(1)?;
+        site.wait_until("the condition", || site.severity(0, "cloud_failed").is_some())?;
+        assert!(!site.cluster.daemon(0)?.output().concat().contains("MASTER"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_mistyped_setting_is_refused() -> Result<()> {
+    for (kind, right, wrong, message) in [
+        (Kind::AwsElastic, "abcdef0", "abcdef1", "InvalidAllocationID.NotFound"),
+        (Kind::Command, "-vip attach", "-vop attach", "cloud.attach can't start"),
+    ] {
+        let site = Site::serving(kind, &plan()?, "")?;
+        let result = site.cluster.apply_with(
+            "toml",
+            &site.config().replace(right, wrong),
+            &["--keep-serving"],
+        );
+        assert!(
+            result.as_ref().is_err_and(|error| error.to_string().contains(message)),
+            "{result:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_holder_that_is_cut_off_from_its_peers_stops_attaching() -> Result<()> {
+    let site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    site.cluster.nodes()[0].host.ip("route add blackhole 192.168.1.2/31")?;
+    site.wait_until_served_by(1)?;
+    let later = site.measure(|| {
+        let before = site.fake.state().requests;
+        site.wait_until("further reads", || site.fake.state().requests > before + 10)
+    })?;
+    assert!(later.attaches.is_empty(), "{later:?}");
+    Ok(())
+}
+
+#[test]
+fn a_call_that_hangs_delays_no_other_instance() -> Result<()> {
+    let hung = "[instance.x]\nvirtual_router_id = 52\ninterface = \"eth0\"\nvirtual_ipaddress = []\n\
+        cloud = { provider = \"command\", attach = \"/bin/sleep 60\", check = \"/bin/sh -c 'exit 7'\" }\n\
+        director.ds1.priority = 200\n[sync_group.both]\nmembers = [\"web\", \"x\"]\n";
+    let site = Site::unconfigured(Kind::Command, &plan()?)?;
+    site.cluster.apply("toml", &(site.config() + hung))?;
+    site.wait_until_reached(0)?;
+    let (old, new) = (site.cluster.daemon(0)?, site.cluster.daemon(1)?);
+    site.wait_until("the call", || !old.children_running("60").is_empty())?;
+    let moved = site.measure(|| {
+        let _command = site.begin_move()?;
+        site.wait_until_reached(1)?;
+        site.wait_until("only the new holder's call", || {
+            old.children_running("60").is_empty() && !new.children_running("60").is_empty()
+        })
+    })?;
+    assert!(moved.took < DELAY * 40, "{moved:?}");
+    Ok(())
+}
