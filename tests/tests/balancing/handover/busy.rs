@@ -16,6 +16,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{DIRECT, INSTANCE, TUNNEL, VIPS, config, wait_for_sync};
 
+/// The forwarding method of each of the `VIPS`.
+const METHODS: [&str; 3] = ["NAT", "DR", "TUN"];
+
 /// More than a handover ever reads.
 const ENTRIES: u32 = 51_000;
 
@@ -146,8 +149,8 @@ fn move_under_load(cluster: &Cluster, from: usize, to: usize) -> Result<(Clients
 /// Every other client downloads at once. The others send their request after the move.
 #[derive(Default)]
 struct Clients {
-    downloads: Vec<JoinHandle<io::Result<()>>>,
-    waiting: Vec<io::Result<TcpStream>>,
+    downloads: Vec<JoinHandle<Option<String>>>,
+    waiting: Vec<Client>,
 }
 
 impl Clients {
@@ -155,10 +158,11 @@ impl Clients {
         let mut clients = Self::default();
         for nth in (0..CLIENTS_MAX).take_while(|_| !stop.load(Ordering::Relaxed)) {
             let stream = TcpStream::connect((VIPS[nth % 3], 80));
+            let client = Client { nth, connected: Instant::now(), stream };
             if nth.is_multiple_of(2) {
-                clients.downloads.push(thread::spawn(|| fetch(stream?, BYTES)));
+                clients.downloads.push(thread::spawn(|| client.failure(BYTES)));
             } else {
-                clients.waiting.push(stream);
+                clients.waiting.push(client);
             }
             // Sleeps to set the rate of new connections.
             thread::sleep(EVERY);
@@ -166,21 +170,43 @@ impl Clients {
         clients
     }
 
-    /// How many downloads fail, and how many of the later requests.
+    /// Prints the failures. Returns how many downloads fail, and how many of the later requests.
     fn failures(self) -> (usize, usize) {
-        let later = self.waiting.into_iter().map(|stream| fetch(stream?, 1));
-        let reset = later.filter(io::Result::is_err).count();
+        let reset: Vec<_> =
+            self.waiting.into_iter().filter_map(|client| client.failure(1)).collect();
         let downloads = self.downloads.into_iter().map(|thread| thread.join().expect("a download"));
-        (downloads.filter(io::Result::is_err).count(), reset)
+        let broken: Vec<_> = downloads.flatten().collect();
+        for failure in broken.iter().chain(&reset) {
+            println!("{failure}");
+        }
+        (broken.len(), reset.len())
     }
 }
 
-fn fetch(mut stream: TcpStream, bytes: usize) -> io::Result<()> {
+struct Client {
+    nth: usize,
+    connected: Instant,
+    stream: io::Result<TcpStream>,
+}
+
+impl Client {
+    /// Fetches `bytes`, and describes the failure if there is one.
+    fn failure(self, bytes: usize) -> Option<String> {
+        let Self { nth, connected, stream } = self;
+        let mut reply = String::new();
+        let error = stream.and_then(|stream| fetch(stream, bytes, &mut reply)).err()?;
+        let (method, read, age) = (METHODS[nth % 3], reply.len(), connected.elapsed());
+        Some(format!(
+            "client {nth} by {method}, after {age:.2?} and {read} of {bytes} bytes: {error}"
+        ))
+    }
+}
+
+fn fetch(mut stream: TcpStream, bytes: usize, reply: &mut String) -> io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     let request = format!("GET /big HTTP/1.0\r\nRange: bytes=0-{}\r\n\r\n", bytes - 1);
     stream.write_all(request.as_bytes())?;
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply)?;
+    stream.read_to_string(reply)?;
     let is_whole = reply.split_once("\r\n\r\n").is_some_and(|(_, body)| body.len() == bytes);
     if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
