@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 
 use crate::commit::commit;
 
-pub use handle::Handle;
+pub use handle::{Handle, KeepLeading};
 use via_leader::{Takeover, takeover_bound};
 
 /// The capacity of the request queue. Each member has at most a few reports in flight.
@@ -41,7 +41,7 @@ enum Event {
     Confirmed(u64, bool),
     Settled(u64, Settled),
     TakeoverBound(Option<Takeover>),
-    /// The timer fired, or the state changed.
+    /// The timer fired, the state changed, or a [`KeepLeading`] began or ended.
     Wake,
 }
 
@@ -53,18 +53,20 @@ pub fn spawn(raft: RaftNode, liveness: watch::Receiver<Liveness>) -> Handle {
     let (published, reports) = watch::channel(Arc::default());
     let leader = Leader::new(raft.node(), timing, boot_now());
     let news = broadcast::Sender::new(NEWS);
+    let keep_leading = watch::Sender::new(());
     let governor = Governor {
         leader,
         recorder: EventRecorder::new(timing),
         raft,
         published,
         news: news.clone(),
+        keep_leading: keep_leading.clone(),
         waiting: BTreeMap::new(),
         last_request: 0,
         tasks: JoinSet::new(),
     };
     tokio::spawn(governor.run(queue, liveness));
-    Handle { events, reports, news, explaining: Arc::default() }
+    Handle { events, reports, news, keep_leading, explaining: Arc::default() }
 }
 
 struct Governor {
@@ -73,6 +75,8 @@ struct Governor {
     raft: RaftNode,
     published: watch::Sender<Arc<Reports>>,
     news: broadcast::Sender<JournalRecord>,
+    /// Has a receiver for each [`KeepLeading`].
+    keep_leading: watch::Sender<()>,
     /// The reply channel of each pending request.
     waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
     last_request: u64,
@@ -88,6 +92,7 @@ impl Governor {
     ) -> Option<()> {
         let (mut leadership, mut state) = (self.raft.leadership(), self.raft.state());
         leadership.mark_changed();
+        let mut keeps_leading = false;
         loop {
             let pause = self.leader.poll_timeout().since(boot_now());
             let event = tokio::select! {
@@ -100,6 +105,7 @@ impl Governor {
                 Some(done) = self.tasks.join_next() => done.unwrap_or(Event::Wake),
                 event = queue.recv() => event?,
                 changed = state.changed() => changed.ok().map(|()| Event::Wake)?,
+                () = self.keep_leading.closed(), if keeps_leading => Event::Wake,
                 () = tokio::time::sleep(pause) => Event::Wake,
             };
             let newest = state.borrow_and_update().clone();
@@ -114,7 +120,10 @@ impl Governor {
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
-            self.raft.record_standings(self.leader.standings());
+            keeps_leading = !self.keep_leading.is_closed();
+            let mut standings = self.leader.standings();
+            standings.is_moving |= keeps_leading;
+            self.raft.record_standings(standings);
             self.publish_events();
             self.leader.handle_idle(boot_now());
         }

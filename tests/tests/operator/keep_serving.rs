@@ -100,6 +100,29 @@ fn directors_try_changed_scripts_and_every_change_names_its_vips() -> Result<()>
     expect("instance rm VI_1 --allow-empty", None, &["removed: 192.168.1.100 of VI_1"])
 }
 
+/// A leader that gets a lease steps down. The slow script delays the reply until that is due.
+#[test]
+fn a_move_to_the_leader_is_named_before_it_steps_down() -> Result<()> {
+    let (cluster, vip) = serving()?;
+    let leader = cluster.leader().expect("a leader");
+    let name = &cluster.nodes()[leader].name;
+    let folder = Folder::readable();
+    let (file, check) = (folder.join("new.toml"), folder.program("check", "#!/bin/sh\nsleep 2\n"));
+    let text = format!(
+        "{}director.{name}.priority = 200\n{}track_script = {{ chk = {{}} }}\n\
+         [script.chk]\nscript = \"{}\"\nuser = \"root\"\ninterval_ms = 600000\n",
+        instance(INSTANCE, 88, &[vip]),
+        instance("VI_2", 89, &["192.168.1.101".parse().expect("an address")]),
+        check.display()
+    );
+    std::fs::write(&file, text).expect("a file");
+    // Sleeps through the start of the term, in which a leader stays in any case.
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    let output = said(&cluster.member_cli(leader), &format!("apply {}", file.display()), None)?;
+    assert!(output.contains(&format!("to {name}: 192.168.1.100 of VI_1")), "{output}");
+    cluster.wait_for("another leader", |all| all.leader().filter(|next| *next != leader)).map(drop)
+}
+
 #[test]
 fn bash_completes_names_and_a_user_without_root_is_told_so() -> Result<()> {
     let (cluster, _) = serving()?;

@@ -15,11 +15,26 @@ pub struct Handle {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) reports: watch::Receiver<Arc<Reports>>,
     pub(super) news: broadcast::Sender<JournalRecord>,
+    pub(super) keep_leading: watch::Sender<()>,
     /// Allows only one queued `explain` request. Each one scans every group, which delays renewals.
     pub(super) explaining: Arc<Mutex<()>>,
 }
 
+/// While this exists, the leader does not step down merely because it holds leases.
+#[must_use]
+pub struct KeepLeading {
+    _receiver: watch::Receiver<()>,
+}
+
 impl Handle {
+    /// For a caller that will need the [`reports`](Self::reports), which a former leader lacks.
+    pub fn keep_leading(&self) -> KeepLeading {
+        let guard = KeepLeading { _receiver: self.keep_leading.subscribe() };
+        // A full queue wakes the governor too.
+        let _ = self.events.try_send(Event::Wake);
+        guard
+    }
+
     /// The members' latest reports. Empty on a node that does not lead.
     #[must_use]
     pub fn reports(&self) -> Arc<Reports> {

@@ -78,6 +78,7 @@ impl ControlService {
         let shared = self.writers.read().await;
         let mut answer = self.prepare_response(&config)?;
         let before = self.state();
+        let _leading = self.lead_for_effects(&before.config, &config);
         let awaited = Awaited::of(&before.config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
         let proposed = check_proposal(self.raft.propose(additions.add_to(command)).await)?;
@@ -116,6 +117,7 @@ impl ControlService {
                 .warn_of_results(complete_response(answer, &outcome), Awaited::default())
                 .await;
         }
+        let _leading = self.lead_for_effects(&base.config, &config);
         let (awaited, before) = (Awaited::of(&base.config, &config), base.clone());
         let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
         // A separate task, so that the cleanup runs even if the caller disconnects.

@@ -8,6 +8,7 @@ use leasehold_model::{Config, NodeId, Revision};
 use leasehold_node_core::leader::{PlacementInput, Reports};
 use leasehold_node_core::plan::{self, AllFindings, ClusterView, Judgement, Transition};
 use leasehold_node_core::timers::CHECKED_WITHIN;
+use leasehold_node_lease::governor::KeepLeading;
 use leasehold_proto::control::{ApplyResponse, PreflightResult};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, Entry, Lease, Outcome, State};
@@ -23,6 +24,9 @@ use crate::api::grpc::wait::POLL_INTERVAL;
 /// A refusal travels in a header, so the number and length of its lines are limited.
 const REFUSAL_LINES: usize = 3;
 const REFUSAL_LINE_BYTES: usize = 1000;
+
+const EFFECTS_UNKNOWN: &str = "warning: the leader has changed, so the VIPs that moved or went down \
+                               are not named; see `leasehold status`";
 
 impl ControlService {
     /// Predicts what [`commit`](Self::commit) would do, from the leader's state and reports.
@@ -83,6 +87,12 @@ impl ControlService {
         })))
     }
 
+    /// A change that moves a lease to the leader would make it step down, and lose its reports. Hold
+    /// the result from before the commit until [`name_effects`](Self::name_effects) has returned.
+    pub(super) fn lead_for_effects(&self, before: &Config, after: &Config) -> Option<KeepLeading> {
+        plan::may_have_effects(before, after).then(|| self.view.governor.keep_leading())
+    }
+
     /// Adds to the response of a commit which VIPs it removes or moves. Only a change of tracking
     /// waits for the directors' first results.
     pub(super) async fn name_effects(&self, attempt: Attempt, before: Arc<State>) -> Attempt {
@@ -103,6 +113,8 @@ impl ControlService {
         if states.reports.get(states.leader).is_some() {
             let effects = move || states.transition(Pause::Observed, |change| change.effects());
             answer.get_mut().effects = off_runtime(effects).await.unwrap_or_default();
+        } else {
+            answer.get_mut().warnings.push(EFFECTS_UNKNOWN.to_owned());
         }
         Ok(Some(answer))
     }

@@ -68,6 +68,7 @@ impl ControlService {
     /// Rolls an unconfirmed change back before its time is up.
     async fn revert_now(&self, restored: &Config, revert: Command) -> Attempt {
         let (mut answer, before) = (self.prepare_response(restored)?, self.state());
+        let _leading = self.lead_for_effects(&before.config, restored);
         let proposed = self.raft.propose(revert).await;
         if proposed.as_ref().is_ok_and(|proposed| proposed.outcome == Outcome::Stale) {
             return Err(Status::aborted(
