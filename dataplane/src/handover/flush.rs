@@ -13,8 +13,10 @@ use leasehold_dataplane_core::service::{Existing, Key};
 use leasehold_ipvs::{
     Client, Destination, Forward, Protocol, Request, Service, ServiceId, SyncState,
 };
+use leasehold_model::{BootNanos, SyncDaemon};
 
 use super::HandoverError;
+use super::progress::{multicasts_sent, wait_while};
 use crate::{ipvs, sync_pace};
 
 /// The address of the service and its flows. Every service at this address is ours.
@@ -23,19 +25,24 @@ const FILLER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 88, 48, 1));
 /// The size of a flow in a batch, in bytes.
 const ENTRY: usize = 36;
 
-/// The kernel sends a full batch after 20 ms, and its timers tick at least every 10 ms.
+/// The flows fill at least this many batches.
+const BATCHES: u8 = 2;
+
+/// An idle kernel sends a full batch after 20 ms, and its timers tick at least every 10 ms.
 const SENT_WITHIN: Duration = Duration::from_millis(30);
 
 /// Returns once the batch is sent. `services` are all that the kernel has.
 pub(super) fn last_batch(
     client: &mut Client,
     services: &BTreeMap<Key, Existing>,
+    daemon: &SyncDaemon,
+    until: BootNanos,
 ) -> Result<(), HandoverError> {
     if !sync_pace::read()?.is_prompt() {
         return Err(HandoverError::SlowPace);
     }
     // Each port has its own batch, and the flows spread unevenly over them.
-    let flows = 2 * sync_pace::ports()? * (batch_length(client)? / ENTRY + 1);
+    let flows = usize::from(BATCHES) * sync_pace::ports()? * (batch_length(client)? / ENTRY + 1);
     // A new port makes the flows differ from those of earlier handovers.
     let sink = UdpSocket::bind((FILLER, 0))?;
     let address = sink.local_addr()?;
@@ -49,11 +56,14 @@ pub(super) fn last_batch(
         Request::AddService(Service::new(id, scheduler)),
         Request::AddDestination(id, Destination::new(address, Forward::Direct)),
     ]);
+    let expected = multicasts_sent(daemon).map(|sent| sent + u64::from(BATCHES));
     let filled = apply(client, &requests).and_then(|()| Ok(open_flows(address, flows)?));
     filled.and(apply(client, &[Request::DeleteService(id)]))?;
     std::thread::sleep(SENT_WITHIN);
+    let is_sent = wait_while(until, || multicasts_sent(daemon) < expected);
     // The daemon may have been stopped meanwhile.
-    batch_length(client).map(drop)
+    batch_length(client)?;
+    if is_sent { Ok(()) } else { Err(HandoverError::Unsent) }
 }
 
 /// The size in bytes of the master daemon's batches.

@@ -12,6 +12,7 @@
 //!   [`finish`] sends the table unless it is huge.
 
 mod flush;
+mod progress;
 mod select;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use leasehold_model::{BootNanos, PortSet, SyncDaemon};
 
 use crate::fence::boot_now;
 use crate::ipvs::{self, Ipvs};
+pub use progress::wait_until_received;
 use select::{FIN_WAIT_S, Selector};
 
 /// [`resend`] pauses after this many entries, which fill a tenth of a receiver's socket buffer.
@@ -64,6 +66,8 @@ pub enum HandoverError {
     SlowPace,
     #[error("the kernel refused the service that flushes its sync: {0}")]
     Refused(leasehold_ipvs::Refusal),
+    #[error("the kernel did not send its last batch in time")]
+    Unsent,
     #[error("reading the connection table took too long")]
     Late,
     #[error(transparent)]
@@ -91,12 +95,12 @@ pub fn finish(
     match LastSync::for_table_of(entries) {
         LastSync::Table => {}
         LastSync::BatchAndTable => {
-            if let Err(error) = flush::last_batch(ipvs.client(), &services) {
+            if let Err(error) = flush::last_batch(ipvs.client(), &services, daemon, until) {
                 tracing::debug!(%error, "could not send the kernel's last batch");
             }
         }
         LastSync::Batch => {
-            flush::last_batch(ipvs.client(), &services)?;
+            flush::last_batch(ipvs.client(), &services, daemon, until)?;
             return match copies {
                 Copies::Complete => Ok(Sent::LastBatch),
                 Copies::Incomplete => Err(HandoverError::Behind),

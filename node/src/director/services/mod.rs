@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::handover;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Config, GroupId};
 use leasehold_node_core::member::Desired;
@@ -34,6 +36,9 @@ pub(crate) use virtual_servers::{Loads, VirtualServers};
 /// by one, and would otherwise keep this thread busy all the time.
 const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(50);
 const RECONCILE_PAUSE_FACTOR: u32 = 4;
+
+/// The longest that a takeover waits for the kernel to read the synced connections.
+const RECEIVED_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
@@ -116,6 +121,7 @@ impl Services {
             servers.put(desired, health);
             self.retired = false;
         }
+        wait_for_connections(desired, &before.0);
         self.inputs.services_ready.send_replace(desired.serial);
         if is_periodic {
             servers.put_rules(desired, true);
@@ -163,5 +169,15 @@ impl Services {
             |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
         let failures = state.groups.iter().filter_map(why).collect();
         self.inputs.report.send(Fact::Services { failures, checked: self.probes.revision() });
+    }
+}
+
+/// Once a VIP is bound, a packet of a connection that IPVS does not know yet gets a reset.
+fn wait_for_connections(desired: &Desired, before: &Desired) {
+    if let Some(daemon) = &desired.state.config.global.lvs_sync_daemon
+        && desired.open.keys().any(|group| !before.open.contains_key(group))
+        && !handover::wait_until_received(daemon, boot_now().after(RECEIVED_WITHIN))
+    {
+        tracing::warn!("the kernel has not read all synced connections yet, so some may be reset");
     }
 }
