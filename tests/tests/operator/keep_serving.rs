@@ -100,7 +100,8 @@ fn directors_try_changed_scripts_and_every_change_names_its_vips() -> Result<()>
     expect("instance rm VI_1 --allow-empty", None, &["removed: 192.168.1.100 of VI_1"])
 }
 
-/// A leader that gets a lease steps down. The slow script delays the reply until that is due.
+/// A leader that gets a lease steps down. The slow script delays the reply and the preemption, so a
+/// `move` brings the lease there first.
 #[test]
 fn a_move_to_the_leader_is_named_before_it_steps_down() -> Result<()> {
     let (cluster, vip) = serving()?;
@@ -118,7 +119,13 @@ fn a_move_to_the_leader_is_named_before_it_steps_down() -> Result<()> {
     std::fs::write(&file, text).expect("a file");
     // Sleeps through the start of the term, in which a leader stays in any case.
     std::thread::sleep(std::time::Duration::from_secs(5));
-    let output = said(&cluster.member_cli(leader), &format!("apply {}", file.display()), None)?;
+    let (cli, apply) = (cluster.member_cli(leader), format!("apply {}", file.display()));
+    let output = std::thread::scope(|scope| {
+        let reply = scope.spawn(|| said(&cli, &apply, None));
+        cluster.wait_for("the commit", |all| all.status(leader)?["instances"].get(1).map(drop))?;
+        cluster.cli(leader, &["move", INSTANCE, "--to", name])?;
+        reply.join().expect("a reply")
+    })?;
     assert!(output.contains(&format!("to {name}: 192.168.1.100 of VI_1")), "{output}");
     cluster.wait_for("another leader", |all| all.leader().filter(|next| *next != leader)).map(drop)
 }
