@@ -1,6 +1,9 @@
 //! An address follows the lease in a fake cloud, whose gateway steers the client's packets.
 
+use std::fs;
+
 use anyhow::Result;
+use leasehold_tests::Folder;
 use leasehold_tests::cloud::{DELAY, Kind, Refusal, SECRET, Scenario, Site, plan};
 
 /// Tests of a lasting failure would take minutes with the default interval.
@@ -125,20 +128,26 @@ fn a_holder_that_is_cut_off_from_its_peers_stops_attaching() -> Result<()> {
 
 #[test]
 fn a_call_that_hangs_delays_no_other_instance() -> Result<()> {
-    let hung = "[instance.x]\nvirtual_router_id = 52\ninterface = \"eth0\"\nvirtual_ipaddress = []\n\
-        cloud = { provider = \"command\", attach = \"/bin/sleep 60\", check = \"/bin/sh -c 'exit 7'\" }\n\
-        director.ds1.priority = 200\n[sync_group.both]\nmembers = [\"web\", \"x\"]\n";
+    let folder = Folder::writable();
+    let script = folder.program("hang", "#!/bin/sh\necho $$ >$0.$LEASEHOLD_NODE\nexec sleep 40\n");
+    let hung = format!(
+        "[instance.x]\nvirtual_router_id = 52\ninterface = \"eth0\"\nvirtual_ipaddress = []\n\
+         cloud = {{ provider = \"command\", attach = {script:?}, check = \"/bin/sh -c 'exit 7'\" }}\n\
+         director.ds1.priority = 200\n[sync_group.both]\nmembers = [\"web\", \"x\"]\n"
+    );
+    let hangs_on = |director| {
+        let pid = fs::read_to_string(script.with_extension(director)).unwrap_or_default();
+        fs::read(format!("/proc/{}/cmdline", pid.trim()))
+            .is_ok_and(|line| line.starts_with(b"sleep"))
+    };
     let site = Site::unconfigured(Kind::Command, &plan()?)?;
-    site.cluster.apply("toml", &(site.config() + hung))?;
+    site.cluster.apply("toml", &(site.config() + &hung))?;
     site.wait_until_reached(0)?;
-    let (old, new) = (site.cluster.daemon(0)?, site.cluster.daemon(1)?);
-    site.wait_until("the call", || !old.children_running("60").is_empty())?;
+    site.wait_until("the call", || hangs_on("ds1"))?;
     let moved = site.measure(|| {
         let _command = site.begin_move()?;
         site.wait_until_reached(1)?;
-        site.wait_until("only the new holder's call", || {
-            old.children_running("60").is_empty() && !new.children_running("60").is_empty()
-        })
+        site.wait_until("only the new holder's call", || !hangs_on("ds1") && hangs_on("ds2"))
     })?;
     assert!(moved.took < DELAY * 40, "{moved:?}");
     Ok(())

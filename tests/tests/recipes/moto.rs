@@ -37,7 +37,7 @@ fn moto_moves_each_kind_of_address() -> Result<()> {
             .replace("instance.web", &format!("instance.{name}"));
         cluster.apply("toml", &config)?;
         for director in ["ds2", "ds1"] {
-            cluster.cli(0, &["wait"])?;
+            cluster.eventually_prints(0, &["wait", "--timeout", "1s"], "OK: ")?;
             cluster.cli(0, &["move", name, "--to", director])?;
             let owners = || ask(&format!("owners/{name}")).unwrap_or_default();
             cluster.eventually(name, owners, |owners| owners.contains(director))?;

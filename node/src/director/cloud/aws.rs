@@ -14,7 +14,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::frame::Mac;
 use leasehold_model::{AwsSettings, BootNanos, Network};
 use leasehold_node_core::serving::attachment::Outcome;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roxmltree::{Document, Node};
 use serde_json::Value;
 
@@ -22,6 +22,9 @@ use super::http::{Client, METADATA_URL, Reply, origin, printable};
 use super::provider::{Permit, Target};
 
 const API_VERSION: &str = "2016-11-15";
+
+/// All but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// How long metadata is kept. AWS offers new credentials five minutes before the old expire.
 const METADATA_KEPT: Duration = Duration::from_secs(60);
@@ -74,8 +77,7 @@ impl Query {
     }
 
     fn with(mut self, key: &str, value: impl ToString) -> Self {
-        self.body +=
-            &format!("&{key}={}", utf8_percent_encode(&value.to_string(), NON_ALPHANUMERIC));
+        self.body += &format!("&{key}={}", utf8_percent_encode(&value.to_string(), ESCAPED));
         self
     }
 

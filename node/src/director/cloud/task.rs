@@ -70,19 +70,7 @@ impl Task {
                 result = provider.call(call, permit.as_ref()) => result,
             };
             let outcome = result.unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
-            match call {
-                Call::Attach => tracing::info!(
-                    instance = self.instance,
-                    ?outcome,
-                    "asked the provider to attach the addresses"
-                ),
-                Call::Read | Call::Test => tracing::debug!(
-                    instance = self.instance,
-                    ?call,
-                    ?outcome,
-                    "called the provider"
-                ),
-            }
+            log(&self.instance, call, &outcome);
             // If the process was frozen, the outcome says nothing about the time of the lease.
             if self.permit().map(|permit| permit.epoch) == lease
                 && self.attachment.handle_outcome(call, outcome, begun, boot_now())
@@ -127,7 +115,7 @@ impl Task {
             return;
         }
         if let Some(failure) = status.1.as_ref().filter(|found| found.code == Code::CloudFailed) {
-            tracing::warn!(instance = self.instance, "{}", failure.reason);
+            tracing::warn!(instance = %self.instance, "{}", failure.reason);
         }
         self.statuses.send_modify(|all| drop(all.insert(self.instance.clone(), status)));
     }
@@ -139,5 +127,17 @@ impl Task {
         );
         tracing::warn!("{repair}");
         self.inputs.reporter.report(|node| EventKind::Repaired { node, repair });
+    }
+}
+
+fn log(instance: &str, call: Call, outcome: &Outcome) {
+    match (call, outcome) {
+        (Call::Attach, Outcome::Failed(why)) => {
+            tracing::info!(%instance, "could not attach the addresses: {why}")
+        }
+        (Call::Attach, _) => {
+            tracing::info!(%instance, "the provider has accepted the call to attach")
+        }
+        _ => tracing::debug!(%instance, ?call, ?outcome, "called the provider"),
     }
 }
