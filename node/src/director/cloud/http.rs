@@ -135,9 +135,8 @@ async fn exchange(
     *request.uri_mut() = url.path_and_query.context("the URL has no path")?.into();
     let host = url.authority.context("the URL has no host")?;
     let agent = HeaderValue::from_static(concat!("leasehold/", env!("CARGO_PKG_VERSION")));
-    request
-        .headers_mut()
-        .extend([(header::HOST, host.as_str().parse()?), (header::USER_AGENT, agent)]);
+    request.headers_mut().insert(header::HOST, host.as_str().parse()?);
+    request.headers_mut().insert(header::USER_AGENT, agent);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     permit.map(Permit::check).transpose()?;
