@@ -37,7 +37,7 @@ const CLIENTS_MAX: usize = 400;
 fn a_busy_site_keeps_its_connections() -> Result<()> {
     with_module("ip_vs", || {
         let wanted = std::env::var("HANDOVER_ENTRIES").ok();
-        let entries = wanted.as_ref().map_or(ENTRIES, |text| text.parse().expect("a number"));
+        let entries = wanted.map_or(ENTRIES, |text| text.parse().expect("a number"));
         let site = NatSite::start()?;
         let cluster = &site.cluster;
         let _direct = RealServer::start(&cluster.lan, "direct", 11, DIRECT, Mode::Direct)?;
@@ -52,10 +52,8 @@ fn a_busy_site_keeps_its_connections() -> Result<()> {
         for vip in VIPS {
             until("an answer", LATER, || ask(&cluster.client, vip))?;
         }
-        if wanted.is_some() {
-            // Sleeps through the catch-up that follows the start, which would slow a measurement down.
-            thread::sleep(Duration::from_secs(15));
-        }
+        // A move before that may lose idle connections, as the manual's limits say.
+        cluster.daemon(holder)?.wait_for_line("have caught up on connections", LATER)?;
         let begun = Instant::now();
         cluster.client.enter(|| open_idle(entries))?.expect("a raw socket");
         assert_eq!(idle_on(cluster, holder)?, entries);
@@ -177,7 +175,7 @@ impl Clients {
         let downloads = self.downloads.into_iter().map(|thread| thread.join().expect("a download"));
         let broken: Vec<_> = downloads.flatten().collect();
         for failure in broken.iter().chain(&reset) {
-            println!("{failure}");
+            eprintln!("{failure}");
         }
         (broken.len(), reset.len())
     }
