@@ -36,6 +36,7 @@ fn moto_moves_each_kind_of_address() -> Result<()> {
             .replace("rtb-0123456789abcdef0", ids[2])
             .replace("instance.web", &format!("instance.{name}"));
         cluster.apply("toml", &config)?;
+        cluster.settled(name)?;
         for director in ["ds2", "ds1"] {
             cluster.eventually_prints(0, &["wait", "--timeout", "1s"], "OK: ")?;
             cluster.cli(0, &["move", name, "--to", director])?;

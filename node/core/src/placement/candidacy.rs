@@ -91,7 +91,8 @@ impl Candidacy {
     #[must_use]
     pub fn fitness(&self) -> Fitness {
         // A failure that was measured ranks below other suspicions.
-        let priority = if self.has(Code::ClientCheckFailedBefore) { 0 } else { self.effective };
+        let has_failed = self.has(Code::ClientCheckFailedBefore) || self.has(Code::CloudRecovered);
+        let priority = if has_failed { 0 } else { self.effective };
         (Reverse(self.severity()), priority)
     }
 

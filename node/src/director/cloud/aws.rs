@@ -182,10 +182,12 @@ impl Aws {
             .vips
             .iter()
             .partition(|vip| listed.split_whitespace().any(|word| word.parse() == Ok(**vip)));
-        // If the API fails, the next test reports that.
-        if !here.is_empty()
-            && let Ok(reply) = self.describe_interface(machine).await
-        {
+        if !here.is_empty() {
+            let reply = match self.describe_interface(machine).await {
+                // Nothing says that the addresses have left, and the next test reports the failure.
+                Err(_) if self.missing.is_empty() => return Ok(missing),
+                result => result?,
+            };
             let reply = parse(&reply)?;
             let assigned =
                 reply.descendants().filter_map(|node| text(node, "privateIpAddress")?.parse().ok());

@@ -46,6 +46,16 @@ fn a_served_instance_moves_only_to_a_director_with_tested_access() {
 }
 
 #[test]
+fn a_standby_that_has_only_just_recovered_does_not_preempt() {
+    let mut world = attached();
+    world.groups[0].instance.directors.entry("ds2".to_owned()).or_default().priority = Some(254);
+    loses_access(&mut world, 1);
+    loses_access(&mut world, 3);
+    world.report(2).conditions.add("web", Code::CloudRecovered, "just now");
+    assert_eq!(world.decisions(), []);
+}
+
+#[test]
 fn a_drain_waits_until_a_standby_has_shown_its_access() {
     let mut world = attached();
     world.drain(1);
