@@ -30,3 +30,25 @@ impl Holding {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use leasehold_node_core::member::OpenLease;
+
+    use super::*;
+
+    #[test]
+    fn a_lease_counts_once_it_is_bound_and_until_its_deadline_even_if_nobody_closes_it() {
+        let (group, epoch) = (GroupId(1), Epoch(7));
+        let held = |until, taken| {
+            let open = watch::channel([(group, OpenLease { epoch, until })].into()).1;
+            Holding { open, taken: watch::channel([(group, taken)].into()).1 }.epoch(group)
+        };
+        let later = boot_now().after(Duration::from_secs(3600));
+        assert_eq!(held(later, epoch), Some(epoch));
+        assert_eq!(held(later, Epoch(6)), None);
+        assert_eq!(held(boot_now(), epoch), None);
+    }
+}
