@@ -68,7 +68,7 @@ fn fail_over(client: &Host, containers: &mut [Container], fault: &str) -> Result
     for Container { process, .. } in &*containers {
         process.wait_for_line(" up ", LONG)?;
     }
-    client.run("crun", &["exec", "ds1", "leasehold", "wait"])?;
+    containers[0].process.host().run("crun", &["exec", "ds1", "leasehold", "wait"])?;
     wait_for_reply()?;
     let observer = emulator::observe(client, VIP)?;
     let old = wait_for_holder(&observer, None)?;
@@ -78,14 +78,14 @@ fn fail_over(client: &Host, containers: &mut [Container], fault: &str) -> Result
         .context("a stranger answers")?;
     let host = holder.process.host().clone();
     let name = host.label();
-    client.run(
+    host.run(
         "crun",
         &if fault == "pause" { vec![fault, name] } else { vec!["kill", name, fault] },
     )?;
     wait_for_holder(&observer, Some(old))?;
     wait_for_reply()?;
     if fault == "pause" {
-        client.run("crun", &["resume", name])?;
+        host.run("crun", &["resume", name])?;
     } else {
         holder.process.wait(LONG)?;
         holder.process = start(&host, &holder.bundle)?;
