@@ -73,13 +73,19 @@ pub(super) fn guard(data_dir: PathBuf, args: &Guard) -> anyhow::Result<()> {
         priority::raise_guard();
     }
     priority::lock_code();
-    flush_log(guard::run(&guard::Settings {
+    let result = guard::run(&guard::Settings {
         data_dir,
         daemon: args.daemon,
         pin_dir: args.pin_dir.clone(),
         watchdog: args.watchdog.clone(),
         hung_after: Duration::from_millis(args.hung_after_ms),
-    }))
+    });
+    // Printing the error could block, and the next daemon waits for this process to exit.
+    if let Err(error) = &result {
+        tracing::error!("{error:#}");
+    }
+    log::flush();
+    std::process::exit(i32::from(result.is_err()))
 }
 
 /// Flushes the log. If that fails, exits at once: standard error is not being read, so printing the

@@ -18,9 +18,11 @@ fn open(data_dir: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("opening {}", path.display()))
 }
 
-/// Takes the lock, which the guard holds until it exits.
-pub(super) fn take(data_dir: &Path) -> anyhow::Result<Flock<File>> {
+/// Takes the lock until this process exits. A container ends as soon as the lock is free, so an
+/// earlier release would lose the guard's last log lines.
+pub(super) fn take(data_dir: &Path) -> anyhow::Result<()> {
     Flock::lock(open(data_dir)?, FlockArg::LockExclusiveNonblock)
+        .map(std::mem::forget)
         .map_err(|(_, error)| error)
         .context("guard: another guard is already running for this data directory")
 }

@@ -62,7 +62,7 @@ pub(crate) fn heartbeat_interval(timing: &Timing) -> Duration {
 pub(crate) fn run(settings: &Settings) -> anyhow::Result<()> {
     // Signals from the terminal or the service manager are meant for the daemon, not its guard.
     nix::unistd::setsid().context("guard: setsid")?;
-    let _lock = lock::take(&settings.data_dir)?;
+    lock::take(&settings.data_dir)?;
     let _in_use = settings.pin_dir.as_deref().and_then(presence::mark_in_use);
     // Read everything that the cleanup needs up front: a failure of the disk or of the BPF pins may
     // be what kills the daemon.
