@@ -63,9 +63,9 @@ pub struct VirtualServer {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub hysteresis: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quorum_up: Option<Script>,
+    pub quorum_up: Option<Box<Script>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quorum_down: Option<Script>,
+    pub quorum_down: Option<Box<Script>>,
     /// Pause the health checks on directors that do not hold the VIP.
     #[serde(default, skip_serializing_if = "is_not")]
     pub ha_suspend: bool,
@@ -283,9 +283,9 @@ pub struct RealServer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notify_up: Option<Script>,
+    pub notify_up: Option<Box<Script>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notify_down: Option<Script>,
+    pub notify_down: Option<Box<Script>>,
     /// Mail when the server goes up or down. Default: [`crate::Alerts::smtp_alert_checker`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smtp_alert: Option<bool>,
@@ -294,6 +294,9 @@ pub struct RealServer {
     #[serde(deserialize_with = "exact")]
     pub checks: Vec<Check>,
 }
+
+// The history can hold hundreds of thousands of servers, so large and rare settings are boxed.
+const _: () = assert!(size_of::<RealServer>() <= 128 && size_of::<VirtualServer>() <= 320);
 
 impl Scheduler {
     pub const ALL: [Self; 14] = [

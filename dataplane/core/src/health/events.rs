@@ -184,11 +184,11 @@ impl Reporter {
                 subject: Subject::RealServer(real.address),
                 up,
                 cause: Cause::State(state),
-                script: script.clone(),
+                script: script.as_deref().cloned(),
                 smtp_alert: real.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (real.notify_down.clone().map(Box::new), real.smtp_alert);
+        let (on_down, smtp_alert) = (real.notify_down.clone(), real.smtp_alert);
         reports.real.insert(real.address, LastReport { up, on_down, smtp_alert });
     }
 
@@ -208,11 +208,11 @@ impl Reporter {
                 subject: Subject::VirtualServer,
                 up,
                 cause: if last.is_none() { Cause::Initial } else { Cause::Quorum },
-                script: script.clone(),
+                script: script.as_deref().cloned(),
                 smtp_alert: server.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (server.quorum_down.clone().map(Box::new), server.smtp_alert);
+        let (on_down, smtp_alert) = (server.quorum_down.clone(), server.smtp_alert);
         reports.quorum = Some(LastReport { up, on_down, smtp_alert });
     }
 

@@ -99,8 +99,9 @@ fn real_servers_come_before_their_quorum() {
 
 #[test]
 fn each_event_has_its_script_its_mail_and_its_cause() {
-    let script =
-        |command: &str| Some(Script { command: command.to_owned(), user: None, group: None });
+    let script = |command: &str| {
+        Some(Script { command: command.to_owned(), user: None, group: None }.into())
+    };
     let mut config = four();
     let server = &mut config.virtual_servers[0];
     (server.quorum, server.smtp_alert) = (4, Some(true));
@@ -178,7 +179,7 @@ fn a_held_server_is_reported_down_once() {
 fn a_removed_server_is_reported_down_with_its_last_script() {
     let script = Script { command: "/down".to_owned(), user: None, group: None };
     let mut config = four();
-    config.virtual_servers[0].real_servers[0].notify_down = Some(script.clone());
+    config.virtual_servers[0].real_servers[0].notify_down = Some(script.clone().into());
     let mut harness = Harness::new(config);
     harness.lines();
     harness.world.down(1);

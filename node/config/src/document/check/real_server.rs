@@ -48,7 +48,7 @@ impl Check {
                 }
                 let scripts = [("notify_up", &real.notify_up), ("notify_down", &real.notify_down)];
                 for (name, script) in scripts {
-                    check.at(name, |check| check.script(script.as_ref()));
+                    check.at(name, |check| check.script(script.as_deref()));
                 }
                 check.alert(config, real.smtp_alert);
                 check.checks(config, server, real);

@@ -24,7 +24,7 @@ impl Check {
         }
         let scripts = [("quorum_up", &server.quorum_up), ("quorum_down", &server.quorum_down)];
         for (name, script) in scripts {
-            self.at(name, |check| check.script(script.as_ref()));
+            self.at(name, |check| check.script(script.as_deref()));
         }
         self.alert(config, server.smtp_alert);
         if let Some(damping) = &server.damping {

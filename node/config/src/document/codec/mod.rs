@@ -73,6 +73,10 @@ impl<V: Value> Codec<V> {
         self.map(expand, move |long| (expand(shorten(long)) == *long).then(|| shorten(long)))
     }
 
+    pub(super) fn boxed(self) -> Codec<Box<V>> {
+        self.map(Box::new, |boxed| Some(V::clone(boxed)))
+    }
+
     pub(super) fn optional(self) -> Codec<Option<V>> {
         let Self { shape, read, write, .. } = self;
         Codec::new(

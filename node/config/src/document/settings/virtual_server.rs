@@ -56,9 +56,9 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
         hysteresis: number(0..=u32::MAX),
         /// A script that every director runs when it sees that the quorum is gained.
-        quorum_up: script().optional(),
+        quorum_up: script().boxed().optional(),
         /// A script that every director runs when it sees that the quorum is lost.
-        quorum_down: script().optional(),
+        quorum_down: script().boxed().optional(),
         /// Pauses the health checks on directors that do not hold the VIP.
         ha_suspend: boolean(),
         /// Sends mail when the quorum is gained or lost.
@@ -103,9 +103,9 @@ pub(super) fn real_server() -> Settings<RealServer> {
         /// The default Host header of the real server's HTTP checks.
         virtualhost: text().or(INHERITED),
         /// A script that every director runs when it sees the real server come up.
-        notify_up: script().optional(),
+        notify_up: script().boxed().optional(),
         /// A script that every director runs when it sees the real server go down.
-        notify_down: script().optional(),
+        notify_down: script().boxed().optional(),
         /// Sends mail when the real server comes up or goes down.
         smtp_alert: boolean().or("`smtp_alert_checker`, or else true"),
         /// Health checks, which must all pass. A real server without checks is always up.

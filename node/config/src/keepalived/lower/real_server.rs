@@ -96,8 +96,8 @@ impl Lower<'_> {
             "alpha" => real.alpha = self.switch(line),
             "virtualhost" => real.value.virtualhost = self.text(line),
             "smtp_alert" => real.value.smtp_alert = self.switch(line),
-            "notify_up" => real.value.notify_up = self.notify_script(line),
-            "notify_down" => real.value.notify_down = self.notify_script(line),
+            "notify_up" => real.value.notify_up = self.notify_script(line).map(Box::new),
+            "notify_down" => real.value.notify_down = self.notify_script(line).map(Box::new),
             _ => return false,
         }
         true

@@ -154,8 +154,8 @@ impl Lower<'_> {
             "hysteresis" => {
                 self.read_into(line, &mut draft.hysteresis, "a number", number(0, u32::MAX));
             }
-            "quorum_up" => value.quorum_up = self.notify_script(line),
-            "quorum_down" => value.quorum_down = self.notify_script(line),
+            "quorum_up" => value.quorum_up = self.notify_script(line).map(Box::new),
+            "quorum_down" => value.quorum_down = self.notify_script(line).map(Box::new),
             "sorry_server" => {
                 self.no_block(line);
                 if let Some(address) = self.socket(&line.keyword, &line.arguments) {

@@ -152,8 +152,8 @@ impl Merge<'_> {
             );
         }
         for (key, scripts) in [
-            ("quorum_up", [&mine.quorum_up, &theirs.quorum_up]),
-            ("quorum_down", [&mine.quorum_down, &theirs.quorum_down]),
+            ("quorum_up", [mine.quorum_up.as_deref(), theirs.quorum_up.as_deref()]),
+            ("quorum_down", [mine.quorum_down.as_deref(), theirs.quorum_down.as_deref()]),
         ] {
             self.compare_users(key, scripts, [of_first.place(key), of_other.place(key)]);
         }
@@ -173,12 +173,12 @@ impl Merge<'_> {
                     };
                     self.compare_users(
                         "notify_up",
-                        both.map(|server| &server.notify_up),
+                        both.map(|server| server.notify_up.as_deref()),
                         at("notify_up"),
                     );
                     self.compare_users(
                         "notify_down",
-                        both.map(|server| &server.notify_down),
+                        both.map(|server| server.notify_down.as_deref()),
                         at("notify_down"),
                     );
                     self.compare_users("MISC_CHECK", both.map(check_scripts), at("check"));

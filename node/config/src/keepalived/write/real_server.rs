@@ -38,8 +38,8 @@ impl Writer<'_> {
         self.flag("inhibit_on_failure", *inhibit_on_failure);
         self.flag("alpha", *alpha);
         self.text("virtualhost", virtualhost.as_deref());
-        self.script("notify_up", notify_up.as_ref());
-        self.script("notify_down", notify_down.as_ref());
+        self.script("notify_up", notify_up.as_deref());
+        self.script("notify_down", notify_down.as_deref());
         self.switch("smtp_alert", *smtp_alert);
         for (index, check) in checks.iter().enumerate() {
             self.at_named("check", &index.to_string(), |writer| {

@@ -83,8 +83,8 @@ impl Writer<'_> {
         self.flag("inhibit_on_failure", server.inhibit_on_failure);
         self.optional("quorum", (server.quorum != 1).then_some(server.quorum));
         self.optional("hysteresis", (server.hysteresis != 0).then_some(server.hysteresis));
-        self.script("quorum_up", server.quorum_up.as_ref());
-        self.script("quorum_down", server.quorum_down.as_ref());
+        self.script("quorum_up", server.quorum_up.as_deref());
+        self.script("quorum_down", server.quorum_down.as_deref());
         self.switch("smtp_alert", server.smtp_alert);
         if server.damping.is_some() {
             self.leave_out(

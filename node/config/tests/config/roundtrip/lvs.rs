@@ -149,8 +149,8 @@ fn rest(draw: &mut Draw, server: &mut VirtualServer) {
     server.inhibit_on_failure = draw.rarely(3);
     server.quorum = draw.pick(&[1, 1, 2, 5]);
     server.hysteresis = draw.number(0, server.quorum - 1);
-    server.quorum_up = draw.some(script);
-    server.quorum_down = draw.some(script);
+    server.quorum_up = draw.some(script).map(Box::new);
+    server.quorum_down = draw.some(script).map(Box::new);
     server.ha_suspend = draw.rarely(3);
     server.smtp_alert = draw.some(Draw::flag);
     server.damping = draw.some(|_| Damping { flaps: 3, window_ms: 60_000, hold_ms: 300_000 });
@@ -199,8 +199,8 @@ fn reals(
         real.inhibit_on_failure = draw.rarely(3);
         real.alpha = draw.rarely(3);
         real.virtualhost = draw.some(|_| "shop.example.org".to_owned());
-        real.notify_up = draw.some(script);
-        real.notify_down = draw.some(script);
+        real.notify_up = draw.some(script).map(Box::new);
+        real.notify_down = draw.some(script).map(Box::new);
         real.smtp_alert = draw.some(Draw::flag);
         let around = Context { config, address, family };
         real.checks = draw.list(3, |draw, _| check::check(draw, &around));
