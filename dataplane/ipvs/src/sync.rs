@@ -12,7 +12,8 @@ use crate::connection::{Connection, Kind};
 use crate::{Forward, SyncDaemon};
 
 const DEFAULT_GROUP: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 81));
-const DEFAULT_PORT: u16 = 8848;
+/// The first UDP port of a sync daemon that names none.
+pub const DEFAULT_SYNC_PORT: u16 = 8848;
 
 /// The message size in bytes. Every backup daemon accepts this size, whatever its `max_length`.
 const LENGTH: usize = 1024;
@@ -61,7 +62,7 @@ impl SyncSender {
     /// If the socket cannot be opened.
     pub fn open(daemon: &SyncDaemon) -> io::Result<Self> {
         let group = daemon.group.unwrap_or(DEFAULT_GROUP);
-        let to = SocketAddr::new(group, daemon.port.unwrap_or(DEFAULT_PORT));
+        let to = SocketAddr::new(group, daemon.port.unwrap_or(DEFAULT_SYNC_PORT));
         let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None)?;
         socket.set_write_timeout(Some(SEND_WITHIN))?;
         let ttl = daemon.ttl.unwrap_or(1).into();

@@ -95,6 +95,9 @@ pub fn finish(
     match LastSync::for_table_of(entries) {
         LastSync::Table => {}
         LastSync::BatchAndTable => {
+            // A starved sync thread must leave time for the table.
+            let now = boot_now();
+            let until = now.after(until.since(now) / 2);
             if let Err(error) = flush::last_batch(ipvs.client(), &services, daemon, until) {
                 tracing::debug!(%error, "could not send the kernel's last batch");
             }

@@ -5,19 +5,19 @@ use std::fs;
 use std::ops::Range;
 use std::time::Duration;
 
+use leasehold_ipvs::DEFAULT_SYNC_PORT;
 use leasehold_model::{BootNanos, SyncDaemon};
 
 use crate::fence::boot_now;
 use crate::sync_pace;
 
-const DEFAULT_PORT: u16 = 8848;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Waits until the kernel has read the sync messages that have arrived. False if it has not by
 /// `until`.
 #[must_use]
 pub fn wait_until_received(daemon: &SyncDaemon, until: BootNanos) -> bool {
-    let first = usize::from(daemon.port.unwrap_or(DEFAULT_PORT));
+    let first = usize::from(daemon.port.unwrap_or(DEFAULT_SYNC_PORT));
     let ports = first..first + sync_pace::ports().unwrap_or(1);
     let path = if is_ipv6(daemon) { "/proc/net/udp6" } else { "/proc/net/udp" };
     wait_while(until, || fs::read_to_string(path).is_ok_and(|table| has_unread(&table, &ports)))
