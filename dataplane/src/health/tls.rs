@@ -201,6 +201,15 @@ fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
     Ok(config)
 }
 
+/// A client for HTTP/1 that trusts this machine's certificate authorities. Reads files.
+///
+/// # Errors
+/// If the machine has no CA certificates.
+pub fn system_tls_connector() -> io::Result<TlsConnector> {
+    let key = Key { trust: Trust::System, http2: false, sends_name: true, client: None };
+    Ok(Arc::new(build_config(&key)?).into())
+}
+
 fn build_config(key: &Key) -> io::Result<ClientConfig> {
     #[expect(
         deprecated,
@@ -251,8 +260,7 @@ fn system() -> io::Result<RootCertStore> {
     if roots.is_empty() {
         let why = found.errors.first().map_or_else(String::new, |error| format!(": {error}"));
         return Err(io::Error::other(format!(
-            "no CA certificates found on this machine{why}; install ca-certificates, or configure \
-             a CA file"
+            "no CA certificates found on this machine{why}; install ca-certificates"
         )));
     }
     Ok(roots)

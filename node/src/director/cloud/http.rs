@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
@@ -14,12 +13,13 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
+use leasehold_dataplane::health::system_tls_connector;
 use leasehold_model::SecretUrl;
-use rustls::{ClientConfig, RootCertStore};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OnceCell, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
@@ -160,19 +160,7 @@ async fn exchange(
     }
 }
 
-#[expect(deprecated, reason = "ring lacks only post-quantum algorithms")]
-async fn tls() -> anyhow::Result<&'static TlsConnector> {
+async fn tls() -> std::io::Result<&'static TlsConnector> {
     static CONNECTOR: OnceCell<TlsConnector> = OnceCell::const_new();
-    let load = || {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        ensure!(!roots.is_empty(), "this machine has no CA certificates; install ca-certificates");
-        let config =
-            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots)
-                .with_no_client_auth();
-        Ok(TlsConnector::from(Arc::new(config)))
-    };
-    CONNECTOR.get_or_try_init(|| async move { tokio::task::spawn_blocking(load).await? }).await
+    CONNECTOR.get_or_try_init(|| async { spawn_blocking(system_tls_connector).await? }).await
 }

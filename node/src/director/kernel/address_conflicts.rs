@@ -71,7 +71,12 @@ impl AddressConflicts {
 
     pub(super) fn probe(&self, bindings: &[Binding], links: &BTreeMap<String, Link>) {
         let mut by_interface: BTreeMap<&str, BTreeMap<IpAddr, Binding>> = BTreeMap::new();
-        for binding in bindings {
+        // The provider alone decides who has such an address, and answers for it.
+        let config = self.desired.borrow().state.config.clone();
+        let in_cloud = config.instances.values().filter(|instance| instance.cloud.is_some());
+        let in_cloud: BTreeSet<_> =
+            in_cloud.flat_map(Instance::vips).map(|vip| vip.address).collect();
+        for binding in bindings.iter().filter(|binding| !in_cloud.contains(&binding.address)) {
             if links.get(&binding.interface).is_none_or(|link| link.has_neighbours) {
                 let list = by_interface.entry(&binding.interface).or_default();
                 list.insert(binding.address, binding.clone());
@@ -121,15 +126,10 @@ impl AddressConflicts {
         let addresses: Vec<_> = bindings.iter().map(|binding| binding.address).collect();
         let is_cancelled = &|| self.desired.has_changed().is_err();
         let pacing = Pacing { pace: &self.pace, purpose: Purpose::ConflictProbe, is_cancelled };
-        let Ok(Some(mut heard)) = probe::who_claims(interface, &addresses, REPLY_TIMEOUT, pacing)
+        let Ok(Some(heard)) = probe::who_claims(interface, &addresses, REPLY_TIMEOUT, pacing)
         else {
             return;
         };
-        if !heard.is_empty() {
-            // The provider alone decides who has such an address, and answers for it.
-            let in_cloud = before.state.config.instances.values().filter(|own| own.cloud.is_some());
-            in_cloud.flat_map(Instance::vips).for_each(|vip| drop(heard.remove(&vip.address)));
-        }
         // If the lease has moved during the probe, the reply was the next holder's.
         let now = self.desired.borrow().clone();
         bindings.retain(|binding| before.epoch(binding.group) == now.epoch(binding.group));
