@@ -24,7 +24,8 @@ const UNINFORMED: [Code; 6] = [
 ];
 
 /// A director with one of these conditions may refuse clients, even if placement accepts it.
-const DOUBTFUL: [Code; 6] = [
+const DOUBTFUL: [Code; 7] = [
+    Code::CloudAttachFailed,
     Code::TrackingWarning,
     Code::TooFewRealServers,
     Code::HookFailed,

@@ -66,7 +66,7 @@ pub struct CloudCommands {
 pub struct AttachmentStatus {
     /// The director has had access to the provider.
     pub is_tested: bool,
-    /// The lease under which the addresses came here. It stays until they are seen elsewhere.
+    /// The lease under which addresses came here. It stays until all are seen elsewhere.
     pub epoch: Option<Epoch>,
     /// The provider has shown them here under that lease.
     pub is_confirmed: bool,

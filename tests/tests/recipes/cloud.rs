@@ -83,6 +83,30 @@ fn a_director_that_cannot_attach_gives_the_instance_back_and_no_credential_shows
 }
 
 #[test]
+fn a_drained_director_serves_on_if_the_address_cannot_leave_it() -> Result<()> {
+    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    site.fake.state().refusals[1] = Some(Refusal::ReadOnly);
+    assert!(site.cli("drain ds1").is_err());
+    site.wait_until("the failure", || site.severity(1, "cloud_failed").is_some())?;
+    site.wait_until_served_by(0)?;
+    assert!(site.cli("ok-to-stop ds1").is_err());
+    Ok(())
+}
+
+#[test]
+fn an_added_vip_that_nobody_can_attach_leaves_the_other_served() -> Result<()> {
+    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let config = site.config().replace("director.ds1.priority = 200\n", "");
+    let config =
+        config.replace("virtual_ipaddress = [", "virtual_ipaddress = [\"192.168.1.99/24\", ");
+    site.cluster.apply("toml", &config)?;
+    site.wait_until("ds2 to fail too", || {
+        site.severity(1, "cloud_failed").as_deref() == Some("ineligible")
+    })?;
+    site.wait_until_reached(0)
+}
+
+#[test]
 fn a_standby_finds_out_that_it_may_only_read() -> Result<()> {
     for kind in [Kind::AwsElastic, Kind::Hetzner] {
         let site = Site::unconfigured(kind, &plan()?)?;

@@ -92,6 +92,7 @@ pub(crate) fn survey<'a>(
 /// A standby counts, because it gets the role if the holder fails.
 fn could_serve(candidacy: &Candidacy) -> bool {
     !candidacy.has(Code::ClientCheckFailedBefore)
+        && !candidacy.has(Code::CloudAttachFailed)
         && candidacy
             .conditions
             .iter()

@@ -230,8 +230,10 @@ impl ReportWriter {
         let statuses = all.iter().map(|(name, (status, _))| (name.clone(), *status));
         let conditions =
             all.iter().filter_map(|(name, (_, found))| Some((Some(name.as_str()), found.clone()?)));
-        set(&mut self.report.attachments, statuses.collect())
-            .max(self.replace(&[Code::CloudFailed, Code::CloudRecovered], conditions))
+        set(&mut self.report.attachments, statuses.collect()).max(self.replace(
+            &[Code::CloudFailed, Code::CloudRecovered, Code::CloudAttachFailed],
+            conditions,
+        ))
     }
 
     /// The condition ends at a lower level than it begins, so that it does not come and go.

@@ -13,7 +13,7 @@ use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::frame::Mac;
 use leasehold_model::{AwsSettings, BootNanos, Network};
-use leasehold_node_core::serving::attachment::Outcome;
+use leasehold_node_core::serving::attachment::{Location, Outcome};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roxmltree::{Document, Node};
 use serde_json::Value;
@@ -119,7 +119,7 @@ impl Aws {
     /// The requests name their resources by ID and set no page size, so AWS does not page the replies.
     pub(super) async fn read(&mut self) -> anyhow::Result<Outcome> {
         let machine = self.machine().await?;
-        self.missing = if let Some(allocation) = self.settings.elastic_ip.clone() {
+        let location = if let Some(allocation) = self.settings.elastic_ip.clone() {
             let query = Query::new("DescribeAddresses").with_list("AllocationId", &[&allocation]);
             let reply = self.request(query, None).await?;
             let document = parse(&reply)?;
@@ -127,17 +127,22 @@ impl Aws {
             let address = address
                 .with_context(|| format!("{allocation} does not exist; correct elastic_ip"))?;
             let is_here = text(address, "networkInterfaceId") == Some(&machine.interface_id);
-            Vec::from_iter((!is_here).then_some(Resource::ElasticIp(allocation)))
+            self.missing = Vec::from_iter((!is_here).then_some(Resource::ElasticIp(allocation)));
+            Location::of(self.missing.len(), 1)
         } else if self.settings.route_tables.is_empty() {
             let vips = self.missing_private_addresses(&machine).await?;
-            Vec::from_iter((!vips.is_empty()).then_some(Resource::PrivateAddresses(vips)))
+            let missing = vips.len();
+            self.missing =
+                Vec::from_iter((missing > 0).then_some(Resource::PrivateAddresses(vips)));
+            Location::of(missing, self.vips.len())
         } else {
             let query = Query::new("DescribeRouteTables")
                 .with_list("RouteTableId", &self.settings.route_tables);
             let reply = self.request(query, None).await?;
-            self.missing_routes(&parse(&reply)?, &machine)?
+            self.missing = self.missing_routes(&parse(&reply)?, &machine)?;
+            Location::of(self.missing.len(), self.settings.route_tables.len() * self.vips.len())
         };
-        Ok(Outcome::Read { is_here: self.missing.is_empty(), pages: 1 })
+        Ok(Outcome::Read { location, pages: 1 })
     }
 
     pub(super) async fn attach(&mut self, permit: &Permit) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use leasehold_model::{CloudCommands, Script};
-use leasehold_node_core::serving::attachment::Outcome;
+use leasehold_node_core::serving::attachment::{Location, Outcome};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -39,7 +39,8 @@ impl Commands {
             self.leftover = None;
         }
         let status = self.run("check", job, &[0, ELSEWHERE]).await?;
-        Ok(Outcome::Read { is_here: status == 0, pages: 1 })
+        let location = if status == 0 { Location::Here } else { Location::Elsewhere };
+        Ok(Outcome::Read { location, pages: 1 })
     }
 
     pub(super) async fn attach(&mut self, permit: &Permit) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use hyper::{Method, Request, header};
 use leasehold_model::{Backoff, HetznerSettings, Network};
-use leasehold_node_core::serving::attachment::Outcome;
+use leasehold_node_core::serving::attachment::{Location, Outcome};
 use leasehold_node_core::timers::CLOUD_CONFIRMS_WITHIN;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -103,10 +103,8 @@ impl Hetzner {
             (next_page, pages) = (reply["meta"]["pagination"]["next_page"].as_u64(), pages + 1);
         }
         self.floating_ips = found;
-        Ok(Outcome::Read {
-            is_here: self.floating_ips.iter().all(|ip| ip.server == Some(server)),
-            pages,
-        })
+        let missing = self.floating_ips.iter().filter(|ip| ip.server != Some(server)).count();
+        Ok(Outcome::Read { location: Location::of(missing, self.floating_ips.len()), pages })
     }
 
     pub(super) async fn attach(&mut self, permit: &Permit) -> anyhow::Result<()> {

@@ -162,6 +162,8 @@ codes! {
         "wait a few seconds";
     CloudRecovered, "cloud_recovered", Suspect,
         "wait for the holder's next call";
+    CloudAttachFailed, "cloud_attach_failed", Warning,
+        "find the cause in the director's log, repair it, and move the instance there";
     HolderProbeDown, "holder_probe_down", Impaired,
         "free the port, or give `--holder-probe` another address";
     HookFailed, "hook_failed", Warning,

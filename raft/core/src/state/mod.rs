@@ -167,7 +167,7 @@ pub struct Member {
     /// The host:port at which peers reach this member.
     pub address: String,
     pub role: Role,
-    /// A drained member is granted no lease.
+    /// A drained member is granted no lease, unless cloud addresses cannot leave it.
     #[serde(default)]
     pub drained: bool,
     /// The operator wants this member to vote. It becomes a voter once it has caught up.

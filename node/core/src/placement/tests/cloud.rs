@@ -93,3 +93,40 @@ fn a_slow_provider_does_not_fail_the_holders_client_check() {
     status(&mut world, 1).is_settled = true;
     assert_eq!(world.decisions(), handover(2, Cause::ClientCheckFailed));
 }
+
+#[test]
+fn a_drained_director_takes_back_addresses_that_cannot_leave_it() {
+    let mut world = attached();
+    status(&mut world, 1).is_confirmed = false;
+    world.drain(1);
+    loses_access(&mut world, 3);
+    world.held_by(2);
+    assert_eq!(world.decisions(), []);
+    loses_access(&mut world, 2);
+    assert_eq!(world.decisions(), handover(1, Cause::Unserviceable));
+    world.held_by(1);
+    assert_eq!(world.decisions(), []);
+}
+
+#[test]
+fn a_pin_does_not_keep_an_instance_on_a_holder_that_never_had_access() {
+    let mut world = attached();
+    *status(&mut world, 1) = AttachmentStatus::default();
+    loses_access(&mut world, 1);
+    world.groups[0].pin = Some(NodeId(1));
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+}
+
+#[test]
+fn a_director_that_failed_to_attach_is_no_spare_and_after_two_tries_needs_a_move() {
+    let mut world = attached();
+    loses_access(&mut world, 3);
+    let failure = Condition::new(Code::CloudAttachFailed, "refused");
+    world.report(2).conditions.insert(Some("web"), failure.clone());
+    assert_eq!(health(&mut world).survives, Some(0));
+    world.report(2).conditions.insert(Some("web"), failure.with_severity(Severity::Suspect));
+    world.drain(1);
+    assert_eq!(world.decisions(), []);
+    world.groups[0].pin = Some(NodeId(2));
+    assert_eq!(world.decisions(), handover(2, Cause::Drained));
+}

@@ -47,11 +47,31 @@ pub enum Call {
     Test,
 }
 
+/// Where an instance's addresses are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Location {
+    Here,
+    PartlyHere,
+    #[default]
+    Elsewhere,
+}
+
+impl Location {
+    #[must_use]
+    pub fn of(missing: usize, total: usize) -> Self {
+        match missing {
+            0 => Self::Here,
+            _ if missing < total => Self::PartlyHere,
+            _ => Self::Elsewhere,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The result of [`Call::Read`], and the number of pages that it took.
     Read {
-        is_here: bool,
+        location: Location,
         pages: u32,
     },
     Done,
@@ -79,6 +99,8 @@ struct Accepted {
 pub struct Attachment {
     intervals: Intervals,
     pages: u32,
+    /// The result of the last read.
+    location: Location,
     lease: Option<Epoch>,
     status: AttachmentStatus,
     read_at: BootNanos,
@@ -165,13 +187,13 @@ impl Attachment {
         self.recovering_until.take_if(|until| *until <= now);
         match outcome {
             Outcome::Failed(why) => self.record_failure(call, why, now.since(begun), now),
-            Outcome::Read { is_here, pages } => {
-                self.pages = pages;
+            Outcome::Read { location, pages } => {
+                (self.location, self.pages) = (location, pages);
                 self.end_failure(Call::Read, now);
                 match self.lease {
-                    Some(epoch) if is_here => self.confirm(epoch, now),
+                    Some(epoch) if location == Location::Here => self.confirm(epoch, now),
                     Some(_) => self.handle_missing(now),
-                    None => self.handle_standby_read(is_here, now),
+                    None => self.handle_standby_read(now),
                 }
             }
             Outcome::Done if call == Call::Attach => self.handle_accepted(now),
@@ -194,7 +216,7 @@ impl Attachment {
     #[must_use]
     pub fn condition(&self) -> Option<Condition> {
         let Some(failure) = self.failures.values().find(|failure| failure.is_lasting()) else {
-            return self.doubt().map(|why| Condition::new(Code::CloudRecovered, why));
+            return self.doubt();
         };
         let may_be_common = self.is_attached() && failure.age() < self.all_try_within(failure);
         let severity = if may_be_common { Severity::Warning } else { Severity::Suspect };
@@ -207,15 +229,24 @@ impl Attachment {
         self.lease.is_some_and(|epoch| self.status.confirms(epoch))
     }
 
-    /// Why a standby whose calls pass should not preempt a holder that serves.
-    fn doubt(&self) -> Option<&'static str> {
-        if self.lease.is_none() && self.failed_leases > 1 {
-            return Some(
-                "it has failed to attach the addresses twice, so it does not preempt; repair it, \
-                 and move the instance to it",
-            );
+    /// Why a standby whose calls pass may be no better than the holder.
+    fn doubt(&self) -> Option<Condition> {
+        let unattached = |why| Condition::new(Code::CloudAttachFailed, why);
+        match (self.failed_leases, self.recovering_until) {
+            _ if self.lease.is_some() => None,
+            (2.., _) => Some(
+                unattached("it has failed to attach the addresses twice, so it is passed over")
+                    .with_severity(Severity::Suspect),
+            ),
+            (_, Some(_)) => Some(Condition::new(
+                Code::CloudRecovered,
+                "it has just regained its access to the provider",
+            )),
+            (1, None) => {
+                Some(unattached("it failed to attach the addresses when it last held the instance"))
+            }
+            (0, None) => None,
         }
-        self.recovering_until.map(|_| "it has just regained its access to the provider")
     }
 
     fn interval_of(&self, call: Call) -> Duration {
@@ -263,9 +294,9 @@ impl Attachment {
         self.read_at = now;
     }
 
-    fn handle_standby_read(&mut self, is_here: bool, now: BootNanos) {
-        if !is_here || self.status.epoch.is_none() {
-            self.record_unconfirmed(is_here.then(Epoch::default));
+    fn handle_standby_read(&mut self, now: BootNanos) {
+        if self.location != Location::Here || self.status.epoch.is_none() {
+            self.record_unconfirmed(None);
         }
         self.read_at = now.after(self.interval_of(Call::Read));
         // Only a holder can try to attach, and each failed try is an outage.
@@ -274,7 +305,14 @@ impl Attachment {
             .retain(|call, failure| *call != Call::Attach || now.since(failure.last) < pause);
     }
 
-    fn record_unconfirmed(&mut self, epoch: Option<Epoch>) {
+    /// `arriving` is the lease of a call that may still take effect.
+    fn record_unconfirmed(&mut self, arriving: Option<Epoch>) {
+        let epoch = match self.location {
+            Location::Here | Location::PartlyHere => {
+                Some(self.lease.or(self.status.epoch).unwrap_or_default())
+            }
+            Location::Elsewhere => arriving,
+        };
         self.status =
             AttachmentStatus { epoch, is_confirmed: false, is_settled: false, ..self.status };
     }

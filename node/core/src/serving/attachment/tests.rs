@@ -11,6 +11,8 @@ struct Director {
     attachment: Attachment,
     now: BootNanos,
     is_here: bool,
+    /// Further addresses, which stay here.
+    others_here: usize,
     failing: &'static [Call],
     ignores_attach: bool,
     pages: u32,
@@ -41,7 +43,10 @@ impl Director {
             self.now = self.now.max(at);
             let outcome = match call {
                 _ if self.failing.contains(&call) => Outcome::Failed("refused".to_owned()),
-                Call::Read => Outcome::Read { is_here: self.is_here, pages: self.pages },
+                Call::Read => Outcome::Read {
+                    location: Location::of((!self.is_here).into(), 1 + self.others_here),
+                    pages: self.pages,
+                },
                 Call::Attach | Call::Test => Outcome::Done,
             };
             self.is_here |=
@@ -131,7 +136,22 @@ fn a_director_that_failed_to_attach_waits_longer_each_time() {
         director.run(pause - 1);
         assert_eq!(director.code(), Some(Code::CloudFailed));
         director.run(81);
-        assert_eq!(director.code(), (pause > 60).then_some(Code::CloudRecovered));
+        assert_eq!(director.code(), Some(Code::CloudAttachFailed));
+        assert_eq!(director.severity() == Severity::Suspect, pause > 60);
+    }
+}
+
+#[test]
+fn a_director_that_has_only_some_addresses_reports_them_unconfirmed() {
+    for failing in [&[Call::Attach][..], &[]] {
+        let mut director =
+            Director { failing, ignores_attach: true, others_here: 1, ..Director::new(LEASE) };
+        for lease in [LEASE, None] {
+            director.attachment.handle_lease(lease, director.now);
+            director.run(100);
+            let status = director.attachment.status();
+            assert_eq!((status.epoch, status.is_confirmed), (LEASE, false));
+        }
     }
 }
 

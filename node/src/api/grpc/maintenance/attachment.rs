@@ -32,7 +32,7 @@ impl ControlService {
                 }
                 if tokio::time::Instant::now() >= until {
                     return Err(Status::deadline_exceeded(format!(
-                        "{name} has moved, but its addresses are not attached yet; run `leasehold wait`"
+                        "the addresses of {name} are not attached to its holder yet; see `leasehold status`"
                     )));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -108,8 +108,14 @@ impl ControlService {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         self.wait_for_state(empty, why).await?;
-        let held: Vec<_> = state.held_by(node).iter().map(|instance| instance.group).collect();
-        self.wait_for_attachments(&held).await?;
+        // An earlier drain may have moved an instance whose addresses are still here.
+        let possible = state
+            .config
+            .instances_at(&name)
+            .filter_map(|(instance, _)| state.group_named(instance));
+        let is_held =
+            |group: &GroupId| state.leases.get(group).is_some_and(|lease| lease.holder.is_some());
+        self.wait_for_attachments(&possible.filter(is_held).collect::<Vec<_>>()).await?;
         self.wait_for_vote(&format!("{name} is drained")).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
