@@ -116,7 +116,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director(fence)?,
+        Role::Director => daemon.start_director(fence, guarded.data_dir)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) =

@@ -8,6 +8,7 @@
 //! node-key.pem   this node's key, which never leaves this directory
 //! hosts.json     the last addresses of members that are known by name
 //! last-match.json  what the cluster file held when it last matched the cluster
+//! attachments.json  the cloud addresses that were last seen on this director
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
@@ -40,6 +41,7 @@ const HOSTS: &str = "hosts.json";
 const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const LAST_MATCH: &str = "last-match.json";
+const ATTACHMENTS: &str = "attachments.json";
 const GUARD_LOCK: &str = "guard.lock";
 
 /// The size of `sockaddr_un.sun_path`, without the terminating NUL.
@@ -139,6 +141,17 @@ impl Directory {
         files::write(dir, LAST_MATCH, record)
     }
 
+    /// The record of the cloud addresses that were last seen on this director, if it is readable.
+    #[must_use]
+    pub fn read_attachments(dir: &Path) -> Option<String> {
+        files::read(&dir.join(ATTACHMENTS)).ok()
+    }
+
+    /// Replaces that record, durably.
+    pub fn save_attachments(dir: &Path, record: &[u8]) -> Result<(), Error> {
+        files::write(dir, ATTACHMENTS, record)
+    }
+
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
@@ -158,9 +171,19 @@ impl Directory {
     pub fn wipe(self) -> Result<(), Error> {
         let store = self.store();
         ignore_not_found(fs::remove_dir_all(&store)).map_err(Error::io("remove", &store))?;
-        for name in
-            [SOCKET, GUARD_LOCK, LAST_MATCH, HOSTS, SETTINGS, CA, CA_KEY, CERTIFICATE, KEY, LOCK]
-        {
+        for name in [
+            SOCKET,
+            GUARD_LOCK,
+            LAST_MATCH,
+            ATTACHMENTS,
+            HOSTS,
+            SETTINGS,
+            CA,
+            CA_KEY,
+            CERTIFICATE,
+            KEY,
+            LOCK,
+        ] {
             let path = self.path.join(name);
             ignore_not_found(fs::remove_file(&path)).map_err(Error::io("remove", &path))?;
         }

@@ -107,6 +107,20 @@ fn an_added_vip_that_nobody_can_attach_leaves_the_other_served() -> Result<()> {
 }
 
 #[test]
+fn without_a_provider_the_instance_returns_to_a_restarted_director_that_has_the_address()
+-> Result<()> {
+    let mut site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    site.cli("move web --to ds2")?;
+    let record = site.cluster.nodes()[1].data_dir.join("attachments.json");
+    site.wait_until("the record", || record.exists())?;
+    site.fake.state().refusals = [Some(Refusal::Expired); 2];
+    site.cluster.daemon(1)?.kill_tree()?;
+    site.wait_until("ds1 to take over", || site.severity(0, "cloud_unattached").is_some())?;
+    site.cluster.run(1)?;
+    site.wait_until_reached(1)
+}
+
+#[test]
 fn a_standby_finds_out_that_it_may_only_read() -> Result<()> {
     for kind in [Kind::AwsElastic, Kind::Hetzner] {
         let site = Site::unconfigured(kind, &plan()?)?;

@@ -1,5 +1,7 @@
 //! Starts the threads that only a director has.
 
+use std::path::PathBuf;
+
 use anyhow::Context;
 use leasehold_dataplane::fence::Fence;
 use tokio::sync::mpsc;
@@ -21,6 +23,7 @@ impl Daemon {
     pub(super) fn start_director(
         &self,
         fence: Option<Fence>,
+        data_dir: PathBuf,
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
@@ -28,7 +31,7 @@ impl Daemon {
         let reports = self.eligibility.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
         self.start_tracking()?;
-        self.start_cloud()?;
+        self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;
         let inputs = kernel::Inputs {
@@ -86,7 +89,7 @@ impl Daemon {
         Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
     }
 
-    fn start_cloud(&self) -> anyhow::Result<()> {
+    fn start_cloud(&self, data_dir: PathBuf) -> anyhow::Result<()> {
         let inputs = cloud::Inputs {
             name: self.settings.name.clone(),
             state: self.state.clone(),
@@ -96,7 +99,7 @@ impl Daemon {
             report: self.report.clone(),
             reporter: self.reporter.clone(),
         };
-        thread::spawn("cloud", move || cloud::run(inputs)).map(drop)
+        thread::spawn("cloud", move || cloud::run(inputs, data_dir)).map(drop)
     }
 
     /// Starts the tracking and connectivity threads, which determine this director's eligibility.

@@ -7,9 +7,11 @@ mod command;
 mod hetzner;
 mod http;
 mod provider;
+mod record;
 mod task;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -29,6 +31,7 @@ use super::holding::Holding;
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
 use provider::{Provider, Target};
+use record::Record;
 use task::Task;
 
 #[derive(Clone)]
@@ -58,7 +61,10 @@ impl Drop for RunningTask {
 }
 
 /// Runs until the daemon stops.
-pub(crate) async fn run(mut inputs: Inputs) {
+pub(crate) async fn run(mut inputs: Inputs, data_dir: PathBuf) {
+    let mut restored = record::read(&data_dir);
+    let (saved, records) = watch::channel(restored.clone());
+    tokio::spawn(record::keep_saved(data_dir, records));
     let (statuses, mut changes) = watch::channel(Statuses::new());
     let mut tasks = BTreeMap::<String, RunningTask>::new();
     let (mut config, mut directors) = (Arc::<Config>::default(), 0);
@@ -67,21 +73,33 @@ pub(crate) async fn run(mut inputs: Inputs) {
         let count = state.members.values().filter(|member| member.role == Role::Director).count();
         if !Arc::ptr_eq(&state.config, &config) || count != directors {
             (config, directors) = (state.config.clone(), count);
-            reconcile(&mut tasks, (&config, directors), &inputs, &statuses);
+            reconcile(&mut tasks, &mut restored, (&config, directors), &inputs, &statuses);
         }
         tokio::select! {
             changed = inputs.state.changed() => if changed.is_err() { return },
             _ = changes.changed() => {
                 let all = changes.borrow_and_update().clone();
+                let record = record_of(&tasks, &all);
+                if *saved.borrow() != record {
+                    saved.send_replace(record);
+                }
                 inputs.report.send(Fact::Attachments(all));
             }
         }
     }
 }
 
+fn record_of(tasks: &BTreeMap<String, RunningTask>, statuses: &Statuses) -> Record {
+    let entry = |(name, task): (&String, &RunningTask)| {
+        Some((name.clone(), (task.target.addresses(), statuses.get(name)?.0.epoch?)))
+    };
+    tasks.iter().filter_map(entry).collect()
+}
+
 /// Replaces the tasks whose settings have changed.
 fn reconcile(
     tasks: &mut BTreeMap<String, RunningTask>,
+    restored: &mut Record,
     (config, directors): (&Config, usize),
     inputs: &Inputs,
     statuses: &watch::Sender<Statuses>,
@@ -97,9 +115,13 @@ fn reconcile(
             after.insert(name.clone(), before[&name].clone());
             continue;
         }
-        let same = ended.iter().filter(|(_, old)| old.target.has_same_addresses(&target));
+        let addresses = target.addresses();
+        let same = ended.iter().filter(|(_, old)| old.target.addresses() == addresses);
         let known = same.max_by_key(|(old, _)| *old == name).map(|(old, _)| before[old].0);
-        let attachment = Attachment::resume(known.unwrap_or_default());
+        let epoch =
+            restored.remove(&name).and_then(|(saved, epoch)| (saved == addresses).then_some(epoch));
+        let status = known.unwrap_or(AttachmentStatus { epoch, ..AttachmentStatus::default() });
+        let attachment = Attachment::resume(status);
         after.insert(name.clone(), (attachment.status(), None));
         let (intervals, reader) = watch::channel(wanted);
         let task = Task::new(&target, attachment, inputs.clone(), reader, statuses.clone());

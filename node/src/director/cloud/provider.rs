@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use leasehold_dataplane::Sources;
 use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance};
 use leasehold_node_core::serving::attachment::{Call, Outcome};
+use serde::{Deserialize, Serialize};
 
 use super::aws::Aws;
 use super::command::Commands;
@@ -28,17 +29,25 @@ pub(super) struct Target {
     pub(super) alerts: Alerts,
 }
 
+/// What a target attaches, whatever its other settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Addresses {
+    provider: String,
+    interface: String,
+    vips: Vec<IpAddr>,
+    /// What else identifies them to the provider.
+    resources: Vec<String>,
+}
+
 impl Target {
-    /// Whether both attach the same addresses, whatever their other settings.
-    pub(super) fn has_same_addresses(&self, other: &Self) -> bool {
-        (&self.vips, &self.interface) == (&other.vips, &other.interface)
-            && match (&self.cloud, &other.cloud) {
-                (Cloud::Aws(own), Cloud::Aws(other)) => {
-                    (&own.elastic_ip, &own.route_tables) == (&other.elastic_ip, &other.route_tables)
-                }
-                (Cloud::Command(own), Cloud::Command(other)) => own.check == other.check,
-                (own, other) => own.provider() == other.provider(),
-            }
+    pub(super) fn addresses(&self) -> Addresses {
+        let resources = match &self.cloud {
+            Cloud::Aws(aws) => aws.elastic_ip.iter().chain(&aws.route_tables).cloned().collect(),
+            Cloud::Hetzner(_) => Vec::new(),
+            Cloud::Command(commands) => vec![commands.check.command.clone()],
+        };
+        let (interface, vips) = (self.interface.clone(), self.vips.clone());
+        Addresses { provider: self.cloud.provider().to_owned(), interface, vips, resources }
     }
 
     /// The targets of `director`, by instance.

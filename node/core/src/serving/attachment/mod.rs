@@ -119,7 +119,7 @@ pub struct Attachment {
 }
 
 impl Attachment {
-    /// Continues with new settings for the same addresses, which are thus still where they were.
+    /// Continues after a restart, or with new settings. The addresses are still where they were.
     #[must_use]
     pub fn resume(status: AttachmentStatus) -> Self {
         Self { status: AttachmentStatus { is_tested: false, ..status }, ..Self::default() }
