@@ -140,8 +140,11 @@ impl Site {
 
     /// The severity with which the director has this condition.
     pub fn severity(&self, director: usize, code: &str) -> Option<String> {
-        let (status, name) =
-            (self.status(), Value::from(self.cluster.nodes()[director].name.as_str()));
+        self.severity_in(&self.status(), director, code)
+    }
+
+    fn severity_in(&self, status: &Value, director: usize, code: &str) -> Option<String> {
+        let name = Value::from(self.cluster.nodes()[director].name.as_str());
         let found = status["health"]["conditions"].as_array()?.iter().find(|found| {
             found["code"] == code
                 && found["members"].as_array().is_some_and(|members| members.contains(&name))
@@ -181,6 +184,8 @@ impl Site {
             status["instances"][0]["holder"] == self.cluster.nodes()[director].name.as_str()
                 && status["health"]["verdict"] != "down"
                 && status["health"]["survives"].is_number()
+                // A new leader may lack the holder's report, and then knows nothing of its address.
+                && self.severity_in(&status, director, "member_unreachable").is_none()
         })
     }
 

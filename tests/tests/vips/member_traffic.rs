@@ -103,7 +103,8 @@ fn small_messages_have_priority_and_uploads_do_not() -> Result<()> {
     cluster.apply("toml", &instance(INSTANCE, 88, &[VIP]))?;
     cluster.settled(INSTANCE)?;
     let leader = &cluster.nodes()[cluster.wait_for("a leader", Cluster::leader)?].host;
-    let classes = ["ip dscp cs6", "ip dscp cs0 meta priority none"];
+    // Heartbeats are left out, since their bytes depend on how long the upload takes.
+    let classes = ["ip dscp cs6 ip length > 600", "ip dscp cs0 meta priority none"];
     let selectors = classes.map(|class| format!("tcp dport 7400 {class}"));
     let sent = count_sent(leader, &[&selectors[0], &selectors[1]])?;
     cluster.apply("toml", &large_config())?;

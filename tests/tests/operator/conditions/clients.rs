@@ -214,6 +214,7 @@ fn a_failed_check_moves_the_vip_only_while_that_helps() -> Result<()> {
 
     remove_rules(site.host(0), INPUT)?;
     cluster.cli(0, &["move", "web", "--to", "ds1"])?;
+    cluster.settled_on("web", 0)?;
     assert!(is_served(cluster));
     wait_for(cluster, "ok", "")
 }
