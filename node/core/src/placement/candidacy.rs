@@ -91,7 +91,9 @@ impl Candidacy {
     #[must_use]
     pub fn fitness(&self) -> Fitness {
         // A failure that was measured ranks below other suspicions.
-        let has_failed = self.has(Code::ClientCheckFailedBefore) || self.has(Code::CloudRecovered);
+        let has_failed = self.has(Code::ClientCheckFailedBefore)
+            || self.has(Code::CloudRecovered)
+            || self.conditions.iter().any(super::cloud::is_repeated_failure);
         let priority = if has_failed { 0 } else { self.effective };
         (Reverse(self.severity()), priority)
     }

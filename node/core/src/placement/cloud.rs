@@ -1,7 +1,8 @@
 //! Ranks directors by their access to a cloud provider, and by where the addresses are.
 //!
 //! A director without access can serve only addresses that it has already. So while nobody else
-//! can attach them, the lease belongs where they are, despite a drain or a pin.
+//! can attach them, the lease belongs where they are, even despite a drain. Only
+//! the provider knows that for certain, so without its confirmation an operator's pin decides.
 
 use leasehold_model::{AttachmentStatus, Code, Condition, Role, Severity};
 
@@ -29,9 +30,16 @@ pub(super) fn is_settled(holder: &Director<'_>, slot: &Slot<'_>) -> bool {
     statuses(holder, slot).all(|status| status.confirms(slot.epoch) && status.is_settled)
 }
 
-/// Whether the holder lacks addresses, and fails to get them.
-pub(super) fn cannot_attach(holder: &Candidacy) -> bool {
-    holder.has(Code::CloudUnattached) && holder.has(Code::CloudFailed)
+/// Whether the holder fails to get the addresses, while `rival` has access.
+pub(super) fn only_rival_can_attach(holder: &Candidacy, rival: &Candidacy) -> bool {
+    holder.has(Code::CloudUnattached)
+        && holder.has(Code::CloudFailed)
+        && !rival.has(Code::CloudFailed)
+}
+
+/// Whether a standby has failed to attach so often that only an operator should have it try again.
+pub(super) fn is_repeated_failure(condition: &Condition) -> bool {
+    condition.code == Code::CloudAttachFailed && condition.severity >= Severity::Suspect
 }
 
 /// Weighs the failures among the director's `conditions`, and adds what it has yet to show.
@@ -49,42 +57,42 @@ pub(super) fn judge(
         .holder
         .filter(|node| *node != director.node)
         .and_then(|node| Director::find(all, node));
-    let has_addresses = |director: &Director<'_>| {
-        is_attached(director, slot) || had_addresses_last(all, director, slot)
-    };
-    let serving = holder.filter(|holder| !slot.over && has_addresses(holder));
+    let is_served = !slot.over && holder.is_some_and(|holder| is_attached(holder, slot));
     let holders_failure = holder.and_then(|holder| worst_failure(holder, slot));
-    let least = match serving {
-        Some(_) => Severity::Ineligible,
-        None if has_addresses(director) => {
-            conditions.retain(|found| found.code != Code::Drained || holders_failure.is_none());
-            Severity::Warning
-        }
-        None => Severity::Impaired,
+    let has_any_address = statuses(director, slot).any(|status| status.epoch.is_some());
+    if !is_served && holders_failure.is_some() && has_any_address {
+        conditions.retain(|found| found.code != Code::Drained);
+    }
+    // A director that is behind takes nothing from a drained holder.
+    let must_wait = holder.is_some_and(|holder| holder.drained) && slot.pin != Some(director.node);
+    let is_last = had_addresses_last(all, director, slot);
+    let least = if is_served {
+        Severity::Ineligible
+    } else if must_wait && (holders_failure.is_none() || !is_last) {
+        Severity::Behind
+    } else if is_last {
+        Severity::Warning
+    } else {
+        Severity::Impaired
     };
     let mut has_failed = false;
     for found in conditions.iter_mut() {
         if found.code == Code::CloudFailed {
             (found.severity, has_failed) = (found.severity.max(least), true);
-        } else if (found.code, found.severity) == (Code::CloudAttachFailed, Severity::Suspect)
-            && serving.is_some()
-            && slot.pin != Some(director.node)
-        {
-            // Each further try would be an outage, so it is the operator's decision.
+        } else if must_wait && is_repeated_failure(found) {
             found.severity = Severity::Behind;
         }
     }
     // While the holder's failure is only a warning, the standbys may not have tried since it began.
     let is_untested = statuses(director, slot).any(|status| !status.is_tested)
-        || (serving.is_some() && holders_failure == Some(Severity::Warning));
+        || (is_served && holders_failure == Some(Severity::Warning));
     if slot.holder == Some(director.node) {
         let why = "the provider has not confirmed that it has the addresses";
         conditions.extend(
             (!is_attached(director, slot)).then(|| Condition::new(Code::CloudUnattached, why)),
         );
     } else if is_untested && !has_failed {
-        // A director that is behind takes nothing from a holder that serves, even if that is drained.
-        let severity = if serving.is_some() { Severity::Behind } else { Severity::Impaired };
+        let severity = if is_served || must_wait { Severity::Behind } else { Severity::Impaired };
         let why = "it has yet to show that it has access to the provider";
         conditions.push(Condition::new(Code::CloudUntested, why).with_severity(severity));
     }

@@ -9,7 +9,7 @@ use leasehold_model::{BootNanos, Code, ConnectivityFault, GroupId, NodeId, Sever
 
 use super::candidacy::{Candidacy, Fitness};
 use super::clients::{Clients, may_help};
-use super::cloud::cannot_attach;
+use super::cloud::only_rival_can_attach;
 use super::shares::Step;
 use super::wait::Wait;
 use super::{Cause, Comparison, Decision, Director, Placement, Slot};
@@ -366,10 +366,10 @@ impl Round<'_> {
         let pinned_as = self.placer.pinned_as.get(&(slot.group, holder));
         let has_worsened =
             |before: &_| self.board.own_health(index, holder).is_some_and(|now| now < *before);
-        if (pin.is_none() || pinned_as.is_some_and(has_worsened) || cannot_attach(own))
-            && let Some(sounder) =
-                self.board.best(index, |_, rival| rival.severity() < own.severity())
-        {
+        let is_free = pin.is_none() || pinned_as.is_some_and(has_worsened);
+        if let Some(sounder) = self.board.best(index, |_, rival| {
+            rival.severity() < own.severity() && (is_free || only_rival_can_attach(own, rival))
+        }) {
             return Some((sounder, Cause::Unserviceable));
         }
         if pin.is_none_or(|pin| pin == holder)

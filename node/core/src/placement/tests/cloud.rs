@@ -96,16 +96,20 @@ fn a_slow_provider_does_not_fail_the_holders_client_check() {
 
 #[test]
 fn a_drained_director_takes_back_addresses_that_cannot_leave_it() {
-    let mut world = attached();
-    status(&mut world, 1).is_confirmed = false;
-    world.drain(1);
-    loses_access(&mut world, 3);
-    world.held_by(2);
-    assert_eq!(world.decisions(), []);
-    loses_access(&mut world, 2);
-    assert_eq!(world.decisions(), handover(1, Cause::Unserviceable));
-    world.held_by(1);
-    assert_eq!(world.decisions(), []);
+    // The new holder has attached none of them, or only some.
+    for attached_under in [None, Some(Epoch(7))] {
+        let mut world = attached();
+        status(&mut world, 1).is_confirmed = false;
+        status(&mut world, 2).epoch = attached_under;
+        world.drain(1);
+        loses_access(&mut world, 3);
+        world.held_by(2);
+        assert_eq!(world.decisions(), []);
+        loses_access(&mut world, 2);
+        assert_eq!(world.decisions(), handover(1, Cause::Unserviceable));
+        world.held_by(1);
+        assert_eq!(world.decisions(), []);
+    }
 }
 
 #[test]
@@ -129,4 +133,15 @@ fn a_director_that_failed_to_attach_is_no_spare_and_after_two_tries_needs_a_move
     assert_eq!(world.decisions(), []);
     world.groups[0].pin = Some(NodeId(2));
     assert_eq!(world.decisions(), handover(2, Cause::Drained));
+}
+
+#[test]
+fn without_a_provider_a_pin_outranks_the_record_of_the_addresses() {
+    let mut world = attached();
+    status(&mut world, 1).is_confirmed = false;
+    (1..=3).for_each(|node| loses_access(&mut world, node));
+    world.groups[0].pin = Some(NodeId(2));
+    assert_eq!(world.decisions(), handover(2, Cause::Moved));
+    world.held_by(2);
+    assert_eq!(world.decisions(), []);
 }

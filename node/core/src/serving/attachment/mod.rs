@@ -272,7 +272,7 @@ impl Attachment {
     }
 
     fn handle_missing(&mut self, now: BootNanos) {
-        self.record_unconfirmed(self.accepted.and(self.status.epoch));
+        self.record_unconfirmed(now);
         self.must_attach = self.accepted.is_none_or(|at| now.since(at.last) >= REPEAT_AFTER);
         let pauses = Backoff::new(FIRST_RETRY, self.interval_of(Call::Read));
         self.read_at = now.after(pauses.delay(self.unconfirmed_reads));
@@ -282,9 +282,8 @@ impl Attachment {
     fn handle_accepted(&mut self, now: BootNanos) {
         let first = self.accepted.map_or(now, |accepted| accepted.first);
         self.accepted = Some(Accepted { first, last: now });
-        let may_arrive = now.since(first) < CLOUD_CONFIRMS_WITHIN;
-        self.record_unconfirmed(self.lease.filter(|_| may_arrive));
-        if may_arrive {
+        self.record_unconfirmed(now);
+        if self.may_arrive(now) {
             self.failures.remove(&Call::Attach);
         } else {
             let why = "the provider accepts the call, but does not attach the addresses; check \
@@ -296,7 +295,7 @@ impl Attachment {
 
     fn handle_standby_read(&mut self, now: BootNanos) {
         if self.location != Location::Here || self.status.epoch.is_none() {
-            self.record_unconfirmed(None);
+            self.record_unconfirmed(now);
         }
         self.read_at = now.after(self.interval_of(Call::Read));
         // Only a holder can try to attach, and each failed try is an outage.
@@ -305,13 +304,17 @@ impl Attachment {
             .retain(|call, failure| *call != Call::Attach || now.since(failure.last) < pause);
     }
 
-    /// `arriving` is the lease of a call that may still take effect.
-    fn record_unconfirmed(&mut self, arriving: Option<Epoch>) {
+    /// Whether an accepted call may still take effect.
+    fn may_arrive(&self, now: BootNanos) -> bool {
+        self.accepted.is_some_and(|at| now.since(at.first) < CLOUD_CONFIRMS_WITHIN)
+    }
+
+    fn record_unconfirmed(&mut self, now: BootNanos) {
         let epoch = match self.location {
             Location::Here | Location::PartlyHere => {
                 Some(self.lease.or(self.status.epoch).unwrap_or_default())
             }
-            Location::Elsewhere => arriving,
+            Location::Elsewhere => self.lease.filter(|_| self.may_arrive(now)),
         };
         self.status =
             AttachmentStatus { epoch, is_confirmed: false, is_settled: false, ..self.status };

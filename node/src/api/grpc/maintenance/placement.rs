@@ -1,6 +1,6 @@
 //! Handles `leasehold move`, `unpin`, `drain` and `undrain`.
 
-use leasehold_model::GroupId;
+use leasehold_model::{Cause, GroupId, NodeId};
 use leasehold_node_core::placement::{Pin, PinOutcome};
 use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
 use leasehold_raft::state::{Command, State};
@@ -108,14 +108,9 @@ impl ControlService {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         self.wait_for_state(empty, why).await?;
-        // An earlier drain may have moved an instance whose addresses are still here.
-        let possible = state
-            .config
-            .instances_at(&name)
-            .filter_map(|(instance, _)| state.group_named(instance));
-        let is_held =
-            |group: &GroupId| state.leases.get(group).is_some_and(|lease| lease.holder.is_some());
-        self.wait_for_attachments(&possible.filter(is_held).collect::<Vec<_>>()).await?;
+        self.wait_for_attachments(&drained_groups(&state, node)).await.map_err(|error| {
+            Status::new(error.code(), format!("{name} is drained, but {}", error.message()))
+        })?;
         self.wait_for_vote(&format!("{name} is drained")).await?;
         let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
@@ -131,6 +126,14 @@ impl ControlService {
             format!("{name} is drained; it holds no instances and will get none{warning}"),
         ))
     }
+}
+
+/// The groups that `node` holds, and those that a drain has moved: the command may be a repetition.
+fn drained_groups(state: &State, node: NodeId) -> Vec<GroupId> {
+    let leases = state.leases.iter().filter(|(_, lease)| {
+        lease.holder.is_some_and(|holder| holder == node || lease.cause == Cause::Drained)
+    });
+    leases.map(|(group, _)| *group).collect()
 }
 
 /// The group of the instance or sync group `name`. Fails for a shared instance, which cannot move.
