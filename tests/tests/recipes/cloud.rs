@@ -99,7 +99,10 @@ fn an_added_vip_that_nobody_can_attach_leaves_the_other_served() -> Result<()> {
         config.replace("virtual_ipaddress = [", "virtual_ipaddress = [\"192.168.1.99/24\", ");
     site.cluster.apply("toml", &config)?;
     site.wait_until("ds2 to fail too", || site.severity(1, "cloud_failed").is_some())?;
-    site.wait_until_reached(0)
+    // After a minute, ds1 would get another try anyway.
+    let back = site.measure(|| site.wait_until_reached(0))?;
+    assert!(back.took < DELAY * 60, "{back:?}");
+    Ok(())
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Ranks directors by their access to a cloud provider, and by where the addresses are.
 //!
 //! A director without access can serve only addresses that it has already. So while nobody else
-//! can attach them, the lease belongs where they are, even despite a drain. Only
-//! the provider knows that for certain, so without its confirmation an operator's pin decides.
+//! can attach them, the lease belongs where they are, even on a drained director. Only the provider
+//! knows that place for certain, so without its confirmation an operator's pin decides.
 
 use leasehold_model::{AttachmentStatus, Code, Condition, Role, Severity};
 
