@@ -28,7 +28,7 @@ use crate::lease::Timing;
 /// 9. [`Command::Pause`], [`Command::CommonResults`],
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks.
-pub const FORMAT: u8 = 9;
+pub const FORMAT: u8 = 10;
 
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;

@@ -1,6 +1,6 @@
 //! A pause ends on time, although the wall clock of these tests stands still.
 
-use leasehold_raft_core::state::{FORMAT, PauseChange};
+use leasehold_raft_core::state::{LINEAGE, PauseChange};
 
 use super::*;
 
@@ -10,9 +10,9 @@ impl Site {
         let command = Command::Pause(PauseChange::Begin { duration_ms, author, message });
         assert!(command.needs_director());
         let command = self.state.with_author("root", command);
-        assert_eq!(command.format(), FORMAT);
+        assert_eq!(command.format(), LINEAGE);
         self.commit(command);
-        assert_eq!(self.state.format(), FORMAT);
+        assert_eq!(self.state.format(), LINEAGE);
     }
 
     fn assert_pause_ends_in(&mut self, ticks: u32) {
