@@ -4,6 +4,8 @@
 //! Every message has its sender's position, and the member that is ahead compares. If that is the
 //! sender, the receiver first replies with its own position and the id of its run. The sender compares,
 //! and repeats the request with that id. This takes at most one more round trip in each term.
+//!
+//! A fork that is known stays known when a later comparison is inconclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +14,7 @@ use leasehold_model::NodeId;
 use leasehold_proto::peer::{HistoryPosition, RaftMessage};
 use tokio::sync::watch;
 
-use crate::state::{Comparison, Position, State};
+use crate::state::{Comparison, DIGESTS_KEPT, Position, State};
 
 /// What this member knows of its peers' histories.
 #[derive(Debug)]
@@ -24,12 +26,14 @@ pub struct Histories {
     /// For each peer: the term in which it was last compared, and its run.
     compared: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     forked: watch::Sender<BTreeSet<NodeId>>,
+    /// For each of those peers: the position at which the fork was found.
+    forked_at: Mutex<BTreeMap<NodeId, Position>>,
 }
 
 impl Histories {
     pub(crate) fn new(node: NodeId, state: watch::Receiver<Arc<State>>) -> Self {
-        let (compared, forked) = Default::default();
-        Self { node, state, run: rand::random_range(1..=u64::MAX), compared, forked }
+        let (compared, forked, forked_at) = Default::default();
+        Self { node, state, run: rand::random_range(1..=u64::MAX), compared, forked, forked_at }
     }
 
     #[must_use]
@@ -48,22 +52,48 @@ impl Histories {
         self.forked.borrow().contains(&peer)
     }
 
-    /// Records the result of a comparison with `peer`.
-    pub fn record(&self, peer: NodeId, is_forked: bool) {
-        self.forked
-            .send_if_modified(|all| if is_forked { all.insert(peer) } else { all.remove(&peer) });
+    /// Records the position at which `peer` has another history, or that it has none.
+    fn record(&self, peer: NodeId, forked_at: Option<Position>) {
+        let mut positions = self.forked_at();
+        self.forked.send_if_modified(|all| match forked_at {
+            Some(position) => positions.insert(peer, position).is_none() && all.insert(peer),
+            None => positions.remove(&peer).is_some() && all.remove(&peer),
+        });
+    }
+
+    /// Records that `peer` has compared and found no fork. That proves nothing if it has no
+    /// checkpoints, and is further ahead than its digests reach.
+    fn record_agreement(&self, peer: NodeId, theirs: Option<HistoryPosition>) {
+        let (theirs, applied) = (theirs.unwrap_or_default(), self.state.borrow().applied);
+        let lead = theirs.applied.saturating_sub(applied);
+        if theirs.checkpoint.is_some() || lead < DIGESTS_KEPT as u64 {
+            self.record(peer, None);
+        }
     }
 
     /// Compares the position in a message of `peer`, and remembers a fork. Earlier versions send none.
     pub fn compare(&self, peer: NodeId, theirs: Option<HistoryPosition>) -> Comparison {
-        let Some(theirs) = theirs else { return Comparison::Unknown };
-        let comparison = self.state.borrow().compare(peer, decode_position(theirs));
+        let Some(theirs) = theirs.map(decode_position) else { return Comparison::Unknown };
+        let is_known = self.forked_at().get(&peer).is_some_and(|known| theirs.continues(*known));
+        let comparison = match self.state.borrow().compare(peer, theirs) {
+            Comparison::Unknown if is_known => Comparison::Forked,
+            found @ (Comparison::Same
+            | Comparison::Forked
+            | Comparison::Ahead
+            | Comparison::Unknown) => found,
+        };
         match comparison {
-            Comparison::Forked => self.record(peer, true),
-            Comparison::Same => self.record(peer, false),
-            Comparison::Ahead | Comparison::Unknown => {}
+            Comparison::Forked if !is_known => self.record(peer, Some(theirs)),
+            Comparison::Same => self.record(peer, None),
+            Comparison::Forked | Comparison::Ahead | Comparison::Unknown => {}
         }
         comparison
+    }
+
+    /// Waits until this member has applied as much as `theirs`, and so can compare.
+    pub async fn catch_up_with(&self, theirs: Option<HistoryPosition>) {
+        let (mut states, applied) = (self.state.clone(), theirs.unwrap_or_default().applied);
+        drop(states.wait_for(|state| state.applied >= applied).await);
     }
 
     /// Completes a request to `peer` in `term`.
@@ -89,8 +119,11 @@ impl Histories {
         let is_forked = match self.compare(peer, request.history) {
             Comparison::Forked => true,
             Comparison::Ahead if request.run == self.run => {
-                self.record(peer, false);
-                return None;
+                self.record_agreement(peer, request.history);
+                if !self.is_forked(peer) {
+                    return None;
+                }
+                true
             }
             Comparison::Ahead if !changes_nothing => false,
             Comparison::Ahead | Comparison::Same | Comparison::Unknown => return None,
@@ -100,8 +133,12 @@ impl Histories {
 
     /// Whether the reply of `peer` to a request in `term` may reach Raft. Queries have term 0.
     pub(crate) fn accepts_reply(&self, peer: NodeId, term: u64, reply: &RaftMessage) -> bool {
-        let is_forked = reply.is_forked || self.compare(peer, reply.history) == Comparison::Forked;
-        self.record(peer, is_forked);
+        if reply.is_forked {
+            self.record(peer, Some(decode_position(reply.history.unwrap_or_default())));
+        } else if self.compare(peer, reply.history) != Comparison::Forked {
+            self.record_agreement(peer, reply.history);
+        }
+        let is_forked = self.is_forked(peer);
         if is_forked {
             self.compared().remove(&peer);
         } else if term > 0 {
@@ -110,18 +147,65 @@ impl Histories {
         !is_forked
     }
 
+    fn forked_at(&self) -> MutexGuard<'_, BTreeMap<NodeId, Position>> {
+        self.forked_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn compared(&self) -> MutexGuard<'_, BTreeMap<NodeId, (u64, u64)>> {
         self.compared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[must_use]
-pub fn encode_position(Position { applied, digest, incarnation }: Position) -> HistoryPosition {
-    HistoryPosition { applied, digest, incarnation }
+pub fn encode_position(position: Position) -> HistoryPosition {
+    let Position { applied, digest, checkpoint, incarnation } = position;
+    HistoryPosition { applied, digest, incarnation, checkpoint }
 }
 
 #[must_use]
 pub fn decode_position(position: HistoryPosition) -> Position {
-    let HistoryPosition { applied, digest, incarnation } = position;
-    Position { applied, digest, incarnation }
+    let HistoryPosition { applied, digest, incarnation, checkpoint } = position;
+    Position { applied, digest, checkpoint, incarnation }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{Command, Entry};
+
+    const PEER: NodeId = NodeId(2);
+
+    fn grow(state: &mut State, count: usize, at_unix_ms: u64) {
+        for _ in 0..count {
+            state.apply(state.applied + 1, &Entry { at_unix_ms, command: Command::Discard });
+        }
+    }
+
+    /// Without checkpoints, as beside a member of format 9.
+    #[test]
+    fn a_known_fork_outlasts_the_digests_and_ends_when_the_peer_is_restored() {
+        let (cluster, name, address) = ("c".to_owned(), "a".to_owned(), "a:1".to_owned());
+        let mut common = State::default();
+        let caught_up = Command::CaughtUp { node: NodeId(1), key: None };
+        for command in [Command::Found { cluster, name, address }, caught_up] {
+            common.apply(common.applied + 1, &Entry { at_unix_ms: 0, command });
+        }
+        let (mut winner, mut loser) = (common.clone(), common.clone());
+        grow(&mut winner, 2, 1);
+        grow(&mut loser, 1, 2);
+        let states = [winner, loser, common].map(|state| watch::Sender::new(Arc::new(state)));
+        let [ahead, behind, restored] =
+            states.each_ref().map(|state| Histories::new(PEER, state.subscribe()));
+        let asks = |sender: &Histories, receiver: &Histories| {
+            let request = sender.request(PEER, 1, RaftMessage::default());
+            let refusal = receiver.refusal(PEER, &request, false);
+            sender.accepts_reply(PEER, 1, &refusal.unwrap_or_else(|| receiver.reply(vec![1])))
+        };
+        assert!(!asks(&behind, &ahead));
+        states[0].send_modify(|state| grow(Arc::make_mut(state), 2 * DIGESTS_KEPT, 1));
+        assert_eq!([asks(&behind, &ahead), asks(&ahead, &behind)], [false, false]);
+        let forgetful = Histories::new(PEER, states[0].subscribe());
+        assert!(!asks(&behind, &forgetful));
+        assert!(asks(&ahead, &restored) && !ahead.is_forked(PEER));
+    }
 }

@@ -233,7 +233,7 @@ impl Host {
             "voters": raft.members().voter_sets, "leader": raft.leadership().borrow().leader,
             "term": raft.status().term, "last_log": raft.status().last_log, "applied": state.applied,
             "has_quorum": raft.liveness().borrow().has_quorum, "is_removed": *raft.removed().borrow(),
-            "forked_peers": *raft.histories().forked().borrow(), "yielded_to": state.yielded_to,
+            "forked_peers": *raft.histories().forked().borrow(), "forks": state.known_forks(),
             "shows": self.fork_condition(),
         }))
     }

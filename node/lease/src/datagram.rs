@@ -31,7 +31,7 @@ const STATEMENT: u8 = 3;
 const TAG_BYTES: usize = 16;
 
 /// The receive buffer's size. A renewal has about 85 bytes, and up to 20 more for each suspect.
-/// A statement has less than 1,000. With its headers, a datagram must fit an MTU of 1,280.
+/// A statement fills it with claims. With its headers, a datagram must fit an MTU of 1,280.
 pub(crate) const DATAGRAM_MAX: usize = 1200;
 
 /// A key for HMAC-SHA-256.
@@ -123,6 +123,9 @@ impl Datagram {
         Some((Self { from, path_id, history, message }, key))
     }
 }
+
+/// The bytes that a statement may have.
+pub(crate) const STATEMENT_MAX: usize = DATAGRAM_MAX - 2;
 
 pub(crate) fn encode_statement(statement: &SignedStatement) -> Vec<u8> {
     [&[VERSION, STATEMENT][..], &statement.encode_to_vec()].concat()

@@ -9,24 +9,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{NodeId, Role};
-use leasehold_node_core::forks::{Contacts, ForkResolver, OwnView, Search, Statement};
+use leasehold_model::{NodeId, Role, Severity};
+use leasehold_node_core::forks::{
+    Contacts, ForkConditions, ForkResolver, OwnView, Search, Statement,
+};
 use leasehold_node_core::renewals::Path;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::STATEMENT_INTERVAL;
 use leasehold_proto::peer::SignedStatement;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Command, LINEAGE, State};
+use leasehold_raft::state::{Claims, Command, LINEAGE, State, VERDICTS};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::ReportSender;
 
 pub use signed::Keys;
+use signed::Verifier;
 
 /// The capacity of the queues of statements. The excess is dropped, as statements repeat.
-const QUEUE: usize = 32;
+const QUEUE: usize = 128;
 
 /// The pause after each received statement, which bounds the CPU time that a flood can take.
 const VERIFY_PAUSE: Duration = Duration::from_millis(1);
@@ -48,7 +51,7 @@ pub(crate) struct LeaseEnd {
     pub(crate) received: mpsc::Sender<Routed>,
     pub(crate) to_send: mpsc::Receiver<Routed>,
     pub(crate) contacts: watch::Sender<Contacts>,
-    pub(crate) has_lost: watch::Receiver<bool>,
+    pub(crate) closed: watch::Receiver<Arc<Claims>>,
 }
 
 /// This task's ends of the channels to the lease loop.
@@ -56,24 +59,24 @@ pub struct ForkChannels {
     received: mpsc::Receiver<Routed>,
     to_send: mpsc::Sender<Routed>,
     contacts: watch::Receiver<Contacts>,
-    has_lost: watch::Sender<bool>,
+    closed: watch::Sender<Arc<Claims>>,
 }
 
 pub(crate) fn channels() -> (LeaseEnd, ForkChannels) {
     let (received, to_send) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-    let (contacts, has_lost) = (watch::channel(Contacts::default()), watch::channel(false));
+    let (contacts, closed) = (watch::channel(Contacts::default()), watch::channel(Arc::default()));
     (
         LeaseEnd {
             received: received.0,
             to_send: to_send.1,
             contacts: contacts.0,
-            has_lost: has_lost.1,
+            closed: closed.1,
         },
         ForkChannels {
             received: received.1,
             to_send: to_send.0,
             contacts: contacts.1,
-            has_lost: has_lost.0,
+            closed: closed.0,
         },
     )
 }
@@ -89,12 +92,17 @@ pub struct Inputs {
 
 /// Runs until the lease loop ends.
 pub async fn run(inputs: Inputs) {
-    let resolver = ForkResolver::new(inputs.raft.node(), inputs.name.clone(), inputs.incarnation);
+    let resolver = ForkResolver::new(inputs.name.clone(), inputs.incarnation);
     let caught_up =
         record_caught_up(inputs.raft.clone(), inputs.incarnation, inputs.keys.node_key());
     let mut recording = JoinSet::new();
-    recording.spawn(caught_up);
-    Task { inputs, resolver, proposals: JoinSet::new() }.run().await;
+    let raft = inputs.raft.clone();
+    recording.spawn(async {
+        caught_up.await?;
+        begin_checkpoints(raft).await
+    });
+    let (verifier, conditions, proposals) = Default::default();
+    Task { inputs, resolver, verifier, conditions, proposals }.run().await;
 }
 
 /// Logs, once in a member's life, that it has applied its own start.
@@ -114,9 +122,29 @@ async fn record_caught_up(raft: RaftNode, incarnation: u64, key: Option<String>)
     }
 }
 
+/// Logs the first [`Command::Forks`], once every member can read it.
+async fn begin_checkpoints(raft: RaftNode) -> Option<()> {
+    let (node, mut states) = (raft.node(), raft.state());
+    let is_ready =
+        |state: &Arc<State>| state.lineage.is_some() && state.common_format() >= VERDICTS;
+    loop {
+        let state = states.wait_for(is_ready).await.ok()?.clone();
+        if state.forks.is_some()
+            || state.role_of(node) != Some(Role::Director)
+            || raft.propose(Command::Forks(state.known_forks())).await.is_ok()
+        {
+            return Some(());
+        }
+        tokio::time::sleep(STATEMENT_INTERVAL).await;
+    }
+}
+
 struct Task {
     inputs: Inputs,
     resolver: ForkResolver,
+    verifier: Verifier,
+    /// What was reported last.
+    conditions: ForkConditions,
     /// The proposal in flight, if any.
     proposals: JoinSet<()>,
 }
@@ -160,7 +188,8 @@ impl Task {
         let has_quorum = raft.liveness().borrow().has_quorum;
         let contacts = channels.contacts.borrow().clone();
         let (forked, ttl) = (raft.histories().forked().borrow().clone(), raft.timing().ttl);
-        self.resolver.handle_view(OwnView { state, has_quorum, contacts, forked, ttl }, boot_now());
+        let view = OwnView { node: raft.node(), state, has_quorum, contacts, forked, ttl };
+        self.resolver.handle_view(view, boot_now());
         has_quorum
     }
 
@@ -181,32 +210,48 @@ impl Task {
 
     fn handle(&mut self, (route, signed): Routed) {
         let (state, keys) = (self.inputs.raft.state().borrow().clone(), &*self.inputs.keys);
-        let Some(statement) = signed::open(&signed, &state, keys) else { return };
+        let Some(statement) = self.verifier.open(&signed, &state, keys) else { return };
         let has_wrong_key = signed::has_wrong_key(&statement.side, &state, keys);
         self.refresh();
         if let Some(reply) = self.resolver.handle_statement(statement, has_wrong_key, boot_now()) {
+            // The lease loop closes the fence before it sends the reply that says so.
+            self.publish_closed();
             self.send(reply, &[route]);
         }
     }
 
     fn send(&self, statement: Statement, routes: &[Route]) {
-        let Some(signed) = signed::seal(statement, &*self.inputs.keys) else { return };
+        let messages = signed::seal(statement, &*self.inputs.keys);
         for route in routes {
-            drop(self.inputs.channels.to_send.try_send((*route, signed.clone())));
+            for signed in &messages {
+                drop(self.inputs.channels.to_send.try_send((*route, signed.clone())));
+            }
         }
+    }
+
+    fn publish_closed(&self) {
+        let closed = self.resolver.closed();
+        self.inputs
+            .channels
+            .closed
+            .send_if_modified(|known| std::mem::replace(known, closed.clone()) != *closed);
     }
 
     /// Passes the resolver's decision to the fence, the report and the log.
     fn act(&mut self) {
-        let Inputs { raft, channels, report, .. } = &self.inputs;
-        let has_lost = self.resolver.has_lost();
-        channels.has_lost.send_if_modified(|had| std::mem::replace(had, has_lost) != has_lost);
-        let condition = self.resolver.condition();
-        if report.borrow().conditions.fork().map(|known| &known.reason)
-            != condition.as_ref().map(|new| &new.reason)
-        {
-            condition.as_ref().inspect(|fork| tracing::error!("{}", fork.reason));
-            report.send(Fact::Fork(condition));
+        self.publish_closed();
+        let Inputs { raft, report, .. } = &self.inputs;
+        let conditions = self.resolver.conditions();
+        if conditions != self.conditions {
+            match conditions.first() {
+                Some((_, fork)) if fork.severity == Severity::Notice => {
+                    tracing::info!("{}", fork.reason)
+                }
+                Some((_, fork)) => tracing::error!("{}", fork.reason),
+                None => {}
+            }
+            self.conditions.clone_from(&conditions);
+            report.send(Fact::Fork(conditions));
         }
         drop(self.proposals.try_join_next());
         if let Some(command) = self.resolver.proposal().filter(|_| self.proposals.is_empty()) {

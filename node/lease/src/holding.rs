@@ -164,7 +164,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             Some(Incoming::Promise { from, promise }) => {
                 self.member.handle_promise(from, &promise, boot_now());
             }
-            Some(Incoming::Fork { has_lost }) => self.member.handle_fork(has_lost, boot_now()),
+            Some(Incoming::Fork { closed }) => self.member.handle_fork(closed, boot_now()),
             None => {}
         }
     }

@@ -6,9 +6,10 @@ use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, MemberReport, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
-    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
-    LastAcknowledgedResponse, LeaseName, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest,
-    ProposeResponse, RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
+    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,
+    LastAcknowledgedRequest, LastAcknowledgedResponse, LeaseName, ProbeDiskRequest,
+    ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
+    SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::leadership::Reason;
@@ -29,8 +30,13 @@ pub struct LeaseService {
 
 impl LeaseService {
     /// The calling member. Its epochs and indexes would mean something else if it has another history.
-    fn calling_peer(&self, extensions: &Extensions) -> Result<NodeId, Status> {
+    fn calling_peer(
+        &self,
+        extensions: &Extensions,
+        history: Option<HistoryPosition>,
+    ) -> Result<NodeId, Status> {
         let node = calling_node(extensions)?;
+        self.raft.histories().compare(node, history);
         if self.raft.histories().is_forked(node) {
             return Err(Status::failed_precondition(
                 "the history has forked; see `leasehold status`",
@@ -62,7 +68,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
-        let from = self.calling_peer(request.extensions())?;
+        let from = self.calling_peer(request.extensions(), request.get_ref().history)?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node may renew only its own leases"));
@@ -83,7 +89,13 @@ impl Lease for LeaseService {
         &self,
         request: Request<ProposeRequest>,
     ) -> Result<Response<ProposeResponse>, Status> {
-        let from = self.calling_peer(request.extensions())?;
+        let history = request.get_ref().history;
+        tokio::time::timeout(self.raft.timing().ttl, self.raft.histories().catch_up_with(history))
+            .await
+            .map_err(|_| {
+                Status::failed_precondition("this node has applied less than the caller")
+            })?;
+        let from = self.calling_peer(request.extensions(), history)?;
         let command: Command = parse(&request.get_ref().command)?;
         if request.extensions().get() == Some(&Caller::Witness(from))
             && !command.may_come_from_witness(from)
@@ -140,7 +152,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<DaemonDiedRequest>,
     ) -> Result<Response<DaemonDiedResponse>, Status> {
-        let from = self.calling_peer(request.extensions())?;
+        let from = self.calling_peer(request.extensions(), None)?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a guard may report only on its own daemon"));

@@ -72,6 +72,7 @@ impl ToLeader {
             programmed_index: programmed,
             eligibility: serde_json::to_vec(&eligibility).ok()?,
             hears: hears.into_iter().map(|node| node.0).collect(),
+            history: Some(self.raft.histories().own_position()),
         };
         let mut client = LeaseClient::new(self.channel(&leader)?);
         let answer = client.renew(request).await.ok()?.into_inner();
@@ -93,7 +94,8 @@ impl ToLeader {
         }
         let release = |(group, epoch)| Command::Release { group, epoch, next: None, cause };
         let command = Command::batch(leases.into_iter().map(release).collect());
-        let request = ProposeRequest { command: serde_json::to_vec(&command).ok()? };
+        let history = Some(self.raft.histories().own_position());
+        let request = ProposeRequest { command: serde_json::to_vec(&command).ok()?, history };
         LeaseClient::new(self.channel(&leader)?).propose(request).await.ok()?;
         Some(())
     }

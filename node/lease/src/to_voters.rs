@@ -20,6 +20,7 @@ use leasehold_raft::histories::decode_position;
 use leasehold_raft::lease::{Promise, Renewal, RenewalId};
 use leasehold_raft::network::{Channels, Connections, Transport};
 use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::Claims;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -58,7 +59,7 @@ pub trait Datagrams {
 pub(crate) enum Incoming {
     Renewal { from: NodeId, renewal: Renewal, reply_to: ReplyTo },
     Promise { from: NodeId, promise: Promise },
-    Fork { has_lost: bool },
+    Fork { closed: Arc<Claims> },
 }
 
 pub(crate) enum ReplyTo {
@@ -199,8 +200,8 @@ impl<D: Datagrams> ToVoters<D> {
         // Datagrams come last, so that a flood of them can't hold up the TLS path.
         tokio::select! {
             biased;
-            Ok(()) = self.forks.has_lost.changed() => {
-                Some(Incoming::Fork { has_lost: *self.forks.has_lost.borrow_and_update() })
+            Ok(()) = self.forks.closed.changed() => {
+                Some(Incoming::Fork { closed: self.forks.closed.borrow_and_update().clone() })
             }
             Some((from, call)) = self.called.recv() => self.handle_call(from, call),
             Some(Ok((voter, path_id, reply))) = self.calls.join_next() => {

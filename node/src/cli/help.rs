@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Monitor", &["health", "ipvs", "bfd"]),
     ("Set up", &["secret", "import", "run", "init", "token", "join", "realserver", "static-pod"]),
     ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),
-    ("Repair", &["doctor", "bundle", "close", "recover", "rejoin"]),
+    ("Repair", &["doctor", "bundle", "close", "recover", "rejoin", "overrule"]),
     ("Other", &["demo", "completion", "manual", "help"]),
 ];
 

@@ -61,7 +61,12 @@ pub(super) fn ask(dry_run: &ApplyResponse) -> anyhow::Result<()> {
     if losses.is_empty() {
         return Ok(());
     }
-    out::note(&format!("{}\nApply it anyway? [y/N]", losses.join("\n")));
+    ask_yes(&format!("{}\nApply it anyway?", losses.join("\n")))
+}
+
+/// Fails unless the operator agrees.
+pub(super) fn ask_yes(question: &str) -> anyhow::Result<()> {
+    out::note(&format!("{question} [y/N]"));
     let mut reply = String::new();
     std::io::stdin().read_line(&mut reply)?;
     ensure!(["y", "yes"].contains(&reply.trim().to_lowercase().as_str()), "nothing was changed");

@@ -30,6 +30,7 @@ mod manual;
 mod member_address;
 mod members;
 mod ok_to_stop;
+mod overrule;
 mod overview;
 mod progress;
 mod realserver;
@@ -102,6 +103,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Close(args) => close::close(&arguments.data_dir, &args),
         Command::Leave => leave::leave(&target),
         Command::Rejoin => rejoin::rejoin(&target),
+        Command::Overrule(args) => overrule::overrule(&target, args),
         Command::Realserver { command } => realserver::realserver(&command),
         Command::Rs { command } => rs::rs(&target, &command),
         Command::Vs { command } => edit::vs(&target, &command),

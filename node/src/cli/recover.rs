@@ -123,7 +123,7 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMemb
         .filter(|(id, _)| *id != node)
         .map(|(id, member)| (*id, member))
         .collect();
-    if others.is_empty() && state.yielded_to.is_none() {
+    if others.is_empty() && state.known_forks().loss().is_none() {
         bail!(
             "{name} is the cluster's only member, so there is nothing to recover; start its daemon"
         );
@@ -139,8 +139,8 @@ fn print_summary(settings: &Settings, survey: &StoreContents, others: &OtherMemb
         "{} has the log of cluster {} up to entry {}; entries up to {committed} are known to be \
          committed.\nConfiguration: revision {}, instances: {}.\nMembers to be removed \
          permanently: {}.\nChanges that only the unreachable members have are lost.\nIf the old \
-         cluster runs again, both clusters serve the same VIPs until they hear each other. The new \
-         cluster then yields if the old one has a majority of its machines.",
+         cluster runs again, both clusters serve the same VIPs until they hear each other. If the \
+         wrong cluster then yields, its `leasehold status` gives the command that reverses that.",
         settings.name,
         settings.cluster,
         last.index,
@@ -189,8 +189,8 @@ fn warn_if_address_missing(listen: &str, state: &State) {
 /// Asks the operator to type the names of the lost members, and fails if they do not match.
 fn confirm(others: &OtherMembers<'_>, state: &State) -> anyhow::Result<()> {
     let names = others.iter().map(|(_, member)| member.name.as_str());
-    let names: BTreeSet<_> =
-        names.chain(state.yielded_to.iter().map(|winner| &*winner.director)).collect();
+    let forks = state.known_forks();
+    let names: BTreeSet<_> = names.chain(forks.loss().map(|loss| &*loss.winner.director)).collect();
     let expected = Vec::from_iter(names.clone()).join(" ");
     out::note(&format!("To continue, type the names of the permanently lost nodes: {expected}"));
     let mut typed = String::new();
@@ -256,7 +256,7 @@ fn predecessor(old: &Identity, state: &State, new: &Identity) -> Predecessor {
         let known = hosts.filter_map(|host| old.host_addresses().get(host));
         (member.name.clone(), known.flatten().collect())
     });
-    Predecessor { succession, ca_keys: old.ca_keys(), addresses: addresses.collect() }
+    Predecessor::new(state, succession, old.ca_keys(), addresses.collect())
 }
 
 /// An unused path for a data directory of `cluster`. A host may leave the same cluster more than once.

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
 const NOT_READY: [Code; 11] = [
-    Code::Fork,
+    Code::ForkLost,
     Code::NoQuorum,
     Code::NotReached,
     Code::ClusterFile,
@@ -53,6 +53,7 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
         && cluster.timing.as_ref().is_some_and(|timing| timing.renews_with == "leader");
     let is_obstacle = |condition: &&ListedCondition| {
         condition.severity == Severity::Down
+            || (condition.code == Code::Fork && condition.severity > Severity::Notice)
             || NOT_READY.contains(&condition.code)
             || (condition.code == Code::LeaderSilent && !is_upgrading)
     };

@@ -345,9 +345,10 @@ impl Reconciler {
         // version were too old, `command` would be refused.
         let started =
             Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
+        let history = Some(self.raft.histories().own_position());
         let requests = [
-            ProposeRequest { command: serde_json::to_vec(&started)? },
-            ProposeRequest { command: serde_json::to_vec(&command)? },
+            ProposeRequest { command: serde_json::to_vec(&started)?, history },
+            ProposeRequest { command: serde_json::to_vec(&command)?, history },
         ];
         let mut why = anyhow!("no other member is known");
         for (peer, address) in peers {

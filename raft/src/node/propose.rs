@@ -228,7 +228,8 @@ impl RaftNode {
         };
         let mut service = LeaseClient::new(channel).max_encoding_message_size(MESSAGE_LIMIT);
         let command = serde_json::to_vec(command).expect("a command has no map keys JSON lacks");
-        let call = service.propose(ProposeRequest { command });
+        let history = Some(self.histories().own_position());
+        let call = service.propose(ProposeRequest { command, history });
         let response = match timeout_at(until, call).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) => return refused(leader, &status),

@@ -1,16 +1,17 @@
-//! Two histories after a restore or `recover`: one side serves, and `rejoin` ends the fork. The clusters
-//! form from a file, and have the default timing.
+//! Two histories after a restore or `recover`: one side serves what both have, and `rejoin` or
+//! `overrule` is the way out. The clusters form from a file, and have the default timing.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Observer, Result, Scratch, find_binary, nanos, now_ns};
+use leasehold_lab::{Observer, Result, Returns, Scratch, find_binary, nanos, now_ns};
 use leasehold_tests::INSTANCE;
 
 use crate::copies::copy;
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+const OTHER_VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 101));
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 const CHANGE: &str = "advert_int_ms = 3000";
 
@@ -95,6 +96,20 @@ impl Site {
         let mut others = seen.reply_runs(VIP).into_iter().filter(|run| run.mac != mac);
         assert_eq!(others.find(|run| run.last_ns > since_ns), None);
         Ok(())
+    }
+
+    fn set_vips(&self, member: usize, vips: &[IpAddr]) -> Result<String> {
+        let vips: Vec<_> = vips.iter().map(|vip| format!("{vip}/24")).collect();
+        let setting = format!("virtual_ipaddress={vips:?}");
+        self.cluster.cli(member, &["instance", "set", INSTANCE, &setting])
+    }
+
+    /// Runs `overrule` as the member's status prints it. Returns the fork's id.
+    fn overrule(&self, member: usize) -> Result<String> {
+        let status = self.cluster.eventually_prints(member, &["status"], "leasehold overrule")?;
+        let command = status.split('`').find_map(|part| part.strip_prefix("leasehold overrule "));
+        let fork = command.expect("a command").to_owned();
+        self.cluster.cli(member, &["overrule", &fork]).map(|_| fork)
     }
 
     /// Ends the fork. Returns the loser's saved configuration.
@@ -191,6 +206,53 @@ fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
     // The drill can be repeated on the same host.
     site.restore(1)?;
     site.recover(1, "ds1\n")
+}
+
+#[test]
+fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take_another_vip()
+-> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.back_up_last()?;
+    site.restore(1)?;
+    site.recover(1, "ds1\n")?;
+    site.assert_only_answerer(0, site.heal(0, 1)?)?;
+    let observer = site.cluster.lan.observe(&site.cluster.client, &[VIP, OTHER_VIP])?;
+    let fork = site.overrule(1)?;
+    site.wait_for_answer(1)?;
+    site.cluster.eventually_prints(1, &["events"], &format!("the winner of the fork {fork}"))?;
+    site.cluster.eventually_prints(0, &["status", "--json"], r#""fork_lost":true"#)?;
+    let refusal = site.cluster.cli(0, &["overrule", &fork]).expect_err("a refusal").to_string();
+    assert!(refusal.contains("has lost no fork"), "{refusal}");
+
+    site.set_vips(0, &[OTHER_VIP])?;
+    observer.wait_for(OTHER_VIP, Some(site.cluster.nodes()[0].port.mac), SOON)?;
+    site.assert_only_answerer(1, now_ns())?;
+    assert_eq!(observer.snapshot().duplicates_total(Returns::AtMost(0)), 0);
+    Ok(())
+}
+
+#[test]
+fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() -> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.back_up_last()?;
+    site.restore(1)?;
+    site.cluster.run(1)?;
+    site.wait_for_answer(1)?;
+    // With this change, the copy would win a ranking.
+    site.set_vips(1, &[OTHER_VIP])?;
+    let (observer, since_ns) =
+        (site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?, now_ns());
+    site.cluster.lan.heal_all()?;
+    for member in 0..2 {
+        site.cluster.eventually_prints(member, &["status"], "has made two clusters")?;
+        assert!(site.cluster.cli(member, &["rejoin"]).is_err());
+    }
+    site.set_vips(1, &[OTHER_VIP, VIP])?;
+    site.cluster.eventually_prints(1, &["status"], "which had it first")?;
+    site.assert_only_answerer(0, since_ns)?;
+    observer.wait_for(OTHER_VIP, Some(site.cluster.nodes()[1].port.mac), SOON)?;
+    assert!(!site.cluster.cli(0, &["events"])?.contains("has yielded"));
+    Ok(())
 }
 
 #[test]

@@ -41,11 +41,7 @@ pub(crate) fn predecessor(survivor: &MemberIdentity, state: &State, cluster: &st
     let addresses = state.members.values().map(|member| {
         (member.name.clone(), Vec::from_iter(host_of(&member.address).map(socket_address)))
     });
-    Predecessor {
-        succession,
-        ca_keys: vec![survivor.cluster.clone()],
-        addresses: addresses.collect(),
-    }
+    Predecessor::new(state, succession, vec![survivor.cluster.clone()], addresses.collect())
 }
 
 fn node_key(identity: &MemberIdentity) -> String {

@@ -205,7 +205,8 @@ impl ClusterHealth {
         conditions.extend(leader.into_iter().flat_map(|found| found.conditions.iter().cloned()));
         conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
         // The other conditions would blame the side that serves, and advise to stop it.
-        if conditions.iter().any(|condition| condition.code == Code::ForkLost) {
+        let is_lost = |found: &ListedCondition| found.code == Code::ForkLost;
+        if conditions.iter().any(|found| is_lost(found) && found.severity == Severity::Down) {
             conditions
                 .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
         }

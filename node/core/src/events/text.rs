@@ -183,6 +183,9 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
             format!("{author} silenced alerts until {}: {message}", time_of_day(*until_unix_ms))
         }
         OperatorAction::Confirm { revision } => format!("{author} confirmed revision {revision}"),
+        OperatorAction::Overrule { fork } => {
+            format!("{author} made this side the winner of the fork {fork}")
+        }
         OperatorAction::AutoQuorum => format!("{author} made the quorum automatic"),
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
         OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),

@@ -1,31 +1,43 @@
-//! Decides which side serves after a restore or `recover` has made two histories.
+//! Decides which side serves what, after a copy, a restore or `recover` has made two histories.
 //!
-//! A side of a fork misses the other side's members. So a director that misses a member sends it a
-//! signed [`Statement`] in every round. A receiver that can't confirm the sender's history replies with
-//! its own, and gets a last reply. Both then have a statement that is certainly fresh, and both compute
-//! the same rank. The loser closes its fence at once, and logs that it has yielded.
+//! Directors send signed [`Statement`]s. A receiver that can't confirm the sender's history replies with
+//! its own, and gets a last reply. Both then have a statement that is certainly fresh, with the other
+//! side's *claims*, and both compute the same [ranks](rank). Two rules follow:
 //!
-//! A side without a quorum serves nothing, so it neither wins nor yields. If changing ranks make both
+//! 1. A side closes the claims that it has lost, at once, and logs that as a verdict. Only a later
+//!    exchange with that side, an operator, or the claim's removal ends a verdict.
+//! 2. A claim that is not open here does not open while another side says that it has it open.
+//!
+//! A side without a quorum serves nothing, so it neither wins nor loses. If changing ranks make both
 //! sides yield, the next round finds that, and the better side serves again.
 
+mod claims;
+mod conditions;
 mod contacts;
+mod contest;
 mod rank;
 #[cfg(test)]
 mod tests;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use leasehold_model::{BootNanos, Code, Condition, NodeId, Role};
+use leasehold_model::{BootNanos, NodeId, Role};
 use leasehold_raft_core::lease::RenewalId;
-use leasehold_raft_core::state::{Command, Comparison, State, Succession, Winner};
+use leasehold_raft_core::state::{Claim, Claims, Command, Comparison, ForkId, Forks};
 
 use crate::timers::{RIVAL_LISTED_FOR, STATEMENT_FRESH_FOR};
+use claims::ClaimList;
+use contest::{Own, Rival};
 
+pub use claims::{ClaimPage, Receipt};
+pub use conditions::ForkConditions;
 pub use contacts::Contacts;
+pub use contest::{Contest, Question, VERDICTS_MAX};
 pub use rank::Side;
+pub use view::OwnView;
 
 /// What a director says of its side.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,17 +52,7 @@ pub struct Statement {
     /// history. It was removed there, or has been active there since the log that it recovered from.
     pub disowns: bool,
     pub side: Side,
-}
-
-/// What this member knows of its own side.
-#[derive(Clone, Debug, Default)]
-pub struct OwnView {
-    pub state: Arc<State>,
-    pub has_quorum: bool,
-    pub contacts: Contacts,
-    /// The peers whose Raft messages or renewals have shown another history.
-    pub forked: BTreeSet<NodeId>,
-    pub ttl: Duration,
+    pub contest: Option<Contest>,
 }
 
 /// Whom to send a statement to. It is also broadcast on the VIPs' links.
@@ -58,255 +60,236 @@ pub struct OwnView {
 pub struct Search {
     pub statement: Statement,
     pub members: BTreeSet<NodeId>,
-    /// The members of the predecessor that have not joined this cluster.
-    pub former_members: Vec<SocketAddr>,
+    pub former_members: BTreeSet<SocketAddr>,
     /// Nothing points to a fork, so the next round can wait.
     pub is_routine: bool,
 }
 
-/// A director with another history.
-#[derive(Debug)]
-struct Rival {
-    statement: Statement,
-    heard_at: BootNanos,
-    is_disowned: bool,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ForkResolver {
-    node: NodeId,
     name: String,
     incarnation: u64,
     view: OwnView,
-    /// By cluster and node.
-    rivals: BTreeMap<(String, NodeId), Rival>,
-    /// A value for [`State::yielded_to`] that the log does not have yet.
-    unlogged: Option<Option<Winner>>,
+    /// By cluster, node and incarnation. A copy differs from its original only in the last.
+    rivals: BTreeMap<(String, NodeId, u64), Rival>,
+    /// What the log has, and what it should have.
+    logged: Forks,
+    forks: Forks,
+    /// The claims of the configuration.
+    claims: Claims,
+    /// What must not be served here. It includes other sides' claims, in case they are added.
+    closed: Arc<Claims>,
+    /// `claims`, as statements list them.
+    listed: ClaimList,
 }
 
 impl ForkResolver {
     #[must_use]
-    pub fn new(node: NodeId, name: String, incarnation: u64) -> Self {
-        let (view, rivals, unlogged) = Default::default();
-        Self { node, name, incarnation, view, rivals, unlogged }
+    pub fn new(name: String, incarnation: u64) -> Self {
+        Self { name, incarnation, ..Self::default() }
     }
 
     pub fn handle_view(&mut self, view: OwnView, now: BootNanos) {
-        self.view = view;
+        let (before, rivals) = (std::mem::replace(&mut self.view, view), self.rivals.len());
+        let (old, new) = (&before.state, &self.view.state);
+        let has_new_config = !Arc::ptr_eq(&old.config, &new.config);
+        if has_new_config {
+            self.claims = Claim::of_config(&new.config);
+        }
+        let has_new_forks = (&old.forks, &old.yielded_to) != (&new.forks, &new.yielded_to);
+        if has_new_forks {
+            self.logged = new.known_forks();
+            self.forks = self.logged.clone();
+        }
         self.rivals.retain(|_, rival| now.since(rival.heard_at) < RIVAL_LISTED_FOR);
-        self.decide(now);
+        if has_new_config
+            || has_new_forks
+            || (before.has_quorum, rivals) != (self.view.has_quorum, self.rivals.len())
+        {
+            self.update_closed();
+        }
     }
 
     /// Handles a statement with a valid signature, and returns the reply. `has_wrong_key` says that its
-    /// succession is not signed by the key that the log has for the survivor.
+    /// succession is not signed by the key that the log has for the survivor. Close what
+    /// [`closed`](Self::closed) lists before the reply is sent.
     pub fn handle_statement(
         &mut self,
-        statement: Statement,
+        mut statement: Statement,
         has_wrong_key: bool,
         now: BootNanos,
     ) -> Option<Statement> {
-        let (state, side) = (&self.view.state, &statement.side);
+        let state = self.view.state.clone();
+        statement.contest.take_if(|_| state.forks.is_none());
+        let side = &statement.side;
         let is_peer = side.cluster == state.cluster;
-        if is_peer && (side.node, statement.id.incarnation) == (self.node, self.incarnation) {
+        let key = (side.cluster.clone(), side.node, statement.id.incarnation);
+        if is_peer && (key.1, key.2) == (self.view.node, self.incarnation) {
             return None;
         }
         let is_fresh = statement.reply_to.is_some_and(|own| {
             own.incarnation == self.incarnation && now.since(own.sent) < STATEMENT_FRESH_FOR
         });
         let disowns = match side.succession_of(&state.cluster) {
-            Some(succession) => has_wrong_key || self.refutes(succession, now),
+            Some(succession) => has_wrong_key || self.view.refutes(succession, now),
             None => is_peer && state.has_removed(side.node),
         };
         // A witness can't sign, so it gets no replies. It only reports, and may trust any statement.
-        let is_witness = state.role_of(self.node) == Some(Role::Witness);
+        let is_witness = state.role_of(self.view.node) == Some(Role::Witness);
         let comparison = state.compare(side.node, side.position);
+        // Its backup may be too old to compare, but no removed member renews in this history.
+        let is_outcast = state.lineage.is_some() && disowns && side.has_quorum;
         let is_forked = !is_peer
             || comparison == Comparison::Forked
             || (is_fresh && statement.is_forked)
             || (is_witness && self.view.forked.contains(&side.node))
-            // Its backup is too old to compare, but no removed member renews in this history.
-            || (comparison == Comparison::Unknown && state.lineage.is_some() && disowns && side.has_quorum);
-        let needs_reply = statement.wants_reply && (is_forked || comparison == Comparison::Ahead);
-        let (reply_to, wants_reply) = (Some(statement.id), statement.reply_to.is_none());
-        let key = (side.cluster.clone(), side.node);
+            || (comparison == Comparison::Unknown
+                && (is_outcast || self.rivals.contains_key(&key)));
         let is_newest =
             self.rivals.get(&key).is_none_or(|known| known.statement.id <= statement.id);
-        if is_forked && is_newest && (is_fresh || is_witness) {
-            self.rivals.insert(key, Rival { statement, heard_at: now, is_disowned: disowns });
-            self.decide(now);
-        }
-        needs_reply.then(|| Statement {
-            reply_to,
-            wants_reply,
-            is_forked,
-            disowns,
-            ..self.statement(now)
+        let counts = is_forked && is_newest && (is_fresh || is_witness);
+        let needs_next_page = counts && self.handle_rival(&key, &statement, disowns, now);
+        let is_asked = statement.wants_reply && (is_forked || comparison == Comparison::Ahead);
+        (is_asked || needs_next_page).then(|| {
+            let rival = self.rivals.get(&key);
+            let is_receiving = counts && rival.is_some_and(|rival| rival.claims.is_receiving());
+            Statement {
+                reply_to: Some(statement.id),
+                wants_reply: statement.reply_to.is_none() || is_receiving,
+                is_forked,
+                disowns,
+                ..self.statement(statement.contest.as_ref(), rival, now)
+            }
         })
     }
 
-    /// This round's statement and its receivers. `None` while no machine is missing, except on a sole
-    /// voter: its backup may be from before the others joined, or it may have removed them.
+    /// This round's statement and its receivers. While no machine is missing, only one director sends
+    /// it, since a whole copy of the cluster may appear. A sole voter does too: its backup may be from
+    /// before the others joined, or it may have removed them.
     #[must_use]
     pub fn search(&self, now: BootNanos) -> Option<Search> {
-        let state = &self.view.state;
-        // Two members exchange renewals only if at least one of them votes.
-        let votes = |node: &NodeId| state.voters.iter().any(|voters| voters.contains(node));
-        let expected = state.members.keys().filter(|node| votes(node) || votes(&self.node));
-        let members: BTreeSet<_> =
-            expected.copied().filter(|node| !self.runs(*node, now)).collect();
-        let former = state.predecessor.iter().flat_map(|predecessor| &predecessor.addresses);
-        let former = former.filter(|(name, _)| state.node_named(name).is_none());
-        let former_members: Vec<_> = former.flat_map(|(_, addresses)| addresses).copied().collect();
+        let OwnView { node, state, .. } = &self.view;
+        let (members, former_members) =
+            (self.view.missing_members(now), self.view.former_members());
         let is_routine = members.is_empty() && former_members.is_empty() && self.rivals.is_empty();
-        let is_director = state.role_of(self.node) == Some(Role::Director);
-        let is_due = !is_routine || state.sole_voter() == Some(self.node);
-        (is_director && state.renews_with_voters() && is_due).then(|| Search {
-            statement: self.statement(now),
+        let first = state.members.iter().find(|(_, member)| member.role == Role::Director);
+        let is_due = !is_routine
+            || first.is_some_and(|(first, _)| first == node)
+            || state.sole_voter() == Some(*node);
+        (self.is_director() && state.renews_with_voters() && is_due).then(|| Search {
+            statement: self.statement(None, None, now),
             members,
             former_members,
             is_routine,
         })
     }
 
-    /// Whether the fence must be closed.
+    /// The claims that this member must not serve.
     #[must_use]
-    pub fn has_lost(&self) -> bool {
-        self.yielded_to().is_some() || self.serving_rival().is_some()
+    pub fn closed(&self) -> &Arc<Claims> {
+        &self.closed
     }
 
-    /// The entry that brings the log up to date with this member's decision.
+    /// The entry that brings the log up to date with this member's decisions.
     #[must_use]
     pub fn proposal(&self) -> Option<Command> {
-        self.unlogged.clone().map(|to| Command::Yield { to })
+        (self.forks != self.logged).then(|| match self.view.state.forks {
+            Some(_) => Command::Forks(self.forks.clone()),
+            None => Command::Yield { to: self.forks.loss().map(|loss| loss.winner.clone()) },
+        })
     }
 
-    /// The fork, for the operator.
-    #[must_use]
-    pub fn condition(&self) -> Option<Condition> {
-        if let Some(winner) = self.yielded_to() {
-            return Some(Condition::new(Code::ForkLost, winner.describe_loss()));
+    /// Returns whether the rival must be asked for more of its claims.
+    fn handle_rival(
+        &mut self,
+        key: &(String, NodeId, u64),
+        statement: &Statement,
+        is_disowned: bool,
+        now: BootNanos,
+    ) -> bool {
+        let (side, is_director) = (self.side(now), self.is_director());
+        let new = || Rival { first_heard_at: now, ..Rival::default() };
+        let rival = self.rivals.entry(key.clone()).or_insert_with(new);
+        (rival.statement, rival.heard_at, rival.is_disowned) =
+            (statement.clone(), now, is_disowned);
+        let page = statement.contest.as_ref().map(|contest| &contest.claims);
+        let needs_next_page = page.is_some_and(|page| rival.claims.handle_page(page, &self.listed));
+        if needs_next_page && now.since(rival.first_heard_at) < STATEMENT_FRESH_FOR {
+            return true;
         }
-        let own = revisions(&self.view.state);
-        if let Some(Side { name, revisions, .. }) = self.serving_rival() {
-            let loss = if *revisions < own {
-                ", although it has fewer changes of the configuration"
-            } else {
-                ""
-            };
-            let reason = format!(
-                "the history has forked after a restore or `recover`, and the side of {name} serves \
-                 because this side has no quorum{loss}; to keep this history, start its other \
-                 members, or stop {name} and run `leasehold recover` here; to give it up, run \
-                 `leasehold rejoin` here"
-            );
-            return Some(Condition::new(Code::ForkLost, reason));
+        rival.lost.clear();
+        if is_director && side.has_quorum && statement.side.has_quorum {
+            let own = Own { side: &side, state: &self.view.state, claims: &self.listed };
+            rival.contest(&own, &mut self.forks);
+            rival.record_foreign(&self.listed, &mut self.forks.foreign);
+            // A claim that this side has for itself is its own from now on.
+            let lost = self.forks.closed_claims(&self.view.state);
+            self.forks.foreign.retain(|claim| {
+                !self.claims.contains(claim)
+                    || lost.contains(claim)
+                    || self.rivals.values().any(|rival| rival.may_have(*claim))
+            });
         }
-        let sides = || self.rivals.values().map(|rival| &rival.statement.side);
-        let peers = self.view.forked.iter().filter_map(|node| self.view.state.members.get(node));
-        let names: BTreeSet<&str> =
-            sides().map(|side| &*side.name).chain(peers.map(|member| &*member.name)).collect();
-        let names = Vec::from_iter(names).join(", ");
-        let outcome = if sides().any(|side| side.has_yielded) { ", which has yielded" } else { "" };
-        let loss = match sides().any(|side| side.revisions > own) {
-            true => ", with changes of the configuration that this side lacks",
-            false => "",
+        self.update_closed();
+        needs_next_page
+    }
+
+    fn update_closed(&mut self) {
+        let is_open = |claim: &Claim| {
+            self.view.has_quorum && self.claims.contains(claim) && !self.closed.contains(claim)
         };
-        let reason = format!(
-            "the history has forked after a restore or `recover`, and the other side is {names}\
-             {outcome}{loss}; run `leasehold rejoin` there, which saves its configuration"
-        );
-        (!names.is_empty()).then(|| Condition::new(Code::Fork, reason))
-    }
-
-    fn decide(&mut self, now: BootNanos) {
-        if self.view.state.role_of(self.node) != Some(Role::Director) {
-            return;
+        let mut closed = self.forks.closed_claims(&self.view.state);
+        for rival in self.rivals.values() {
+            closed.extend(&rival.lost);
+            closed.extend(rival.open_claims(&self.claims).iter().filter(|claim| !is_open(claim)));
         }
-        let own = self.side(now);
-        let contenders = self.rivals.values().filter(|rival| {
-            let is_fresh = now.since(rival.heard_at) < STATEMENT_FRESH_FOR;
-            is_fresh && own.has_quorum && rival.statement.side.has_quorum
-        });
-        let (stronger, weaker): (Vec<_>, Vec<_>) = contenders.partition(|rival| {
-            let Statement { side, disowns, .. } = &rival.statement;
-            side.rank(&own, rival.is_disowned) > own.rank(side, *disowns)
-        });
-        // Beating a third history says nothing about the side that this side has yielded to.
-        let is_winner = |side: &Side| {
-            self.yielded_to().is_some_and(|winner| {
-                side.cluster == winner.cluster
-                    && (!side.has_yielded || side.name == winner.director)
-            })
-        };
-        let winners = stronger.iter().map(|rival| rival.statement.side.as_winner());
-        match winners.max_by_key(|winner| winner.machines) {
-            Some(new) if self.yielded_to().is_some_and(|known| known.machines >= new.machines) => {}
-            Some(winner) => self.unlogged = Some(Some(winner)),
-            None if weaker.iter().any(|rival| is_winner(&rival.statement.side)) => {
-                self.unlogged = Some(None);
-            }
-            None => {}
+        self.listed = ClaimList::new(&self.claims, &self.forks.foreign, &closed);
+        if closed != *self.closed {
+            self.closed = Arc::new(closed);
         }
-        self.unlogged.take_if(|to| match (to, &self.view.state.yielded_to) {
-            (Some(new), Some(logged)) => new.machines <= logged.machines,
-            (new, logged) => *new == *logged,
+    }
+
+    fn is_director(&self) -> bool {
+        self.view.state.role_of(self.view.node) == Some(Role::Director)
+    }
+
+    /// A statement for a director that has sent `theirs`, or for all.
+    fn statement(
+        &self,
+        theirs: Option<&Contest>,
+        rival: Option<&Rival>,
+        now: BootNanos,
+    ) -> Statement {
+        let state = &self.view.state;
+        let answer =
+            |asked: &Question| (ForkId::of(asked.position), state.has_passed(asked.position));
+        let contest = state.forks.as_ref().map(|_| Contest {
+            claims: self
+                .listed
+                .page_after(theirs.map(|theirs| theirs.received).unwrap_or_default()),
+            received: rival.map(|rival| rival.claims.receipt()).unwrap_or_default(),
+            questions: self.forks.verdicts.iter().filter_map(Question::of).collect(),
+            answers: theirs.iter().flat_map(|theirs| &theirs.questions).map(answer).collect(),
         });
-    }
-
-    /// While this side has no quorum: another side that serves. The decision comes with the quorum.
-    fn serving_rival(&self) -> Option<&Side> {
-        let mut sides = self.rivals.values().map(|rival| &rival.statement.side);
-        sides.find(|side| !self.view.has_quorum && side.has_quorum && !side.has_yielded)
-    }
-
-    /// Whether the survivor was removed from this cluster, or has been active in it since its log ended.
-    fn refutes(&self, succession: &Succession, now: BootNanos) -> bool {
-        let (state, Succession { survivor, last_index, .. }) = (&self.view.state, succession);
-        state.has_removed(*survivor)
-            || self.runs(*survivor, now)
-            || state.position(*survivor).incarnation > succession.incarnation
-            || state.stopped.get(survivor) > Some(last_index)
-            || self.view.contacts.last_applied(*survivor) > *last_index
-    }
-
-    /// Whether `node` runs with this member's history.
-    fn runs(&self, node: NodeId, now: BootNanos) -> bool {
-        let OwnView { state, contacts, forked, ttl, .. } = &self.view;
-        node == self.node || (!forked.contains(&node) && contacts.agrees(node, state, *ttl, now))
-    }
-
-    fn yielded_to(&self) -> Option<&Winner> {
-        self.unlogged.as_ref().unwrap_or(&self.view.state.yielded_to).as_ref()
-    }
-
-    fn statement(&self, now: BootNanos) -> Statement {
         let id = RenewalId { incarnation: self.incarnation, sent: now };
-        Statement { id, wants_reply: true, side: self.side(now), ..Statement::default() }
+        Statement { id, wants_reply: true, side: self.side(now), contest, ..Statement::default() }
     }
 
     fn side(&self, now: BootNanos) -> Side {
-        let OwnView { state, has_quorum, .. } = &self.view;
-        let running = state.members.keys().filter(|node| self.runs(**node, now)).count();
-        // The voters behind a quorum run, even if they are all ahead of this member.
-        let quorums =
-            state.voters.iter().filter(|_| *has_quorum).map(|voters| voters.len() / 2 + 1);
-        let machines = quorums.fold(running, Ord::max) as u64;
-        let is_outnumbered = self.yielded_to().is_some_and(|winner| winner.machines >= machines);
+        let OwnView { node, state, has_quorum, .. } = &self.view;
+        let (machines, loss) = (self.view.machines(now), self.forks.loss());
+        let is_outnumbered = loss.is_some_and(|loss| loss.winner.machines >= machines);
         Side {
             cluster: state.cluster.clone(),
-            node: self.node,
+            node: *node,
             name: self.name.clone(),
-            position: state.position(self.node),
-            succession: state.predecessor.as_ref().map(|known| known.succession.clone()),
+            position: state.position(*node),
+            successions: state.predecessors().rev().map(|known| known.succession.clone()).collect(),
             has_quorum: *has_quorum,
             machines: if is_outnumbered { 0 } else { machines },
             members: state.members.len() as u64,
-            has_yielded: self.yielded_to().is_some(),
-            revisions: revisions(state),
+            has_yielded: loss.is_some(),
+            revisions: self.view.revisions(),
         }
     }
-}
-
-fn revisions(state: &State) -> u64 {
-    state.lineage.as_ref().map_or(0, |lineage| lineage.revisions)
 }

@@ -1,6 +1,16 @@
 //! Tests of which side of a fork serves. Each side is one director's resolver.
 
-use leasehold_raft_core::state::{Entry, FORMAT, Predecessor};
+mod claims;
+mod overrule;
+mod ranking;
+
+use std::time::Duration;
+
+use leasehold_model::{Code, Severity};
+use leasehold_node_config::document::parse_toml;
+use leasehold_raft_core::state::{
+    DIGESTS_KEPT, Entry, FORMAT, Outcome, Predecessor, State, Succession, Verdict, Winner,
+};
 
 use super::*;
 
@@ -9,11 +19,27 @@ const DS2: NodeId = NodeId(2);
 const DS3: NodeId = NodeId(3);
 const NOW: BootNanos = BootNanos(100_000_000_000);
 
-fn apply(state: &mut State, command: Command) {
-    state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command });
+/// The last byte of the VIP that every cluster begins with.
+const VIP: u8 = 100;
+
+fn apply(state: &mut State, command: Command) -> Outcome {
+    state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command })
 }
 
-fn cluster(size: u64) -> State {
+/// One instance, whose VIPs end in these bytes.
+fn serve(vips: &[u8]) -> Command {
+    let vips: Vec<_> = vips.iter().map(|last| format!("192.0.2.{last}/24")).collect();
+    configure(&format!(
+        "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = {vips:?}\n"
+    ))
+}
+
+fn configure(text: &str) -> Command {
+    let config = Arc::new(parse_toml("a.toml", text).0.unwrap());
+    Command::Apply { config, if_revision: None, note: None }
+}
+
+fn cluster_of_format_9(size: u64) -> State {
     let mut state = State::default();
     let (cluster, name, address) = ("old".to_owned(), "ds1".to_owned(), "ds1:1".to_owned());
     apply(&mut state, Command::Found { cluster, name, address });
@@ -23,14 +49,33 @@ fn cluster(size: u64) -> State {
     }
     apply(&mut state, Command::RenewWithVoters);
     apply(&mut state, Command::CaughtUp { node: DS1, key: None });
+    apply(&mut state, serve(&[VIP]));
+    state
+}
+
+fn cluster(size: u64) -> State {
+    let mut state = cluster_of_format_9(size);
+    apply(&mut state, Command::Forks(Forks::default()));
     state
 }
 
 fn recovered(old: &State, survivor: NodeId) -> State {
-    let mut state = old.clone().recovered(survivor, &format!("new{survivor}")).unwrap();
+    let name = format!("{}+{survivor}", old.cluster);
+    let mut state = old.clone().recovered(survivor, &name).unwrap();
     let succession = Succession::new(old, survivor, String::new());
-    state.predecessor = Some(Arc::new(Predecessor { succession, ..Predecessor::default() }));
+    let predecessor = Predecessor::new(old, succession, Vec::new(), BTreeMap::new());
+    state.predecessor = Some(Arc::new(predecessor));
     state
+}
+
+/// A recovered cluster that two more directors have joined.
+fn grown(mut state: State) -> ForkResolver {
+    let joined = ["ds8", "ds9"].map(|name| {
+        let (name, address) = (name.to_owned(), format!("{name}:1"));
+        apply(&mut state, Command::Enrol { name, address, role: Role::Director, replaces: None });
+        NodeId(state.applied)
+    });
+    director(state, DS1, &joined)
 }
 
 fn revised(mut state: State) -> State {
@@ -41,36 +86,82 @@ fn revised(mut state: State) -> State {
 /// `node` after it has started on `state` as the only voter, with `peers` running.
 fn director(mut state: State, node: NodeId, peers: &[NodeId]) -> ForkResolver {
     let incarnation = state.applied + node.0;
+    state.begin_term(state.applied + 1);
     apply(&mut state, Command::Started { node, incarnation, format: FORMAT });
     state.voters = vec![[node].into()];
     let mut contacts = Contacts::default();
     for peer in peers {
         contacts.handle_message(*peer, state.position(*peer), &state, NOW);
     }
-    let mut resolver = ForkResolver::new(node, state.name_of(node), incarnation);
+    let mut resolver = ForkResolver::new(state.name_of(node), incarnation);
     let (state, ttl) = (Arc::new(state), Duration::from_secs(1));
-    resolver
-        .handle_view(OwnView { state, has_quorum: true, contacts, ttl, ..OwnView::default() }, NOW);
+    let view = OwnView { node, state, has_quorum: true, contacts, ttl, ..OwnView::default() };
+    resolver.handle_view(view, NOW);
     resolver
 }
 
-/// One exchange, begun by the first side. Returns which sides may serve afterwards.
+impl ForkResolver {
+    fn commit(&mut self, command: Command) -> Outcome {
+        let mut view = self.view.clone();
+        let outcome = apply(Arc::make_mut(&mut view.state), command);
+        self.handle_view(view, NOW);
+        outcome
+    }
+
+    fn set_quorum(&mut self, has_quorum: bool) {
+        self.handle_view(OwnView { has_quorum, ..self.view.clone() }, NOW);
+    }
+
+    /// The same director after a restart, with only what its log has.
+    fn restarted(&self) -> Self {
+        let mut resolver = Self::new(self.name.clone(), self.incarnation + 1000);
+        resolver.handle_view(self.view.clone(), NOW);
+        resolver
+    }
+
+    fn serves(&self, last: u8) -> bool {
+        let claim = Claim::of_vip([192, 0, 2, last].into());
+        self.claims.contains(&claim) && !self.closed().contains(&claim)
+    }
+
+    fn shows(&self) -> Vec<(Code, Severity)> {
+        self.conditions().iter().map(|(_, found)| (found.code, found.severity)).collect()
+    }
+}
+
+/// One exchange, begun by the first side. Returns how many statements it took.
+fn exchange(first: &mut ForkResolver, second: &mut ForkResolver) -> usize {
+    let (mut next, mut count) = (Some(first.statement(None, None, NOW)), 0);
+    while let Some(statement) = next {
+        count += 1;
+        assert!(count < 100, "the exchange does not end");
+        let receiver = if count % 2 == 1 { &mut *second } else { &mut *first };
+        next = receiver.handle_statement(statement, false, NOW);
+    }
+    count
+}
+
+/// Two rounds, whose results are logged. Returns which sides serve the common VIP afterwards.
 fn meet(first: &mut ForkResolver, second: &mut ForkResolver) -> [bool; 2] {
-    let reply = second.handle_statement(first.statement(NOW), false, NOW);
-    let last = reply.and_then(|reply| first.handle_statement(reply, false, NOW));
-    assert_eq!(last.and_then(|last| second.handle_statement(last, false, NOW)), None);
-    [first, second].map(|side| !side.has_lost())
+    for _ in 0..2 {
+        exchange(first, second);
+        for side in [&mut *first, &mut *second] {
+            side.proposal().map(|command| side.commit(command));
+        }
+    }
+    [first, second].map(|side| side.serves(VIP))
 }
 
 #[track_caller]
 fn assert_first_wins(sides: impl Fn() -> (ForkResolver, ForkResolver)) {
     let (mut winner, mut loser) = sides();
-    assert_eq!(meet(&mut winner, &mut loser), [true, false]);
+    exchange(&mut winner, &mut loser);
+    assert_eq!([winner.serves(VIP), loser.serves(VIP)], [true, false]);
     let (mut winner, mut loser) = sides();
     assert_eq!(meet(&mut loser, &mut winner), [false, true]);
-    assert_eq!(loser.proposal(), Some(Command::Yield { to: Some(winner.side(NOW).as_winner()) }));
-    let codes = [winner, loser].map(|side| side.condition().map(|fork| fork.code));
-    assert_eq!(codes, [Some(Code::Fork), Some(Code::ForkLost)]);
+    assert_eq!((winner.proposal(), loser.proposal()), (None, None), "the log goes on growing");
+    assert_eq!(winner.shows(), [(Code::Fork, Severity::Warning)]);
+    assert_eq!(loser.restarted().shows(), [(Code::ForkLost, Severity::Down)]);
 }
 
 #[test]
@@ -123,9 +214,9 @@ fn a_drill_with_an_old_backup_loses() {
 fn a_succession_with_the_wrong_key_closes_nothing() {
     let mut old = director(cluster(2), DS1, &[]);
     let mut new = director(recovered(&cluster(2), DS2), DS1, &[]);
-    let reply = new.handle_statement(old.statement(NOW), false, NOW).unwrap();
+    let reply = new.handle_statement(old.statement(None, None, NOW), false, NOW).unwrap();
     assert!(old.handle_statement(reply, true, NOW).unwrap().disowns);
-    assert!(!old.has_lost());
+    assert!(old.serves(VIP));
 }
 
 #[test]
@@ -140,9 +231,11 @@ fn of_two_recovered_clusters_that_with_changes_wins() {
 fn a_side_without_a_quorum_waits_and_then_wins() {
     let (mut booting, mut restored) =
         (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
-    booting.view.has_quorum = false;
+    booting.set_quorum(false);
     assert_eq!((meet(&mut booting, &mut restored), booting.proposal()), ([false, true], None));
-    booting.view.has_quorum = true;
+    assert_eq!(booting.shows(), [(Code::ForkLost, Severity::Down)]);
+    booting.set_quorum(true);
+    assert!(!booting.serves(VIP), "the other side still answers");
     assert_eq!(meet(&mut booting, &mut restored), [true, false]);
 }
 
@@ -154,27 +247,27 @@ fn a_decision_outlasts_the_winners_faults() {
     winner.view.contacts = Contacts::default();
     assert_eq!(meet(&mut loser, &mut winner), [false, true]);
     loser.handle_view(loser.view.clone(), NOW.after(RIVAL_LISTED_FOR));
-    assert!(loser.has_lost());
+    assert!(!loser.serves(VIP));
 }
 
 #[test]
 fn if_both_sides_have_yielded_the_better_side_serves_again() {
     let [mut first, mut second] = [(DS1, "ds2"), (DS2, "ds1")].map(|(node, other)| {
         let winner = Winner { cluster: "old".to_owned(), director: other.to_owned(), machines: 1 };
-        director(State { yielded_to: Some(winner), ..cluster(2) }, node, &[])
+        director(State { yielded_to: Some(winner), ..cluster_of_format_9(2) }, node, &[])
     });
     assert_eq!(meet(&mut second, &mut first), [false, true]);
-    assert_eq!(first.proposal(), Some(Command::Yield { to: None }));
+    assert_eq!(first.view.state.yielded_to, None);
 }
 
 #[test]
 fn a_replayed_statement_closes_nothing() {
     let (mut winner, mut loser) =
         (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
-    let reply = winner.handle_statement(loser.statement(NOW), false, NOW).unwrap();
-    loser.handle_statement(winner.statement(NOW), false, NOW);
+    let reply = winner.handle_statement(loser.statement(None, None, NOW), false, NOW).unwrap();
+    loser.handle_statement(winner.statement(None, None, NOW), false, NOW);
     loser.handle_statement(reply, false, NOW.after(STATEMENT_FRESH_FOR));
-    assert_eq!(loser.condition(), None);
+    assert_eq!((loser.shows(), loser.serves(VIP)), (vec![], true));
 }
 
 #[test]
@@ -182,21 +275,50 @@ fn members_of_one_history_find_no_fork_and_search_only_for_missing_members() {
     let mut behind = director(cluster(2), DS1, &[]);
     let mut ahead = director(State::clone(&behind.view.state), DS2, &[DS1]);
     assert_eq!([meet(&mut behind, &mut ahead), meet(&mut ahead, &mut behind)], [[true; 2]; 2]);
-    assert_eq!((behind.condition(), ahead.condition()), (None, None));
+    assert_eq!((behind.shows(), ahead.shows()), (vec![], vec![]));
     assert_eq!(behind.search(NOW).map(|search| search.members), Some([DS2].into()));
     assert!(ahead.search(NOW).is_some_and(|search| search.is_routine));
     Arc::make_mut(&mut ahead.view.state).voters = vec![[DS1, DS2].into()];
     assert_eq!(ahead.search(NOW), None);
+    behind.view = OwnView { node: DS1, ..ahead.view };
+    behind.view.contacts.handle_message(
+        DS2,
+        behind.view.state.position(DS2),
+        &behind.view.state,
+        NOW,
+    );
+    assert!(behind.search(NOW).is_some_and(|search| search.is_routine), "a copy may appear");
 }
 
 #[test]
-fn one_forgotten_machine_does_not_stop_a_larger_cluster_that_was_recovered_from_a_backup() {
-    let (mut old, mut new) = (cluster(2), recovered(&cluster(2), DS2));
-    apply(&mut old, Command::Started { node: DS2, incarnation: 5, format: FORMAT });
-    let (name, address) = ("ds3".to_owned(), "ds3:1".to_owned());
-    apply(&mut new, Command::Enrol { name, address, role: Role::Director, replaces: None });
-    let joined = NodeId(new.applied);
-    assert_first_wins(|| (director(new.clone(), DS1, &[joined]), director(old.clone(), DS1, &[])));
+fn a_drill_with_more_machines_loses_to_a_pair_whose_standby_is_down_unless_a_side_has_format_9() {
+    let sides = |mut old: State| {
+        let drill = grown(recovered(&old, DS2));
+        apply(&mut old, Command::Started { node: DS2, incarnation: 5, format: FORMAT });
+        (director(old, DS1, &[]), drill)
+    };
+    assert_first_wins(|| sides(cluster(2)));
+    assert_first_wins(|| {
+        let (old, drill) = sides(cluster_of_format_9(2));
+        (drill, old)
+    });
+}
+
+#[test]
+fn a_cluster_that_was_recovered_twice_ranks_as_a_successor_of_the_first() {
+    let twice = || director(recovered(&recovered(&cluster(2), DS2), DS1), DS1, &[]);
+    assert_first_wins(|| (twice(), director(revised(cluster(2)), DS1, &[])));
+}
+
+#[test]
+fn sides_are_told_apart_however_far_the_winner_is_ahead() {
+    assert_first_wins(|| {
+        let mut original = director(cluster(3), DS1, &[]);
+        let mut restored = director(State::clone(&original.view.state), DS2, &[]);
+        (0..5).for_each(|_| drop(original.commit(Command::Discard)));
+        (0..2 * DIGESTS_KEPT).for_each(|_| drop(restored.commit(Command::Discard)));
+        (restored, original)
+    });
 }
 
 #[test]
@@ -204,6 +326,7 @@ fn a_side_that_has_yielded_serves_again_once_it_is_the_majority() {
     let mut lone = director(revised(cluster(3)), DS3, &[]);
     let mut growing = director(cluster(3), DS1, &[]);
     assert_eq!(meet(&mut lone, &mut growing), [true, false]);
-    growing.view = director(cluster(3), DS1, &[DS2]).view;
+    let OwnView { state, contacts, .. } = &mut growing.view;
+    contacts.handle_message(DS2, state.position(DS2), state, NOW);
     assert_eq!(meet(&mut lone, &mut growing), [false, true]);
 }

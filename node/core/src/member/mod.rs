@@ -6,6 +6,7 @@
 //! sleep until [`poll_timeout`](Member::poll_timeout). The order ensures that an address is fenced
 //! before it is bound, and that a fence is closed before its release is sent.
 
+mod contested;
 mod delivery;
 mod desired;
 mod handover;
@@ -28,6 +29,7 @@ use leasehold_raft_core::state::State;
 
 use crate::leader::Leases;
 use crate::renewals::Renewals;
+use contested::Contested;
 use delivery::Delivery;
 use desired::Lingering;
 use handover::Handovers;
@@ -133,8 +135,7 @@ pub struct Member {
     protocol: Protocol,
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
-    /// Another history serves instead, although the log may not say so yet.
-    has_lost_fork: bool,
+    contested: Contested,
     delivery: Delivery,
     /// The links, the state or the open leases have changed since they were last compared.
     needs_link_check: bool,
@@ -175,7 +176,7 @@ impl Member {
             holder: Holder::new(settings.timing.for_control()),
             protocol: Protocol::first(settings.timing.for_control()),
             extended: None,
-            has_lost_fork: false,
+            contested: Contested::default(),
             delivery: Delivery::default(),
             needs_link_check: false,
             settings,
@@ -215,6 +216,7 @@ impl Member {
         let changes_addresses = self.planner.handle_state(state.clone());
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
+        let changes_addresses = self.update_contested() || changes_addresses;
         let timing = self.state.timing(self.settings.timing).for_control();
         self.holder.handle_timing(timing);
         self.protocol.handle_timing(timing);
@@ -340,7 +342,7 @@ impl Member {
             return false;
         }
         let mut vips = Fenced::new();
-        let elsewhere = self.state.retiring_elsewhere(self.settings.node);
+        let elsewhere = self.planner.served_elsewhere(self.settings.node);
         for (_, group, instance, lease) in self.state.instances() {
             if is_left_to_others(instance, lease) {
                 continue;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_dataplane_core::plan::{Macvlan, Routing};
-use leasehold_model::{Epoch, GroupId, SharedMap};
-use leasehold_raft_core::state::{RetiringVips, State};
+use leasehold_model::{Epoch, GroupId, NodeId, SharedMap};
+use leasehold_raft_core::state::{Claims, RetiringVips, State};
 
 use super::{GroupPlan, OpenLeases, Settings, bindings, yields};
 use crate::group_index::GroupIndex;
@@ -13,6 +13,8 @@ use crate::group_index::GroupIndex;
 #[derive(Debug, Default)]
 pub(super) struct Planner {
     state: Arc<State>,
+    /// What is left to other histories.
+    closed: Arc<Claims>,
     index: GroupIndex,
     plans: SharedMap<GroupId, GroupPlan>,
     /// The groups whose entries in `plans` must be recomputed.
@@ -34,6 +36,16 @@ impl Planner {
         changes_all || moved.iter().flat_map(|group| self.index.instances(*group)).any(yields)
     }
 
+    pub(super) fn handle_closed(&mut self, closed: Arc<Claims>) {
+        self.closed = closed;
+        self.outdated.extend(self.plans.keys());
+    }
+
+    /// The VIPs that a director other than `node` may answer for, in this history or another.
+    pub(super) fn served_elsewhere(&self, node: NodeId) -> RetiringVips {
+        self.state.retiring_elsewhere(node).and_claims(self.closed.clone())
+    }
+
     pub(super) fn handle_open_or_close(&mut self, group: GroupId) {
         self.outdated.insert(group);
     }
@@ -44,7 +56,7 @@ impl Planner {
         own: &Settings,
         open: &OpenLeases,
     ) -> &SharedMap<GroupId, GroupPlan> {
-        let elsewhere = self.state.retiring_elsewhere(own.node);
+        let elsewhere = self.served_elsewhere(own.node);
         for group in std::mem::take(&mut self.outdated) {
             let granted = self.state.leases.get(&group).filter(|lease| {
                 lease.holder == Some(own.node)
@@ -78,7 +90,7 @@ impl Planner {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_model::{BootNanos, Cause, NodeId, Role};
+    use leasehold_model::{BootNanos, Cause, Role};
     use leasehold_node_config::document::parse_toml;
     use leasehold_raft_core::lease::{Profile, Timing};
     use leasehold_raft_core::state::{Command, Entry, Member};

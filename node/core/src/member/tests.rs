@@ -2,7 +2,7 @@
 
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::Profile;
-use leasehold_raft_core::state::{Command, Entry, FORMAT};
+use leasehold_raft_core::state::{Claim, Command, Entry, FORMAT};
 
 use super::*;
 
@@ -177,6 +177,20 @@ fn the_connections_of_an_expired_lease_are_not_sent() {
     let mut bench = Bench::syncing(Fencing::Program);
     assert!(bench.wait(bench.member.timing().ttl).contains("close"));
     assert_eq!(bench.surrender(), "close show release");
+}
+
+#[test]
+fn a_vip_of_another_history_is_never_bound_and_closes_the_lease_only_if_it_is_the_last() {
+    let mut bench = Bench::holding(Fencing::Program);
+    let closed = |lasts: &[u8]| {
+        Arc::new(lasts.iter().map(|last| Claim::of_vip([192, 0, 2, *last].into())).collect())
+    };
+    bench.member.handle_fork(closed(&[2]), bench.now);
+    bench.configure_with("192.0.2.1", "virtual_ipaddress_excluded = [\"192.0.2.2/24\"]");
+    assert_eq!(Vec::from_iter(bench.member.fenced.values().copied()), [GROUP, CLOSED]);
+    assert_eq!(bench.member.desired.bindings().count(), 1);
+    bench.member.handle_fork(closed(&[1, 2]), bench.now);
+    assert_eq!(bench.commands(), "fence:2 close show bind:0");
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Connects a member's leases to its [renewals with the voters](crate::renewals).
 
+use std::sync::Arc;
+
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_raft_core::lease::{Promise, Renewal};
+use leasehold_raft_core::state::Claims;
 
 use super::{Member, MemberCommand};
 use crate::placement::interfaces;
@@ -27,10 +30,27 @@ impl Member {
         }
     }
 
-    /// Keeps every lease closed for as long as this member has [lost a fork](crate::forks).
-    pub fn handle_fork(&mut self, has_lost: bool, now: BootNanos) {
-        self.has_lost_fork = has_lost;
-        self.advance(false, now);
+    /// Keeps these claims closed, beside those that the log leaves to [another history](crate::forks).
+    pub fn handle_fork(&mut self, closed: Arc<Claims>, now: BootNanos) {
+        self.contested.heard = closed;
+        let changes_addresses = self.update_contested();
+        if changes_addresses {
+            self.fence_addresses();
+        }
+        self.advance(changes_addresses, now);
+    }
+
+    /// Closes the groups that are left to another history. Returns whether the claims have changed.
+    pub(super) fn update_contested(&mut self) -> bool {
+        let differs = self.contested.update(&self.state);
+        if !self.contested.groups.is_empty() {
+            self.holder.handle_fork_lost(|group| self.contested.groups.contains(&group));
+        }
+        if differs {
+            self.planner.handle_closed(self.contested.claims.clone());
+            self.extended = None;
+        }
+        differs
     }
 
     #[must_use]
@@ -83,14 +103,13 @@ impl Member {
     pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
         let Some(renewals) = self.protocol.renewals() else { return false };
         let (deadline, newest) = (renewals.deadline(), renewals.state());
-        if self.has_lost_fork || newest.yielded_to.is_some() {
-            self.holder.handle_fork_lost();
-            return self.extended.take().is_some();
-        }
         if self.extended.replace((deadline, self.reflected)) == Some((deadline, self.reflected)) {
             return false;
         }
-        let is_current = |group, epoch| newest.is_held(group, epoch, self.settings.node);
+        let is_current = |group, epoch| {
+            newest.is_held(group, epoch, self.settings.node)
+                && !self.contested.groups.contains(&group)
+        };
         self.holder.handle_deadline(deadline, is_current, now);
         true
     }

@@ -22,6 +22,7 @@ use leasehold_model::{
     ForeignRouter, NodeId, OtherClusters, Revision, ScriptResult, Since,
 };
 
+use crate::forks::ForkConditions;
 use crate::timers::LATE_REPORT_INTERVAL;
 use crate::tracking::Verdict;
 
@@ -102,7 +103,7 @@ pub enum Fact {
     /// One line for each path that is down while another path reaches the same voter.
     PathsDown(Vec<String>),
     UnreachedVoters(BTreeSet<NodeId>),
-    Fork(Option<Condition>),
+    Fork(ForkConditions),
     Stopping,
 }
 
@@ -197,8 +198,9 @@ impl ReportWriter {
                 let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
                 self.replace(&[Code::PathDown], lines.iter().map(condition))
             }
-            Fact::Fork(fork) => {
-                self.replace(&[Code::Fork, Code::ForkLost], fork.map(|fork| (None, fork)))
+            Fact::Fork(all) => {
+                let all = all.iter().map(|(instance, found)| (instance.as_deref(), found.clone()));
+                self.replace(&[Code::Fork, Code::ForkLost], all)
             }
             Fact::Scripts(results) => set(&mut report.scripts, results),
             Fact::UnreachedVoters(voters) => set(&mut report.unreached_voters, voters),

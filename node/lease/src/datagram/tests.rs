@@ -10,7 +10,8 @@ use super::*;
 
 const HOLDER: NodeId = NodeId(7);
 const VOTER: NodeId = NodeId(9);
-const HISTORY: HistoryPosition = HistoryPosition { applied: 5, digest: Some(6), incarnation: 1 };
+const HISTORY: HistoryPosition =
+    HistoryPosition { applied: 5, digest: Some(6), incarnation: 1, checkpoint: Some(7) };
 
 fn renewal(values: [u64; 5], suspects: &[u64]) -> Datagram {
     let [incarnation, sent, waited, cleared, applied] = values;

@@ -2,19 +2,31 @@
 //!
 //! A director signs with its cluster's CA key. A witness lacks that key, so it can close no fence. A
 //! recovered cluster has a new CA. Its statements carry the succession, in which the old CA vouches for
-//! the new key.
+//! the new key. After several recoveries, the earlier successions go ahead in datagrams of their own.
+
+use std::collections::VecDeque;
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_core::forks::{Side, Statement};
-use leasehold_proto::peer::{ForkStatement, SignedStatement, StatementId};
+use leasehold_node_core::forks::{ClaimPage, Contest, Question, Receipt, Side, Statement};
+use leasehold_proto::peer::{
+    ForkContest, ForkQuestion, ForkStatement, SignedStatement, StatementId,
+};
 use leasehold_raft::histories::{decode_position, encode_position};
 use leasehold_raft::identity::{Identity, is_signed_by};
 use leasehold_raft::lease::RenewalId;
-use leasehold_raft::state::State;
+use leasehold_raft::state::{ForkId, State, Succession};
 use prost::Message;
+
+use crate::datagram::STATEMENT_MAX;
 
 /// Keeps a statement's signature from being valid for anything else.
 const CONTEXT: &[u8] = b"statement about a fork of the history";
+
+/// The most bytes that a signature and the lengths of the nested messages add to a statement.
+const SEAL_BYTES: usize = 160;
+
+/// How many earlier successions of other clusters are remembered.
+const CHAINS_KEPT: usize = 32;
 
 /// A member's keys. Public keys and signatures are text.
 pub trait Keys: Send + Sync {
@@ -48,29 +60,85 @@ impl Keys for Identity {
     }
 }
 
-pub(super) fn seal(statement: Statement, keys: &dyn Keys) -> Option<SignedStatement> {
-    let statement = encode(statement).encode_to_vec();
-    Some(SignedStatement { signature: keys.sign(&[CONTEXT, &statement].concat())?, statement })
+/// The messages that carry `statement`, in order. Each fits a datagram. A witness gets none.
+pub(super) fn seal(statement: Statement, keys: &dyn Keys) -> Vec<SignedStatement> {
+    let earlier = statement.side.successions.split_last().map(|(_, earlier)| earlier);
+    let ahead = |proof| SignedStatement {
+        earlier_succession: serde_json::to_vec(proof).ok(),
+        ..SignedStatement::default()
+    };
+    let mut messages: Vec<_> = earlier.unwrap_or_default().iter().map(ahead).collect();
+    let mut wire = encode(statement);
+    let excess = (wire.encoded_len() + SEAL_BYTES).saturating_sub(STATEMENT_MAX);
+    if let Some(ForkContest { claims, .. }) = &mut wire.contest {
+        claims.truncate(claims.len().saturating_sub(excess.div_ceil(size_of::<u64>())));
+    }
+    let statement = wire.encode_to_vec();
+    let Some(signature) = keys.sign(&[CONTEXT, &statement].concat()) else { return Vec::new() };
+    messages.push(SignedStatement { statement, signature, earlier_succession: None });
+    messages
 }
 
-/// The statement, if it is from a director of this cluster, of its predecessor, or of a successor of
-/// either.
-pub(super) fn open(signed: &SignedStatement, state: &State, keys: &dyn Keys) -> Option<Statement> {
-    let statement = decode(ForkStatement::decode(&*signed.statement).ok()?)?;
-    let keys_of = |cluster: &str| match &state.predecessor {
-        _ if cluster == state.cluster => Some(keys.ca_keys()),
-        Some(old) if cluster == old.succession.cluster => Some(old.ca_keys.clone()),
-        Some(_) | None => None,
-    };
-    let is_signed = |cas: &[String], message: &[u8], signature: &str| {
-        cas.iter().any(|key| keys.verify(key, message, signature))
-    };
-    let cas = keys_of(&statement.side.cluster).or_else(|| {
-        let proof = statement.side.succession.as_ref()?;
-        is_signed(&keys_of(&proof.cluster)?, proof.signed_text().as_bytes(), &proof.by_ca)
-            .then(|| vec![proof.ca_key.clone()])
-    })?;
-    is_signed(&cas, &[CONTEXT, &signed.statement].concat(), &signed.signature).then_some(statement)
+#[derive(Debug, Default)]
+pub(super) struct Verifier {
+    /// Verified successions. Each chain begins at this cluster, or at one of its predecessors.
+    chains: VecDeque<Vec<Succession>>,
+}
+
+impl Verifier {
+    /// The statement, if it is from a director of this cluster, of a predecessor, or of a descendant
+    /// of either.
+    pub(super) fn open(
+        &mut self,
+        signed: &SignedStatement,
+        state: &State,
+        keys: &dyn Keys,
+    ) -> Option<Statement> {
+        if let Some(json) = &signed.earlier_succession {
+            let proof = serde_json::from_slice(json).ok()?;
+            if !self.chains.iter().any(|chain| chain.last() == Some(&proof)) {
+                self.chains.push_front(self.chain_to(&proof, state, keys)?);
+                self.chains.truncate(CHAINS_KEPT);
+            }
+            return None;
+        }
+        let mut statement = decode(ForkStatement::decode(&*signed.statement).ok()?)?;
+        let side = &mut statement.side;
+        let cas = ca_keys_of(&side.cluster, state, keys).or_else(|| {
+            side.successions = self.chain_to(side.successions.last()?, state, keys)?;
+            Some(vec![side.successions.last()?.ca_key.clone()])
+        })?;
+        let message = [CONTEXT, &signed.statement].concat();
+        cas.iter().any(|key| keys.verify(key, &message, &signed.signature)).then_some(statement)
+    }
+
+    /// The successions from a cluster whose keys are known, up to and including `proof`.
+    fn chain_to(
+        &self,
+        proof: &Succession,
+        state: &State,
+        keys: &dyn Keys,
+    ) -> Option<Vec<Succession>> {
+        let text = proof.signed_text();
+        let has_signed = |key: &String| keys.verify(key, text.as_bytes(), &proof.by_ca);
+        let earlier: &[Succession] = match ca_keys_of(&proof.cluster, state, keys) {
+            Some(cas) => cas.iter().any(has_signed).then_some(&[])?,
+            None => self
+                .chains
+                .iter()
+                .find(|chain| chain.last().is_some_and(|last| has_signed(&last.ca_key)))?,
+        };
+        Some(earlier.iter().chain([proof]).cloned().collect())
+    }
+}
+
+/// `None` unless `cluster` is this cluster or a predecessor.
+fn ca_keys_of(cluster: &str, state: &State, keys: &dyn Keys) -> Option<Vec<String>> {
+    if cluster == state.cluster {
+        return Some(keys.ca_keys());
+    }
+    let old = state.predecessors().find(|old| old.succession.cluster == cluster)?;
+    Some(old.ca_keys.clone())
 }
 
 /// Whether `side` claims to succeed this cluster, without the key that the log has for its survivor.
@@ -82,7 +150,7 @@ pub(super) fn has_wrong_key(side: &Side, state: &State, keys: &dyn Keys) -> bool
 }
 
 fn encode(statement: Statement) -> ForkStatement {
-    let Statement { id, reply_to, wants_reply, is_forked, disowns, side } = statement;
+    let Statement { id, reply_to, wants_reply, is_forked, disowns, side, contest } = statement;
     let encode_id = |id: RenewalId| StatementId { incarnation: id.incarnation, sent: id.sent.0 };
     ForkStatement {
         id: Some(encode_id(id)),
@@ -94,19 +162,22 @@ fn encode(statement: Statement) -> ForkStatement {
         node: side.node.0,
         name: side.name,
         position: Some(encode_position(side.position)),
-        succession: side.succession.and_then(|proof| serde_json::to_vec(&proof).ok()),
+        succession: side.successions.last().and_then(|proof| serde_json::to_vec(proof).ok()),
         has_quorum: side.has_quorum,
         machines: side.machines,
         members: side.members,
         has_yielded: side.has_yielded,
         revisions: side.revisions,
+        contest: contest.map(encode_contest),
     }
 }
 
 fn decode(wire: ForkStatement) -> Option<Statement> {
     let decode_id =
         |id: StatementId| RenewalId { incarnation: id.incarnation, sent: BootNanos(id.sent) };
+    let succession = wire.succession.map(|json| serde_json::from_slice(&json));
     Some(Statement {
+        contest: wire.contest.map(decode_contest),
         id: decode_id(wire.id?),
         reply_to: wire.reply_to.map(decode_id),
         wants_reply: wire.wants_reply,
@@ -117,11 +188,7 @@ fn decode(wire: ForkStatement) -> Option<Statement> {
             node: NodeId(wire.node),
             name: wire.name,
             position: decode_position(wire.position?),
-            succession: wire
-                .succession
-                .map(|json| serde_json::from_slice(&json))
-                .transpose()
-                .ok()?,
+            successions: Vec::from_iter(succession.transpose().ok()?),
             has_quorum: wire.has_quorum,
             machines: wire.machines,
             members: wire.members,
@@ -131,11 +198,44 @@ fn decode(wire: ForkStatement) -> Option<Statement> {
     })
 }
 
+fn encode_contest(Contest { claims, received, questions, answers }: Contest) -> ForkContest {
+    let encode_question = |Question { position, overrules }| ForkQuestion {
+        position: Some(encode_position(position)),
+        overrules,
+    };
+    ForkContest {
+        claims_digest: claims.digest,
+        claims_total: claims.total as u64,
+        claims_from: claims.from as u64,
+        claims: claims.items,
+        received_digest: received.digest,
+        received_count: received.count as u64,
+        questions: questions.into_iter().map(encode_question).collect(),
+        answers: answers.into_iter().map(|(ForkId(id), is_meant)| (id, is_meant)).collect(),
+    }
+}
+
+fn decode_contest(wire: ForkContest) -> Contest {
+    let count = |count| usize::try_from(count).unwrap_or(usize::MAX);
+    let decode_question = |ForkQuestion { position, overrules }| Question {
+        position: decode_position(position.unwrap_or_default()),
+        overrules,
+    };
+    let (total, from) = (count(wire.claims_total), count(wire.claims_from));
+    Contest {
+        claims: ClaimPage { digest: wire.claims_digest, total, from, items: wire.claims },
+        received: Receipt { digest: wire.received_digest, count: count(wire.received_count) },
+        questions: wire.questions.into_iter().map(decode_question).collect(),
+        answers: wire.answers.into_iter().map(|(id, is_meant)| (ForkId(id), is_meant)).collect(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use leasehold_raft::state::{Lineage, Succession};
+    use leasehold_node_core::forks::VERDICTS_MAX;
+    use leasehold_raft::state::{Lineage, Position};
     use sha2::{Digest, Sha256};
 
     use super::*;
@@ -175,7 +275,88 @@ mod tests {
         let mut proof = Succession::new(&old_cluster(), NodeId(2), "new CA".to_owned());
         [proof.by_ca, proof.by_survivor] =
             [ca, survivor].map(|key| signature(key, proof.signed_text().as_bytes()));
-        Side { cluster: "new".to_owned(), succession: Some(proof), ..Side::default() }
+        Side { cluster: "new".to_owned(), successions: vec![proof], ..Side::default() }
+    }
+
+    fn open_all(messages: &[SignedStatement]) -> Option<Statement> {
+        let mut verifier = Verifier::default();
+        messages
+            .iter()
+            .find_map(|signed| verifier.open(signed, &old_cluster(), &NamedKey("old CA")))
+    }
+
+    #[test]
+    fn a_cluster_that_was_recovered_twice_is_believed_only_with_its_whole_chain() {
+        for (first_signer, is_believed) in [("old CA", true), ("a witness", false)] {
+            let mut side = successor(first_signer, "ds2");
+            let mut second = Succession {
+                cluster: "new".to_owned(),
+                ca_key: "third CA".to_owned(),
+                ..Succession::default()
+            };
+            second.by_ca = signature("new CA", second.signed_text().as_bytes());
+            side.successions.push(second);
+            side.cluster = "third".to_owned();
+            let statement = Statement { side, ..Statement::default() };
+            let messages = seal(statement.clone(), &NamedKey("third CA"));
+            assert_eq!(open_all(&messages), is_believed.then_some(statement));
+            assert_eq!(open_all(&messages[1..]), None);
+        }
+    }
+
+    #[test]
+    fn the_largest_statement_fits_a_datagram_with_some_claims() {
+        let (number, hex) = (1 << 36, |digits| "f".repeat(digits));
+        let position = Position {
+            applied: number,
+            digest: Some(1),
+            checkpoint: Some(1),
+            incarnation: u64::MAX,
+        };
+        let succession = Succession {
+            cluster: hex(16),
+            survivor: NodeId(number),
+            incarnation: u64::MAX,
+            last_index: number,
+            ca_key: hex(130),
+            by_ca: hex(144),
+            by_survivor: hex(144),
+        };
+        let (cluster, name, successions) = (hex(16), hex(63), vec![succession]);
+        let side = Side {
+            cluster,
+            name,
+            successions,
+            position,
+            node: NodeId(number),
+            has_quorum: true,
+            machines: 9,
+            members: 9,
+            has_yielded: true,
+            revisions: number,
+        };
+        let question = Question { position: Position { incarnation: 0, ..position }, overrules: 1 };
+        let contest = Contest {
+            claims: ClaimPage { digest: 1, total: 20_000, from: 19_000, items: vec![1; 128] },
+            received: Receipt { digest: 1, count: 19_000 },
+            questions: vec![question; VERDICTS_MAX],
+            answers: (1..).map(|id| (ForkId(id), true)).take(VERDICTS_MAX).collect(),
+        };
+        let id = RenewalId { incarnation: u64::MAX, sent: BootNanos(1) };
+        let statement = Statement {
+            id,
+            reply_to: Some(id),
+            wants_reply: true,
+            is_forked: true,
+            disowns: true,
+            side,
+            contest: Some(contest),
+        };
+        let signed =
+            SignedStatement { signature: hex(144), ..seal(statement, &NamedKey("")).remove(0) };
+        assert!(signed.encoded_len() <= STATEMENT_MAX, "{}", signed.encoded_len());
+        let sent = ForkStatement::decode(&*signed.statement).unwrap().contest.unwrap().claims;
+        assert!(sent.len() >= 4, "{}", sent.len());
     }
 
     #[test]
@@ -189,8 +370,7 @@ mod tests {
             (successor("new CA", "ds2"), "new CA", false),
         ] {
             let statement = Statement { side, ..Statement::default() };
-            let signed = seal(statement.clone(), &NamedKey(signer)).unwrap();
-            let opened = open(&signed, &old_cluster(), &NamedKey("old CA"));
+            let opened = open_all(&seal(statement.clone(), &NamedKey(signer)));
             assert_eq!(opened, is_believed.then_some(statement), "{signer}");
         }
     }

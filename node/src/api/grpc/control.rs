@@ -17,8 +17,8 @@ use leasehold_proto::control::{
     DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, HostReportRequest, HostReportResponse,
     KernelTableRequest, KernelTableResponse, ListCredentialsRequest, ListCredentialsResponse,
-    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, PauseRequest,
-    PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
+    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, OverruleRequest,
+    PauseRequest, PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
     RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SetQuorumRequest,
     SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
     WatchRequest,
@@ -220,6 +220,11 @@ impl Control for ControlService {
     async fn pause(&self, request: Request<PauseRequest>) -> Result<Response<Done>, Status> {
         let author = self.authors.of(&request, "").await?;
         self.set_pause(request.into_inner(), &author).await
+    }
+
+    async fn overrule(&self, request: Request<OverruleRequest>) -> Result<Response<Done>, Status> {
+        let author = self.authors.of(&request, "").await?;
+        self.overrule_fork(&request.get_ref().fork, &author).await
     }
 
     async fn silence(&self, request: Request<SilenceRequest>) -> Result<Response<Done>, Status> {

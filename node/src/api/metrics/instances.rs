@@ -63,9 +63,9 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
         "leasehold_instance_holder",
         "1 for the director that holds the instance; 0 if that director is unreachable or there \
          is no quorum.",
-        state.instances().chain(state.shared()).filter_map(|(name, _, _, lease)| {
+        state.instances().chain(state.shared()).filter_map(|(name, group, _, lease)| {
             let holder = state.members.get(&lease.holder?)?;
-            Some(([(LABEL, name), ("holder", &holder.name)], presence.is_served(lease)))
+            Some(([(LABEL, name), ("holder", &holder.name)], presence.is_served(group, lease)))
         }),
     );
     out.gauges(

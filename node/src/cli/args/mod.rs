@@ -284,6 +284,11 @@ pub(super) enum Command {
     /// Saves this member's configuration, stops the daemon and deletes its data. With a cluster file, the
     /// member then joins the side that serves.
     Rejoin,
+    /// Make this side the winner of a fork that it has lost.
+    ///
+    /// Nothing is wiped. The other side yields when it hears of this, and until then both answer. The
+    /// decision holds only against that side.
+    Overrule(super::overrule::Overrule),
     /// Configure this machine as a real server, or undo that.
     Realserver {
         #[command(subcommand)]

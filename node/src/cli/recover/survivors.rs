@@ -45,14 +45,12 @@ pub(super) async fn ask(
     });
     let answering: Vec<_> = join_all(connecting).await.into_iter().flatten().collect();
     let (mut findings, mut states) = (Findings::default(), Vec::new());
-    // A side that has lost a fork serves nothing, even with a quorum.
-    let has_yielded = own.yielded_to.is_some();
+    let mut running = BTreeSet::from([identity.node()]);
+    // A side that has lost a fork is to be given up, even with a quorum.
+    let has_yielded = own.known_forks().loss().is_some();
     for (node, member @ Member { name, .. }, channel) in &answering {
         let status = fetch_status(channel.clone()).await.with_context(|| still_running(member))?;
         let has_quorum = status.cluster.leader.is_some() || status.node.has_quorum;
-        if has_quorum && !(has_yielded && status.node.fork_lost) {
-            bail!(still_running(member));
-        }
         let verifier = (member.role == Role::Witness).then_some(identity);
         match fetch_state(channel.clone(), verifier).await {
             Ok(state) if differ((identity.node(), own), (*node, &state)) => {
@@ -61,6 +59,7 @@ pub(super) async fn ask(
                      `leasehold rejoin` there will save it.",
                     state.revision
                 ));
+                continue;
             }
             Ok(state) => states.push((name, state)),
             Err(why) => findings.notes.push(format!(
@@ -70,15 +69,19 @@ pub(super) async fn ask(
                 why.message()
             )),
         }
+        if has_quorum && !(has_yielded && status.node.fork_lost) {
+            bail!(still_running(member));
+        }
+        running.insert(*node);
     }
-    let running: BTreeSet<_> =
-        answering.iter().map(|(node, ..)| *node).chain([identity.node()]).collect();
     let longest =
         states.iter().map(|(_, state)| state).chain([own]).max_by_key(|state| state.applied);
     let is_quorum =
         |state: &State| reached_by_quorum(&state.voters, |node| running.get(&node)).is_some();
-    if let Some((_, member, _)) =
-        answering.first().filter(|_| !has_yielded && longest.is_some_and(is_quorum))
+    if let Some((_, member, _)) = answering
+        .iter()
+        .find(|(node, ..)| running.contains(node))
+        .filter(|_| !has_yielded && longest.is_some_and(is_quorum))
     {
         bail!(still_running(member));
     }

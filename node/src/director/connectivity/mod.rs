@@ -25,7 +25,7 @@ use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
     Code, Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId,
-    OtherClusters, Revision, Role,
+    OtherClusters, Revision, Role, Severity,
 };
 use leasehold_node_core::gateways::Gateways;
 use leasehold_node_core::hello::HelloMonitor;
@@ -333,7 +333,8 @@ impl ConnectivityThread {
 
     fn send_hellos(&mut self, links: &BTreeMap<String, Link>) -> Result<(), DataplaneError> {
         // A recovered cluster would take these hellos for another cluster's, and wait with its VIPs.
-        if self.inputs.report.borrow().conditions.find(None, Code::ForkLost).is_some() {
+        let loss = self.inputs.report.borrow().conditions.find(None, Code::ForkLost).cloned();
+        if loss.is_some_and(|loss| loss.severity == Severity::Down) {
             return Ok(());
         }
         let mut outcome = Ok(());

@@ -181,12 +181,12 @@ impl Holder {
     /// The machine was suspended or its clocks were stopped, so every deadline may have passed. The
     /// leases close until they are renewed.
     pub fn handle_clock_jump(&mut self) {
-        self.close_open(|_| true, Closed::ClockJump);
+        self.close_open(|_, _| true, Closed::ClockJump);
     }
 
-    /// Closes every lease until the next [`handle_deadline`](Self::handle_deadline).
-    pub fn handle_fork_lost(&mut self) {
-        self.close_open(|_| true, Closed::ForkLost);
+    /// Closes these leases until a [`handle_deadline`](Self::handle_deadline) accepts them.
+    pub fn handle_fork_lost(&mut self, is_lost: impl Fn(GroupId) -> bool) {
+        self.close_open(|group, _| is_lost(group), Closed::ForkLost);
     }
 
     pub fn handle_timeout(&mut self, now: BootNanos) {
@@ -231,14 +231,14 @@ impl Holder {
     }
 
     fn close_expired(&mut self, now: BootNanos) {
-        self.close_open(|until| until <= now, Closed::Expired);
+        self.close_open(|_, until| until <= now, Closed::Expired);
     }
 
-    /// Closes the open leases whose deadline `is_over` accepts.
-    fn close_open(&mut self, is_over: impl Fn(BootNanos) -> bool, why: Closed) {
+    /// Closes the open leases whose group and deadline `is_over` accepts.
+    fn close_open(&mut self, is_over: impl Fn(GroupId, BootNanos) -> bool, why: Closed) {
         let mut over = Vec::new();
         for (group, holding) in &mut self.leases {
-            if matches!(holding.phase, Phase::Open { until } if is_over(until)) {
+            if matches!(holding.phase, Phase::Open { until } if is_over(*group, until)) {
                 holding.phase = Phase::Closed;
                 over.push((*group, holding.epoch));
             }

@@ -10,7 +10,7 @@ use leasehold_model::{
 use super::shares::{self, Shares};
 use super::{
     CREDENTIALS, Cause, Command, Entry, JournalRecord, LINEAGE, Lease, Member, Note, Outcome,
-    Retiring, RevisionView, State, Token,
+    Retiring, RevisionView, State, Token, VERDICTS,
 };
 
 impl State {
@@ -19,11 +19,10 @@ impl State {
         assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
         let before = self.event_context(&entry.command);
-        let outcome = self
-            .refuse_after_yield(&entry.command)
-            .unwrap_or_else(|| self.change(index, entry.at_unix_ms, &entry.command));
+        let outcome = self.change_unless_lost(index, entry.at_unix_ms, &entry.command);
         self.follow_membership();
         self.extend_lineage(entry.at_unix_ms);
+        self.add_checkpoint(false);
         self.record_events(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
         outcome
     }
@@ -79,6 +78,8 @@ impl State {
             Command::AutoQuorum => self.set_quorum(None),
             Command::CaughtUp { node, key } => self.caught_up(*node, key.as_ref()),
             Command::Yield { to } => set(&mut self.yielded_to, to.clone()),
+            Command::Forks(forks) => self.set_forks(index, forks),
+            Command::Overrule { fork } => self.overrule(index, *fork),
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
             Command::OwnRealServers { node, addresses } => {
@@ -129,6 +130,7 @@ impl State {
     /// Records a new leader's blank entry, and drops the previous leader's unfinished draft.
     pub fn begin_term(&mut self, index: u64) {
         self.skip(index);
+        self.add_checkpoint(true);
         self.draft = None;
     }
 
@@ -159,6 +161,7 @@ impl State {
         self.forget_results_of_changed(config);
         self.draft = None;
         self.revise(index, at, config, note, unshared_bytes);
+        self.drop_uncontested();
         Outcome::Applied { revision: self.revision, changed: true }
     }
 
@@ -391,6 +394,7 @@ impl State {
         // A witness must not block revocations by announcing a format that could not read the log.
         let format = if self.restricts_witnesses() { format.max(CREDENTIALS) } else { format };
         let format = if self.lineage.is_some() { format.max(LINEAGE) } else { format };
+        let format = if self.forks.is_some() { format.max(VERDICTS) } else { format };
         let Some(member) = self.members.get_mut(&node) else {
             return Outcome::Refused(format!("node {node} is not a member"));
         };

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
 use super::{
-    Cause, CommonResults, CredentialChange, JournalRecord, Note, Origin, Part, PauseChange,
-    Retiring, Silence, TimingSource, Winner,
+    Cause, CommonResults, CredentialChange, ForkId, Forks, JournalRecord, Note, Origin, Part,
+    PauseChange, Retiring, Silence, TimingSource, Winner,
 };
 use crate::lease::Timing;
 
@@ -224,6 +224,13 @@ pub enum Command {
     /// Since format 9.
     Yield {
         to: Option<Winner>,
+    },
+    /// Replace what is known of other histories, unless it has changed since `changed_at`. The first
+    /// such entry begins the checkpoints. Since format 10.
+    Forks(Forks),
+    /// Make this side the winner of a fork that it has lost. Since format 10.
+    Overrule {
+        fork: ForkId,
     },
 }
 

@@ -198,6 +198,10 @@ pub enum OperatorAction {
     Confirm {
         revision: Revision,
     },
+    /// Since format 10.
+    Overrule {
+        fork: String,
+    },
     /// `credential` describes a join token or a client certificate.
     Issue {
         credential: String,

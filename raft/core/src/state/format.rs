@@ -27,8 +27,12 @@ use crate::lease::Timing;
 ///    witnesses, and the settings in `config_format.rs`;
 /// 9. [`Command::Pause`], [`Command::CommonResults`],
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
-///    predecessor, transactions, unconfirmed changes, and events about forks.
+///    predecessor, transactions, unconfirmed changes, and events about forks;
+/// 10. [`Command::Forks`], [`Command::Overrule`], checkpoints, and earlier predecessors.
 pub const FORMAT: u8 = 10;
+
+/// The first format in which a fork closes only what is contested.
+pub const VERDICTS: u8 = 10;
 
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;
@@ -75,6 +79,8 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
+            Self::Asked { command, .. } if let Self::Overrule { .. } = &**command => VERDICTS,
             Self::Transaction(_)
             | Self::Unconfirmed { .. }
             | Self::Confirm { .. }
@@ -160,6 +166,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.forks.is_some() || self.predecessors().nth(1).is_some() {
+            return VERDICTS;
+        }
         if self.unconfirmed.is_some() {
             return SAFE_CHANGES;
         }

@@ -271,6 +271,7 @@ impl State {
             }
             Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
             Command::Confirm { revision } => OperatorAction::Confirm { revision: *revision },
+            Command::Overrule { fork } => OperatorAction::Overrule { fork: fork.to_string() },
             Command::AutoQuorum => OperatorAction::AutoQuorum,
             Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
@@ -312,6 +313,7 @@ impl State {
             | Command::Stopping { .. }
             | Command::CaughtUp { .. }
             | Command::Yield { .. }
+            | Command::Forks(_)
             | Command::Record { .. } => return None,
         })
     }

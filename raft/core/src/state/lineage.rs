@@ -6,6 +6,10 @@
 //!
 //! A false alarm would be an outage. Therefore only the member that is ahead compares, at the other's
 //! index, and whatever it can't decide is [`Comparison::Unknown`].
+//!
+//! Only the latest digests are kept. But a restored quorum must elect a leader before it writes, so
+//! the digests at the beginning of each term are kept for much longer, as *checkpoints*. Two histories
+//! have different checkpoints from their fork on, however long they grow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,18 +17,27 @@ use std::sync::Arc;
 use leasehold_model::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Outcome, State};
+use super::{Outcome, State};
 
 /// How many of the latest entries have their digest kept.
 pub const DIGESTS_KEPT: usize = 1000;
 
-/// What is known of the entries since the first [`Command::CaughtUp`].
+/// How many checkpoints are kept. A term has two.
+const CHECKPOINTS_KEPT: usize = 4096;
+
+/// What is known of the entries since the first [`CaughtUp`](super::Command::CaughtUp).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// The index of the first entry that has a digest.
     since: u64,
     /// The index and the running digest of the latest entries, oldest first.
     digests: VecDeque<(u64, u64)>,
+    /// Since format 10: the same for the entries that are checkpoints.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    checkpoints: Arc<VecDeque<(u64, u64)>>,
+    /// The term has no command yet. Its blank entry has no time, and may be equal in two histories.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_term_new: bool,
     /// How often the configuration has changed. `recover` keeps the count.
     pub revisions: u64,
     /// The members that have caught up with the log at least once, with each director's public key.
@@ -33,12 +46,23 @@ pub struct Lineage {
 }
 
 /// How far a member has applied the log, and which entries those were.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub applied: u64,
     pub digest: Option<u64>,
+    /// The digest of the latest checkpoint among these entries.
+    pub checkpoint: Option<u64>,
     /// The member's own latest start among these entries.
     pub incarnation: u64,
+}
+
+impl Position {
+    /// Whether a member has got here from `earlier` without a start or a checkpoint in between.
+    #[must_use]
+    pub fn continues(&self, earlier: Self) -> bool {
+        self.applied >= earlier.applied
+            && (self.checkpoint, self.incarnation) == (earlier.checkpoint, earlier.incarnation)
+    }
 }
 
 /// How another member's history relates to this state's.
@@ -52,29 +76,6 @@ pub enum Comparison {
     Unknown,
 }
 
-/// The side of a fork that this history has yielded to.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Winner {
-    pub cluster: String,
-    /// The name of one of its directors.
-    pub director: String,
-    /// The most machines that were seen to run on that side.
-    pub machines: u64,
-}
-
-impl Winner {
-    /// What to tell the operator of the side that lost.
-    #[must_use]
-    pub fn describe_loss(&self) -> String {
-        format!(
-            "the history has forked after a restore or `recover`, and this side has yielded to the \
-             side of {}; run `leasehold rejoin` on each member of this side, or `leasehold \
-             recover` if the other side is lost for good",
-            self.director
-        )
-    }
-}
-
 impl Lineage {
     /// The lineage of a recovered cluster whose log goes on after `applied`.
     pub(super) fn restarted(&self, applied: u64) -> Self {
@@ -85,6 +86,11 @@ impl Lineage {
         let found = self.digests.binary_search_by_key(&index, |(index, _)| *index);
         found.ok().map(|nth| self.digests[nth].1)
     }
+
+    fn checkpoint_at(&self, index: u64) -> Option<u64> {
+        let later = self.checkpoints.partition_point(|(at, _)| *at <= index);
+        Some(self.checkpoints[later.checked_sub(1)?].1)
+    }
 }
 
 impl State {
@@ -94,6 +100,7 @@ impl State {
         Position {
             applied: self.applied,
             digest: self.lineage.as_ref().and_then(|lineage| lineage.digest_at(self.applied)),
+            checkpoint: self.checkpoint_at(self.applied),
             incarnation: self.members.get(&node).map_or(0, |member| member.incarnation),
         }
     }
@@ -112,8 +119,25 @@ impl State {
         match own.zip(theirs.digest) {
             Some((own, theirs)) if own == theirs => Comparison::Same,
             Some(_) => Comparison::Forked,
-            None => Comparison::Unknown,
+            None => match self.checkpoint_at(theirs.applied) {
+                Some(own) if Some(own) != theirs.checkpoint => Comparison::Forked,
+                Some(_) | None => Comparison::Unknown,
+            },
         }
+    }
+
+    /// Whether this history has passed through `position`, which may be of any cluster.
+    #[must_use]
+    pub fn has_passed(&self, position: Position) -> bool {
+        match self.compare(NodeId(0), position) {
+            Comparison::Same => true,
+            Comparison::Unknown => self.checkpoint_at(position.applied).is_some(),
+            Comparison::Forked | Comparison::Ahead => false,
+        }
+    }
+
+    fn checkpoint_at(&self, index: u64) -> Option<u64> {
+        self.lineage.as_ref()?.checkpoint_at(index)
     }
 
     /// Whether `node` was a member, and is not any more.
@@ -127,19 +151,6 @@ impl State {
                 Some(lineage) => node.0 < lineage.since || lineage.removed.contains(&node),
                 None => node.0 <= self.applied,
             }
-    }
-
-    /// Refuses an operator's change after a lost fork, because the change would be discarded.
-    pub(super) fn refuse_after_yield(&self, command: &Command) -> Option<Outcome> {
-        let is_routine = matches!(
-            command,
-            Command::Yield { .. }
-                | Command::CaughtUp { .. }
-                | Command::OwnRealServers { .. }
-                | Command::Discard
-        );
-        let winner = self.yielded_to.as_ref().filter(|_| !is_routine && command.needs_director());
-        winner.map(|winner| Outcome::Refused(winner.describe_loss()))
     }
 
     pub(super) fn caught_up(&mut self, node: NodeId, key: Option<&String>) -> Outcome {
@@ -171,14 +182,31 @@ impl State {
         let previous = lineage.digests.back().map_or(0, |(_, digest)| *digest);
         let starts = self.members.values().map(|member| member.incarnation);
         let numbers = [previous, self.applied, at_unix_ms, self.revision.0].into_iter();
+        let bytes = numbers.chain(starts).flat_map(u64::to_le_bytes);
         if lineage.digests.len() == DIGESTS_KEPT {
             lineage.digests.pop_front();
         }
-        lineage.digests.push_back((self.applied, fnv1a_64(numbers.chain(starts))));
+        lineage.digests.push_back((self.applied, fnv1a_64(bytes)));
+    }
+
+    /// Keeps the digest of the entry that was just applied, if it is a term's blank entry or first
+    /// command, or has changed [`State::forks`].
+    pub(super) fn add_checkpoint(&mut self, begins_term: bool) {
+        let Some((forks, lineage)) = self.forks.as_ref().zip(self.lineage.as_mut()) else { return };
+        if begins_term || lineage.is_term_new || forks.changed_at == self.applied {
+            let lineage = Arc::make_mut(lineage);
+            lineage.is_term_new = begins_term;
+            let checkpoints = Arc::make_mut(&mut lineage.checkpoints);
+            if checkpoints.len() == CHECKPOINTS_KEPT {
+                checkpoints.pop_front();
+            }
+            checkpoints.extend(lineage.digests.back());
+        }
     }
 }
 
-fn fnv1a_64(numbers: impl Iterator<Item = u64>) -> u64 {
+/// The 64-bit FNV-1a hash.
+pub fn fnv1a_64(bytes: impl Iterator<Item = u8>) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    numbers.flat_map(u64::to_le_bytes).fold(0xcbf2_9ce4_8422_2325, step)
+    bytes.fold(0xcbf2_9ce4_8422_2325, step)
 }

@@ -5,6 +5,7 @@
 
 mod address;
 mod apply;
+mod claims;
 mod client_checks;
 mod command;
 mod common_results;
@@ -12,6 +13,7 @@ mod config_format;
 mod credentials;
 mod draft;
 mod event;
+mod forks;
 mod format;
 mod history;
 mod journal;
@@ -41,19 +43,21 @@ use std::sync::Arc;
 use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, SharedMap, pairs};
 use serde::{Deserialize, Serialize};
 
+pub use claims::{Claim, Claims};
 pub use command::{Command, Entry, Outcome};
 pub use common_results::CommonResults;
 pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
-pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VOTER_RENEWALS};
+pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
+pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VERDICTS, VOTER_RENEWALS};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
 pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Totals};
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
-pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, Winner};
+pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, fnv1a_64};
 pub use pause::{Pause, PauseChange};
 pub use predecessor::{Predecessor, Succession};
 pub use quorum::FAULT_TOLERANT;
@@ -148,7 +152,10 @@ pub struct State {
     pub lineage: Option<Arc<Lineage>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<Arc<Predecessor>>,
-    /// After a lost fork: the side that won. No lease opens meanwhile.
+    /// `None` until the first [`Command::Forks`]. Read it by [`State::known_forks`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forks: Option<Arc<Forks>>,
+    /// The winner of a fork that was lost in format 9. Read it by [`State::known_forks`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yielded_to: Option<Winner>,
     /// The members that announced a clean stop, and have not started since. Each has the log index

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 
+/// How many recoveries in a row a cluster remembers.
+const PREDECESSORS_KEPT: usize = 8;
+
 /// The cluster that this cluster was recovered from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
@@ -17,6 +20,31 @@ pub struct Predecessor {
     pub ca_keys: Vec<String>,
     /// The addresses of its members, by name.
     pub addresses: BTreeMap<String, Vec<SocketAddr>>,
+    /// That cluster's own predecessors, the latest first. Since format 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Predecessor>,
+}
+
+impl Predecessor {
+    /// What a successor keeps of the cluster whose log gives `state`.
+    #[must_use]
+    pub fn new(
+        state: &State,
+        succession: Succession,
+        ca_keys: Vec<String>,
+        addresses: BTreeMap<String, Vec<SocketAddr>>,
+    ) -> Self {
+        let earlier = state.predecessors().take(PREDECESSORS_KEPT - 1);
+        let earlier = earlier.map(|known| Self { earlier: Vec::new(), ..known.clone() }).collect();
+        Self { succession, ca_keys, addresses, earlier }
+    }
+}
+
+impl State {
+    /// The clusters that this cluster descends from, the latest first.
+    pub fn predecessors(&self) -> impl DoubleEndedIterator<Item = &Predecessor> {
+        self.predecessor.iter().flat_map(|latest| [&**latest].into_iter().chain(&latest.earlier))
+    }
 }
 
 /// A director's signed word that it has left its cluster, and has founded a successor.

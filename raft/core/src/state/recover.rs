@@ -68,6 +68,7 @@ impl State {
         Arc::make_mut(&mut self.journal).absent.clear();
         self.lineage = self.lineage.map(|lineage| Arc::new(lineage.restarted(self.applied)));
         (self.predecessor, self.yielded_to) = (None, None);
+        self.forks.iter_mut().for_each(|forks| Arc::make_mut(forks).verdicts.clear());
         self.follow_membership();
         Some(self)
     }

@@ -1,10 +1,11 @@
 //! Read-only queries on the state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use leasehold_model::{Epoch, GroupId, Instance, NodeId, Unit, Vip, Zoned};
 
-use super::{Lease, Member, State};
+use super::{Claim, Claims, Lease, Member, State};
 
 /// An instance that a node holds, with the VIPs that the node may answer for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +25,16 @@ pub struct HeldInstance<'a> {
 pub struct RetiringVips {
     exclusive: BTreeSet<Zoned>,
     shared: BTreeSet<Zoned>,
+    closed: Arc<Claims>,
 }
 
 impl RetiringVips {
+    /// Adds the VIPs that are left to another history.
+    #[must_use]
+    pub fn and_claims(self, closed: Arc<Claims>) -> Self {
+        Self { closed, ..self }
+    }
+
     /// Whether `instance` must not answer for `vip` yet. A VIP that moves from one share to another
     /// never waits.
     #[must_use]
@@ -36,6 +44,7 @@ impl RetiringVips {
         self.exclusive.contains(&vip)
             || self.exclusive.contains(&Zoned { zone: 0, ..vip })
             || (!instance.shared && self.shared.contains(&vip))
+            || (!self.closed.is_empty() && self.closed.contains(&Claim::of_vip(vip.address)))
     }
 }
 
@@ -104,7 +113,7 @@ impl State {
                 self.retiring.iter().filter(|item| item.holder != node && item.shared == shared);
             all.map(|item| item.vip).collect()
         };
-        RetiringVips { exclusive: vips(false), shared: vips(true) }
+        RetiringVips { exclusive: vips(false), shared: vips(true), closed: Arc::default() }
     }
 
     /// Whether `node` is a member and holds `group` in exactly this epoch.

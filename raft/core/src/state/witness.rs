@@ -52,6 +52,8 @@ impl Command {
             | Self::DynamicQuorum(_)
             | Self::AutoQuorum
             | Self::Yield { .. }
+            | Self::Forks(_)
+            | Self::Overrule { .. }
             | Self::Credentials(_) => true,
         }
     }

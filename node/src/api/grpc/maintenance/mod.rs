@@ -2,6 +2,7 @@
 
 mod attachment;
 pub(super) mod overrides;
+mod overrule;
 mod pause;
 mod placement;
 mod silence;

@@ -111,7 +111,9 @@ fn add_unserved<'a>(
     let listed = preview.and_then(|preview| preview.findings.as_ref());
     let listed = || listed.iter().flat_map(|findings| &findings.conditions);
     for (name, group, instance, lease) in presence.instances() {
-        let Some(why) = presence.unserved(lease, prospects.get(&group).copied()) else { continue };
+        let Some(why) = presence.unserved(group, lease, prospects.get(&group).copied()) else {
+            continue;
+        };
         // During a migration, the router that this instance yields to serves its clients.
         let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
             && listed()

@@ -21,6 +21,8 @@ pub(crate) struct Presence {
     pub(crate) liveness: Liveness,
     node: NodeId,
     source: Source,
+    /// The groups that are left to another history.
+    closed: BTreeSet<GroupId>,
 }
 
 /// Where this node learns whether the other members are up.
@@ -49,6 +51,7 @@ impl View {
             Source::Unknown
         };
         Presence {
+            closed: state.groups_closed_by(&state.closed_claims()),
             state,
             no_quorum,
             liveness: self.liveness.borrow().clone(),
@@ -102,8 +105,8 @@ impl Presence {
     /// leases, picks this node's own lease, or else a lease that is being served.
     pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
         let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
-        all.sort_by_key(|(name, .., lease)| {
-            (*name, lease.holder != Some(self.node), !self.is_served(lease))
+        all.sort_by_key(|(name, group, _, lease)| {
+            (*name, lease.holder != Some(self.node), !self.is_served(*group, lease))
         });
         all.dedup_by_key(|(name, ..)| *name);
         all
@@ -113,16 +116,16 @@ impl Presence {
     pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
         let shares = self.state.shares.get(instance)?.iter();
         let served = shares.filter(|(_, group)| {
-            self.state.leases.get(group).is_some_and(|lease| self.is_served(lease))
+            self.state.leases.get(group).is_some_and(|lease| self.is_served(**group, lease))
         });
         Some(served.map(|(node, _)| self.state.name_of(*node)).collect())
     }
 
     /// Whether the lease is served. That needs a quorum, and a holder that is not known to be down.
     /// The log alone is not enough: it names an unreachable holder until the lease is reassigned.
-    pub(crate) fn is_served(&self, lease: &Lease) -> bool {
+    pub(crate) fn is_served(&self, group: GroupId, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
-        let holder = holder.filter(|_| self.state.yielded_to.is_none());
+        let holder = holder.filter(|_| !self.closed.contains(&group));
         holder.is_some_and(|(node, member)| match self.no_quorum {
             None => self.absence(node, member).is_none(),
             // Renewals may still pass where Raft does not.
@@ -133,7 +136,10 @@ impl Presence {
     /// How many instances the member serves.
     pub(super) fn held_by(&self, node: NodeId) -> usize {
         let all = self.state.instances().chain(self.state.shared());
-        all.filter(|(.., lease)| lease.holder == Some(node) && self.is_served(lease)).count()
+        all.filter(|(_, group, _, lease)| {
+            lease.holder == Some(node) && self.is_served(*group, lease)
+        })
+        .count()
     }
 
     /// Whether this member is cut off from enough voters for a quorum, which may be serving.
@@ -143,11 +149,16 @@ impl Presence {
     }
 
     /// Why no director serves this lease; `None` if it is served.
-    pub(super) fn unserved(&self, lease: &Lease, prospect: Option<&Successor>) -> Option<String> {
-        if self.is_served(lease) {
+    pub(super) fn unserved(
+        &self,
+        group: GroupId,
+        lease: &Lease,
+        prospect: Option<&Successor>,
+    ) -> Option<String> {
+        if self.is_served(group, lease) {
             return None;
         }
-        if self.state.yielded_to.is_some() {
+        if self.closed.contains(&group) {
             return Some("this side has lost a fork of the history".to_owned());
         }
         if let Some(lost) = &self.no_quorum {

@@ -298,7 +298,7 @@ impl View {
                 since_unix_ms: lease.since_unix_ms,
                 state: held.to_owned(),
                 tracking: tracking.remove(name).unwrap_or_default(),
-                unserved: presence.unserved(lease, prospect).or_else(|| {
+                unserved: presence.unserved(group, lease, prospect).or_else(|| {
                     Some(
                         outlook?
                             .findings

@@ -1,7 +1,9 @@
 //! Tests of the comparison of histories.
 
 use super::*;
-use crate::state::{Comparison, DIGESTS_KEPT, LINEAGE, Note, Position, Winner};
+use crate::state::{
+    Comparison, DIGESTS_KEPT, ForkId, Forks, LINEAGE, Note, Position, VERDICTS, Winner,
+};
 
 fn start(log: &mut Log, node: NodeId, incarnation: u64) {
     log.apply(Command::Started { node, incarnation, format: FORMAT });
@@ -61,6 +63,47 @@ fn a_backup_that_is_older_than_every_digest_is_found_by_its_start() {
     assert_eq!(log.state.compare(b, restored.state.position(b)), Comparison::Forked);
 }
 
+fn elect(log: &mut Log) {
+    log.index += 1;
+    log.state.begin_term(log.index);
+}
+
+#[test]
+fn checkpoints_find_every_position_after_a_fork_and_none_before_it() {
+    let (mut original, b) = with_lineage();
+    original.apply(Command::Forks(Forks::default()));
+    let mut common = Vec::new();
+    for at in 1..9 {
+        if at % 3 == 0 {
+            elect(&mut original);
+        }
+        common.push(original.state.position(b));
+        original.apply_at(at, Command::Discard);
+    }
+    let mut restored = backup(&original);
+    elect(&mut restored);
+    (0..2 * DIGESTS_KEPT).for_each(|_| drop(restored.apply_at(20, Command::Discard)));
+    let restored = backup(&restored).state;
+    assert_eq!(restored.format(), VERDICTS);
+    for position in common {
+        assert_eq!(restored.compare(b, position), Comparison::Unknown);
+        assert!(restored.has_passed(position));
+    }
+    // The original goes on in its term, or has an election at the same index.
+    for has_election in [false, true] {
+        let mut original = backup(&original);
+        if has_election {
+            elect(&mut original);
+        }
+        for _ in 0..3 {
+            original.apply_at(30, Command::Discard);
+            let position = original.state.position(b);
+            assert_eq!(restored.compare(b, position), Comparison::Forked);
+            assert!(!restored.has_passed(position));
+        }
+    }
+}
+
 /// A version that computed another digest would see a fork in every rolling upgrade.
 #[test]
 fn the_digest_of_format_9_never_changes() {
@@ -98,9 +141,12 @@ fn after_a_lost_fork_no_change_is_acknowledged() {
 #[test]
 fn a_witness_can_neither_yield_nor_touch_a_key() {
     let (mut log, b) = with_lineage();
-    for command in
-        [Command::Yield { to: None }, Command::CaughtUp { node: b, key: Some(String::new()) }]
-    {
+    for command in [
+        Command::Yield { to: None },
+        Command::Forks(Forks::default()),
+        Command::Overrule { fork: ForkId(1) },
+        Command::CaughtUp { node: b, key: Some(String::new()) },
+    ] {
         assert!(command.needs_director() && !command.may_come_from_witness(b), "{command:?}");
     }
     log.apply(Command::CaughtUp { node: b, key: None });

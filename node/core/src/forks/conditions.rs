@@ -1,0 +1,117 @@
+//! What the operator is told of a fork.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{Code, Condition, Severity};
+use leasehold_raft_core::state::{Claim, RECOVER_COMMANDS, Verdict, VerdictKind};
+
+use super::contest::Rival;
+use super::{ForkResolver, Side};
+
+const FORKED: &str = "the history has forked after a restore or a recovery";
+
+/// Each with the instance that it concerns, or `None` for the whole member.
+pub type ForkConditions = Vec<(Option<String>, Condition)>;
+
+impl ForkResolver {
+    #[must_use]
+    pub fn conditions(&self) -> ForkConditions {
+        let state = &self.view.state;
+        let closed = state.groups_closed_by(&self.forks.closed_claims(state));
+        let loss =
+            self.forks.loss().map(|loss| Condition::new(Code::ForkLost, loss.describe_loss()));
+        if loss.is_some() && state.units().all(|(_, group, _)| closed.contains(&group)) {
+            return Vec::from_iter(loss.map(|loss| (None, loss)));
+        }
+        let of_member = loss.map(|loss| loss.with_severity(Severity::Warning));
+        let of_member = of_member.or_else(|| self.without_quorum()).or_else(|| self.other_sides());
+        let mut all = Vec::from_iter(of_member.map(|condition| (None, condition)));
+        for verdict in self.forks.verdicts.iter().filter(|verdict| !verdict.claims.is_empty()) {
+            for (name, group, instance, _) in state.instances().chain(state.shared()) {
+                if Claim::of_instance(name, instance).any(|claim| verdict.claims.contains(&claim)) {
+                    let mut vips = instance.vips().map(|vip| vip.address);
+                    let vip = vips.find(|vip| verdict.claims.contains(&Claim::of_vip(*vip)));
+                    let item = vip.map_or("this instance".to_owned(), |vip| vip.to_string());
+                    let severity =
+                        if closed.contains(&group) { Severity::Down } else { Severity::Warning };
+                    all.push((
+                        Some(name.to_owned()),
+                        left_to(verdict, &item).with_severity(severity),
+                    ));
+                }
+            }
+        }
+        all
+    }
+
+    /// While this side has no quorum and another side serves. The verdict comes with the quorum.
+    fn without_quorum(&self) -> Option<Condition> {
+        let is_known_cluster = |rival: &Rival| {
+            let mut foreign = self.forks.foreign.iter();
+            rival.is_separate(&self.listed) && foreign.any(|claim| rival.may_have(*claim))
+        };
+        let mut sides =
+            self.rivals.values().filter(|rival| !is_known_cluster(rival)).map(Rival::side);
+        let Side { name, revisions, .. } =
+            sides.find(|side| !self.view.has_quorum && side.has_quorum && !side.has_yielded)?;
+        let loss = match *revisions < self.view.revisions() {
+            true => ", although it has fewer changes of the configuration",
+            false => "",
+        };
+        let reason = format!(
+            "{FORKED}, and the side of {name} serves because this side has no quorum{loss}; run \
+             `leasehold rejoin` here, or, to keep this history, start its other members, or run \
+             {RECOVER_COMMANDS} on one of its directors"
+        );
+        Some(Condition::new(Code::ForkLost, reason))
+    }
+
+    /// The other histories, unless this side has lost.
+    fn other_sides(&self) -> Option<Condition> {
+        let (separate, sharing): (Vec<_>, Vec<_>) =
+            self.rivals.values().partition(|rival| rival.is_separate(&self.listed));
+        let is_separate = sharing.is_empty() && !separate.is_empty();
+        let rivals = if is_separate { separate } else { sharing };
+        let peers = self.view.forked.iter().filter_map(|node| self.view.state.members.get(node));
+        let sides = || rivals.iter().map(|rival| rival.side());
+        let names: BTreeSet<&str> =
+            sides().map(|side| &*side.name).chain(peers.map(|member| &*member.name)).collect();
+        let names = Vec::from_iter(names).join(", ");
+        if is_separate {
+            let is_closed = |rival: &&Rival| {
+                rival.claims.list().is_some_and(|list| list.iter().any(|item| item.is_closed))
+            };
+            let outcome = match rivals.iter().any(is_closed) {
+                true => "leaves this cluster the addresses that both have",
+                false => "serves addresses of its own",
+            };
+            let reason = format!(
+                "a copy or a recovery has made two clusters of one, and the other, with {names}, \
+                 {outcome}; nothing to do, or wipe the hosts of the cluster that you do not want"
+            );
+            return Some(Condition::new(Code::Fork, reason).with_severity(Severity::Notice));
+        }
+        let outcome = if sides().any(|side| side.has_yielded) { ", which has yielded" } else { "" };
+        let loss = match sides().any(|side| side.revisions > self.view.revisions()) {
+            true => ", with changes of the configuration that this side lacks",
+            false => "",
+        };
+        let reason = format!(
+            "{FORKED}, and the other side is {names}{outcome}{loss}; run `leasehold rejoin` there, \
+             which saves its configuration"
+        );
+        (!names.is_empty()).then(|| Condition::new(Code::Fork, reason))
+    }
+}
+
+/// The condition of an instance whose `item` is left to another side.
+fn left_to(verdict: &Verdict, item: &str) -> Condition {
+    let id = verdict.id().map(|id| id.to_string()).unwrap_or_default();
+    let why = if verdict.kind == VerdictKind::AddedLater { "had it first" } else { "has won" };
+    let reason = format!(
+        "{item} is left to the other cluster of {}, which {why}; remove it from this \
+         configuration, or, to serve it here instead, run `leasehold overrule {id}`",
+        verdict.winner.director
+    );
+    Condition::new(Code::Fork, reason).about(id)
+}

@@ -1,0 +1,78 @@
+//! An operator reverses a verdict.
+
+use super::*;
+
+/// Runs the command that the side's condition gives.
+fn overrule(side: &mut ForkResolver) {
+    let reason = side.conditions().remove(0).1.reason;
+    let (_, rest) = reason.split_once("`leasehold overrule ").expect("a command");
+    let fork = ForkId::parse(rest.split_once('`').unwrap().0).unwrap();
+    assert_eq!(side.commit(Command::Overrule { fork }), Outcome::Done);
+}
+
+/// A forgotten machine, and the three machines that it has beaten because their recovery was stale.
+fn wrong_verdict() -> (ForkResolver, ForkResolver) {
+    let mut old = cluster(2);
+    let mut new = grown(recovered(&old, DS2));
+    apply(&mut old, Command::Started { node: DS2, incarnation: 5, format: FORMAT });
+    let mut old = director(old, DS1, &[]);
+    assert_eq!(meet(&mut old, &mut new), [true, false]);
+    (old, new)
+}
+
+#[test]
+fn the_chosen_side_opens_once_the_other_has_closed_and_the_choice_can_be_reversed() {
+    let (mut old, mut new) = wrong_verdict();
+    overrule(&mut new);
+    assert!(!new.serves(VIP), "the other side still answers");
+    assert_eq!(meet(&mut old, &mut new), [false, true]);
+    assert_eq!(meet(&mut new.restarted(), &mut old.restarted()), [true, false]);
+    overrule(&mut old);
+    assert_eq!(meet(&mut old, &mut new), [true, false]);
+}
+
+#[test]
+fn the_choice_holds_against_a_side_that_returns_much_later() {
+    let (mut old, new) = wrong_verdict();
+    let mut new = new.restarted();
+    assert!(!new.serves(VIP), "silence ends no verdict");
+    overrule(&mut new);
+    assert!(new.serves(VIP));
+    (0..2 * DIGESTS_KEPT).for_each(|_| drop(old.commit(Command::Discard)));
+    assert_eq!(meet(&mut old, &mut new), [false, true]);
+}
+
+#[test]
+fn if_both_sides_are_chosen_one_still_wins() {
+    let (mut old, mut new) = wrong_verdict();
+    let position = Some(new.view.state.position(DS1));
+    let verdict = Verdict { position, claims: old.claims.clone(), ..Verdict::default() };
+    old.commit(Command::Forks(Forks { verdicts: vec![verdict], ..old.logged.clone() }));
+    overrule(&mut old);
+    overrule(&mut new);
+    assert_eq!(meet(&mut old, &mut new), [true, false]);
+}
+
+#[test]
+fn the_choice_gives_no_rank_to_a_later_copy_or_recovery() {
+    let (mut winner, mut chosen) =
+        (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
+    assert_eq!(meet(&mut winner, &mut chosen), [true, false]);
+    overrule(&mut chosen);
+    let backup = State::clone(&chosen.view.state);
+    assert_first_wins(|| {
+        (director(backup.clone(), DS1, &[DS2]), director(backup.clone(), DS3, &[]))
+    });
+    assert_first_wins(|| (director(cluster(3), DS2, &[DS1]), director(backup.clone(), DS3, &[])));
+    assert_eq!(meet(&mut winner, &mut director(recovered(&backup, DS3), DS1, &[])), [true, false]);
+}
+
+#[test]
+fn a_third_side_ends_no_verdict_about_the_winner() {
+    let (mut winner, mut loser) =
+        (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
+    assert_eq!(meet(&mut winner, &mut loser), [true, false]);
+    let (mut loser, mut copy) = (loser.restarted(), director(cluster(3), DS2, &[DS1]));
+    copy.commit(serve(&[101]));
+    assert_eq!(meet(&mut loser, &mut copy), [false, false]);
+}

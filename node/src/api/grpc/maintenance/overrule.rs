@@ -1,0 +1,35 @@
+//! Handles `leasehold overrule`.
+
+use leasehold_proto::control::Done;
+use leasehold_raft::state::{Command, ForkId, VerdictKind};
+use tonic::{Response, Status};
+
+use crate::api::grpc::control::{ControlService, done_if};
+
+impl ControlService {
+    pub(crate) async fn overrule_fork(
+        &self,
+        fork: &str,
+        author: &str,
+    ) -> Result<Response<Done>, Status> {
+        let (id, forks) = (ForkId::parse(fork), self.state().known_forks());
+        let verdict = forks.verdicts.iter().find(|verdict| verdict.id() == id);
+        let Some((fork, verdict)) = id.zip(verdict) else {
+            return Err(Status::failed_precondition(format!(
+                "this side has lost no fork {fork:?}, so nothing was changed; `leasehold status` \
+                 on the side that has lost gives the command"
+            )));
+        };
+        let is_new = verdict.kind != VerdictKind::Overruled;
+        if is_new {
+            self.propose_for(author, Command::Overrule { fork }).await?;
+        }
+        let other = &verdict.winner.director;
+        Ok(done_if(
+            is_new,
+            format!(
+                "this side wins the fork {fork}, and the side of {other} yields when it hears of that"
+            ),
+        ))
+    }
+}
