@@ -35,7 +35,8 @@ fn serve(vips: &[u8]) -> Command {
 }
 
 fn configure(text: &str) -> Command {
-    let config = Arc::new(parse_toml("a.toml", text).0.unwrap());
+    let (config, faults) = parse_toml("a.toml", text);
+    let config = Arc::new(config.unwrap_or_else(|| panic!("{faults:?}")));
     Command::Apply { config, if_revision: None, note: None }
 }
 

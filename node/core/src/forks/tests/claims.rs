@@ -28,7 +28,7 @@ fn a_vip_that_is_added_later_never_opens_and_closes_nothing_else() {
     copy.commit(serve(&[VIP, 101]));
     assert!(!copy.serves(VIP));
     assert_eq!(meet(&mut copy, &mut production), [false, true]);
-    let mut copy = copy.restarted();
+    let (mut production, mut copy) = (production.restarted(), copy.restarted());
     assert_eq!([VIP, 101].map(|vip| copy.serves(vip)), [false, true]);
     assert!(copy.conditions()[0].1.reason.starts_with("192.0.2.100 is left to the other cluster"));
     assert!(matches!(copy.commit(serve(&[VIP, 101, 102])), Outcome::Applied { .. }));
@@ -64,22 +64,27 @@ fn a_loser_keeps_its_own_vip_and_ends_its_loss_by_removing_the_contested_vip() {
 
 #[test]
 fn a_virtual_mac_or_a_cloud_address_closes_the_whole_instance() {
-    for shared in
-        ["use_vmac = {}", "cloud = { provider = \"aws\", elastic_ip = \"eipalloc-0123abcd\" }"]
-    {
-        let sides = [(DS1, &[DS2][..], VIP), (DS3, &[], 101)].map(|(node, peers, last)| {
-            let mut side = director(cluster(3), node, peers);
-            side.commit(configure(&format!(
-                "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
-                 virtual_ipaddress = [\"192.0.2.{last}/24\"]\n{shared}"
-            )));
-            side
-        });
-        let [mut winner, mut loser] = sides;
+    let with_mac = |last| format!("virtual_ipaddress = [\"192.0.2.{last}/24\"]\nuse_vmac = true");
+    let in_cloud = |id| {
+        format!(
+            "virtual_ipaddress = []\ncloud = {{ provider = \"aws\", elastic_ip = \"eipalloc-0123456789abcdef{id}\" }}"
+        )
+    };
+    for (first, second, is_contested) in [
+        (with_mac(VIP), with_mac(101), true),
+        (in_cloud(1), in_cloud(1), true),
+        (in_cloud(1), in_cloud(2), false),
+    ] {
+        let (mut winner, mut loser) =
+            (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
+        for (side, settings) in [(&mut winner, &first), (&mut loser, &second)] {
+            let head = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"";
+            side.commit(configure(&format!("{head}\n{settings}")));
+        }
         meet(&mut winner, &mut loser);
         let closed =
             [winner, loser].map(|side| side.view.state.groups_closed_by(side.closed()).len());
-        assert_eq!(closed, [0, 1], "{shared}");
+        assert_eq!(closed, [0, usize::from(is_contested)], "{first} and {second}");
     }
 }
 
