@@ -248,7 +248,7 @@ fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() 
         assert!(site.cluster.cli(member, &["rejoin"]).is_err());
     }
     site.set_vips(1, &[OTHER_VIP, VIP])?;
-    site.cluster.eventually_prints(1, &["status"], "which had it first")?;
+    site.cluster.eventually_prints(1, &["status"], "192.168.1.100 is left to the other cluster")?;
     site.assert_only_answerer(0, since_ns)?;
     observer.wait_for(OTHER_VIP, Some(site.cluster.nodes()[1].port.mac), SOON)?;
     assert!(!site.cluster.cli(0, &["events"])?.contains("has yielded"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{Code, Condition, Severity};
-use leasehold_raft_core::state::{Claim, RECOVER_COMMANDS, Verdict, VerdictKind};
+use leasehold_raft_core::state::{Claim, RECOVER_COMMANDS, Verdict};
 
 use super::contest::Rival;
 use super::{ForkResolver, Side};
@@ -46,12 +46,10 @@ impl ForkResolver {
 
     /// While this side has no quorum and another side serves. The verdict comes with the quorum.
     fn without_quorum(&self) -> Option<Condition> {
-        let is_known_cluster = |rival: &Rival| {
-            let mut foreign = self.forks.foreign.iter();
-            rival.is_separate(&self.listed) && foreign.any(|claim| rival.may_have(*claim))
+        let is_separate = |rival: &Rival| {
+            !self.claims.is_empty() && rival.is_separate(&self.listed, &self.forks.foreign)
         };
-        let mut sides =
-            self.rivals.values().filter(|rival| !is_known_cluster(rival)).map(Rival::side);
+        let mut sides = self.rivals.values().filter(|rival| !is_separate(rival)).map(Rival::side);
         let Side { name, revisions, .. } =
             sides.find(|side| !self.view.has_quorum && side.has_quorum && !side.has_yielded)?;
         let loss = match *revisions < self.view.revisions() {
@@ -68,8 +66,10 @@ impl ForkResolver {
 
     /// The other histories, unless this side has lost.
     fn other_sides(&self) -> Option<Condition> {
-        let (separate, sharing): (Vec<_>, Vec<_>) =
-            self.rivals.values().partition(|rival| rival.is_separate(&self.listed));
+        let (separate, sharing): (Vec<_>, Vec<_>) = self
+            .rivals
+            .values()
+            .partition(|rival| rival.is_separate(&self.listed, &self.forks.foreign));
         let is_separate = sharing.is_empty() && !separate.is_empty();
         let rivals = if is_separate { separate } else { sharing };
         let peers = self.view.forked.iter().filter_map(|node| self.view.state.members.get(node));
@@ -107,9 +107,8 @@ impl ForkResolver {
 /// The condition of an instance whose `item` is left to another side.
 fn left_to(verdict: &Verdict, item: &str) -> Condition {
     let id = verdict.id().map(|id| id.to_string()).unwrap_or_default();
-    let why = if verdict.kind == VerdictKind::AddedLater { "had it first" } else { "has won" };
     let reason = format!(
-        "{item} is left to the other cluster of {}, which {why}; remove it from this \
+        "{item} is left to the other cluster of {}; remove it from this \
          configuration, or, to serve it here instead, run `leasehold overrule {id}`",
         verdict.winner.director
     );

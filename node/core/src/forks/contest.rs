@@ -33,12 +33,18 @@ pub struct Question {
     pub position: Position,
     /// Not 0 if an operator has overruled that side.
     pub overrules: u32,
+    pub is_lost: bool,
+    pub is_disowned: bool,
 }
 
 impl Question {
     pub(super) fn of(verdict: &Verdict) -> Option<Self> {
-        let overrules = if verdict.kind == VerdictKind::Overruled { verdict.overrules } else { 0 };
-        Some(Self { position: Position { incarnation: 0, ..verdict.position? }, overrules })
+        Some(Self {
+            position: Position { incarnation: 0, ..verdict.position? },
+            overrules: if verdict.kind == VerdictKind::Overruled { verdict.overrules } else { 0 },
+            is_lost: verdict.kind == VerdictKind::Lost,
+            is_disowned: verdict.is_disowned,
+        })
     }
 }
 
@@ -67,11 +73,22 @@ impl Rival {
         &self.statement.side
     }
 
-    /// Whether each claim that both sides have was added after they had met as two clusters.
-    pub(super) fn is_separate(&self, own: &ClaimList) -> bool {
+    /// Whether the two sides share nothing, or have shared nothing at an earlier meeting.
+    pub(super) fn is_separate(&self, own: &ClaimList, foreign: &Claims) -> bool {
         let is_added =
-            |theirs: Listed| own.find(theirs.claim).is_none_or(|own| own.is_late != theirs.is_late);
+            |its: Listed| own.find(its.claim).is_none_or(|own| own.is_late != its.is_late);
         self.claims.list().is_some_and(|list| list.iter().all(is_added))
+            || self.has_met(own, foreign)
+    }
+
+    /// Whether this rival has a claim of its own, which this side has noted as a separate cluster's.
+    fn has_met(&self, own: &ClaimList, foreign: &Claims) -> bool {
+        let mut its = self.claims.list().into_iter().flat_map(ClaimList::iter);
+        its.any(|its| {
+            !its.is_late
+                && foreign.contains(&its.claim)
+                && own.find(its.claim).is_none_or(|own| own.is_late)
+        })
     }
 
     /// The claims that this rival may be serving. Before format 10, those of `own` stand in.
@@ -89,76 +106,78 @@ impl Rival {
 
     /// Ranks the two sides, which both have a quorum, and brings `forks` up to date.
     pub(super) fn contest(&mut self, own: &Own<'_>, forks: &mut Forks) {
-        let everything = || own.claims.iter().map(|item| item.claim).collect();
-        let outranks = self.ranking(own, forks);
-        let (lost, kind) = match self.claims.list() {
-            Some(list) => {
-                let shared =
-                    list.iter().filter_map(|item| Some((own.claims.find(item.claim)?, item)));
-                let lost: Vec<_> =
-                    shared.filter(|(own, its)| outranks(own.is_late, its.is_late)).collect();
-                let was_added = lost.iter().all(|(own, theirs)| own.is_late && !theirs.is_late);
-                let kind = if was_added { VerdictKind::AddedLater } else { VerdictKind::Lost };
-                let claims: Claims = lost.iter().map(|(own, _)| own.claim).collect();
-                let kind = (!claims.is_empty()).then_some(kind);
-                (claims, kind)
-            }
-            None if outranks(false, false) => (everything(), Some(VerdictKind::Lost)),
-            None => (Claims::new(), None),
+        let (ours, theirs) = self.standings(own.state, forks);
+        let outranks = |own_is_late: bool, is_late: bool| {
+            self.side().rank(own.side, Standing { is_late: is_late && !own_is_late, ..theirs })
+                > own.side.rank(self.side(), Standing { is_late: own_is_late && !is_late, ..ours })
         };
-        self.lost = lost;
-        if self.statement.contest.is_some() && self.claims.list().is_none() {
-            // A long list is still on its way. If that takes too long, all claims close meanwhile.
-            if self.heard_at.since(self.first_heard_at) < STATEMENT_FRESH_FOR {
-                self.lost.clear();
+        // Without the rival's list, everything is contested.
+        let list = self.claims.list();
+        let is_lost = |own: &Listed| match list {
+            Some(list) => {
+                list.find(own.claim).is_some_and(|its| outranks(own.is_late, its.is_late))
             }
-        } else if self.has_answered(forks) {
-            self.record(kind, own.state, forks);
+            None => outranks(false, false),
+        };
+        let lost: Claims = own.claims.iter().filter(is_lost).map(|item| item.claim).collect();
+        let has_lost = !lost.is_empty() || (list.is_none() && outranks(false, false));
+        let is_separate = self.is_separate(own.claims, &forks.foreign);
+        if self.statement.contest.is_some() && list.is_none() {
+            // A long list is still on its way. If that takes too long, all claims close meanwhile.
+            if self.heard_at.since(self.first_heard_at) >= STATEMENT_FRESH_FOR {
+                self.lost = lost;
+            }
+            return;
         }
-    }
-
-    /// Notes the claims that only this separate cluster has.
-    pub(super) fn record_foreign(&self, own: &ClaimList, foreign: &mut Claims) {
-        let theirs = self.claims.list().filter(|_| self.is_separate(own));
-        let theirs = theirs.iter().flat_map(|list| list.iter()).map(|item| item.claim);
-        foreign.extend(theirs.filter(|claim| own.find(*claim).is_none()));
+        if is_separate {
+            let theirs = list.into_iter().flat_map(ClaimList::iter).map(|item| item.claim);
+            forks.foreign.extend(theirs.filter(|claim| own.claims.find(*claim).is_none()));
+        }
+        self.lost = lost;
+        if !self.has_answered(forks) {
+            return;
+        }
+        if has_lost {
+            let kind = if is_separate { VerdictKind::AddedLater } else { VerdictKind::Lost };
+            let (overrules, is_disowned) = (theirs.overrules, ours.is_disowned);
+            self.record(Verdict { kind, overrules, is_disowned, ..Verdict::default() }, forks);
+        } else {
+            forks
+                .verdicts
+                .retain(|old| old.kind == VerdictKind::Overruled || !self.is_meant_by(old));
+        }
     }
 
     pub(super) fn may_have(&self, claim: Claim) -> bool {
         self.claims.list().is_none_or(|list| list.find(claim).is_some())
     }
 
-    /// Whether the rival wins a claim, given whether this side and the rival are late with it.
-    fn ranking(&self, own: &Own<'_>, forks: &Forks) -> impl Fn(bool, bool) -> bool + use<> {
-        let about_rival = forks.verdicts.iter().filter(|verdict| self.is_meant_by(verdict));
-        let ours = Standing {
-            overrules: about_rival
-                .filter_map(Question::of)
-                .map(|own| own.overrules)
-                .fold(0, Ord::max),
-            is_disowned: self.statement.disowns,
-            is_late: false,
-            ranks_as_format_9: self.statement.contest.is_none(),
+    /// The standing of this side and of the rival. The rival computes the same two.
+    fn standings(&self, own: &State, forks: &Forks) -> (Standing, Standing) {
+        let ranks_as_format_9 = self.statement.contest.is_none();
+        let standing = |is_disowned, questions: Vec<(Question, bool)>| {
+            let about_other =
+                || questions.iter().filter(|(_, is_meant)| *is_meant).map(|(asked, _)| asked);
+            Standing {
+                has_lost_elsewhere: questions
+                    .iter()
+                    .any(|(asked, is_meant)| asked.is_lost && !is_meant),
+                overrules: about_other().map(|asked| asked.overrules).fold(0, Ord::max),
+                is_disowned: is_disowned || about_other().any(|asked| asked.is_disowned),
+                is_late: false,
+                ranks_as_format_9,
+            }
         };
-        let theirs = Standing {
-            overrules: self.overrules(own.state),
-            is_disowned: self.is_disowned,
-            ..ours
-        };
-        let table = [false, true].map(|own_is_late| {
-            [false, true].map(|is_late| {
-                self.side().rank(own.side, Standing { is_late, ..theirs })
-                    > own.side.rank(self.side(), Standing { is_late: own_is_late, ..ours })
-            })
-        });
-        move |own_is_late, is_late| table[usize::from(own_is_late)][usize::from(is_late)]
-    }
-
-    /// How often operators have reversed the verdict, if the last one has chosen the rival.
-    fn overrules(&self, own: &State) -> u32 {
-        let questions = self.statement.contest.iter().flat_map(|contest| &contest.questions);
-        let about_own = questions.filter(|question| own.has_passed(question.position));
-        about_own.map(|question| question.overrules).fold(0, Ord::max)
+        let contest = self.statement.contest.as_ref();
+        let answered =
+            |asked: Question| Some((asked, *contest?.answers.get(&ForkId::of(asked.position))?));
+        let ours = forks.verdicts.iter().filter_map(Question::of).filter_map(answered);
+        let theirs = contest.iter().flat_map(|contest| &contest.questions);
+        let theirs = theirs.map(|asked| (*asked, own.has_passed(asked.position)));
+        (
+            standing(self.statement.disowns, ours.collect()),
+            standing(self.is_disowned, theirs.collect()),
+        )
     }
 
     /// Whether the rival has said of each verdict whether it is meant.
@@ -179,13 +198,9 @@ impl Rival {
         }
     }
 
-    /// Replaces the verdicts about this rival. `kind` is `None` if this side has lost nothing to it.
-    fn record(&self, kind: Option<VerdictKind>, own: &State, forks: &mut Forks) {
+    /// Completes `verdict`, and puts it in the place of the earlier verdicts about this rival.
+    fn record(&self, verdict: Verdict, forks: &mut Forks) {
         let side = self.side();
-        let Some(kind) = kind else {
-            let ends = |old: &Verdict| old.kind != VerdictKind::Overruled && self.is_meant_by(old);
-            return forks.verdicts.retain(|old| !ends(old));
-        };
         let position = self.statement.contest.as_ref().map(|_| side.position);
         // Format 9 has room for one verdict.
         let is_replaced =
@@ -200,11 +215,11 @@ impl Rival {
         // The earliest position keeps the fork's id, and is known to most directors of that side.
         let earliest = replaced.iter().filter_map(|old| old.position).min_by_key(|old| old.applied);
         let verdict = Verdict {
-            kind,
             winner: winner.clone(),
             position: earliest.or(position),
             claims: if position.is_some() { self.lost.clone() } else { Claims::new() },
-            overrules: self.overrules(own),
+            is_disowned: position.is_some() && verdict.is_disowned,
+            ..verdict
         };
         forks.verdicts.insert(place.unwrap_or(forks.verdicts.len()), verdict);
         if forks.verdicts.len() > VERDICTS_MAX {

@@ -221,7 +221,6 @@ impl ForkResolver {
         if is_director && side.has_quorum && statement.side.has_quorum {
             let own = Own { side: &side, state: &self.view.state, claims: &self.listed };
             rival.contest(&own, &mut self.forks);
-            rival.record_foreign(&self.listed, &mut self.forks.foreign);
             // A claim that this side has for itself is its own from now on.
             let lost = self.forks.closed_claims(&self.view.state);
             self.forks.foreign.retain(|claim| {

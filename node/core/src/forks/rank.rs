@@ -29,12 +29,14 @@ pub struct Side {
 /// What counts for or against a side, in its meeting with one other side.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Standing {
+    /// This side has lost to another side, and so would not serve what it wins here.
+    pub(super) has_lost_elsewhere: bool,
     /// See [`Verdict::overrules`](leasehold_raft_core::state::Verdict::overrules). 0 unless an operator
     /// has chosen this side.
     pub(super) overrules: u32,
     /// See [`Statement::disowns`](super::Statement::disowns).
     pub(super) is_disowned: bool,
-    /// This side has added the claim after it had seen it in a separate cluster.
+    /// Only this side has added the claim after it had seen it in a separate cluster.
     pub(super) is_late: bool,
     /// Either side may have members of format 9, whose ranking must be followed.
     pub(super) ranks_as_format_9: bool,
@@ -43,6 +45,7 @@ pub(super) struct Standing {
 /// The greater rank wins. The fields are compared in their order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank<'a> {
+    would_serve: bool,
     overrules: u32,
     /// A cluster that was recovered from an old backup, or on a removed director, never beats its
     /// predecessor.
@@ -73,13 +76,16 @@ impl Side {
 
     /// This side's rank against `other`.
     pub(super) fn rank(&self, other: &Self, standing: Standing) -> Rank<'_> {
-        let Standing { overrules, is_disowned, is_late, ranks_as_format_9 } = standing;
+        let Standing { has_lost_elsewhere, overrules, is_disowned, is_late, ranks_as_format_9 } =
+            standing;
         let is_successor = self.succession_of(&other.cluster).is_some();
         let is_predecessor = other.succession_of(&self.cluster).is_some();
         let is_stale = is_successor && is_disowned && (other.is_intact() || !ranks_as_format_9);
         let Position { applied, incarnation, digest, .. } = self.position;
         Rank {
-            overrules,
+            would_serve: !has_lost_elsewhere,
+            // The operator has not decided on what this side adds later.
+            overrules: if is_late { 0 } else { overrules },
             is_no_stale_recovery: !is_stale,
             had_claim_first: !is_late,
             machines: self.machines,

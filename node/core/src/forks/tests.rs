@@ -306,6 +306,24 @@ fn a_drill_with_more_machines_loses_to_a_pair_whose_standby_is_down_unless_a_sid
 }
 
 #[test]
+fn a_drill_that_has_lost_stays_stale_when_production_has_forgotten_the_proof() {
+    let old = cluster(3);
+    let (mut drill, mut old) = (grown(recovered(&old, DS2)), director(old, DS1, &[DS2]));
+    assert_eq!(meet(&mut old, &mut drill), [true, false]);
+    old.view.contacts = Contacts::default();
+    assert_eq!(meet(&mut old.restarted(), &mut drill), [true, false]);
+}
+
+#[test]
+fn a_side_that_has_lost_does_not_stop_a_recovery_of_the_winner() {
+    let (mut winner, mut copy) =
+        (director(revised(cluster(2)), DS1, &[DS2]), director(cluster(2), DS2, &[DS1]));
+    assert_eq!(meet(&mut winner, &mut copy), [true, false]);
+    let mut successor = director(recovered(&winner.view.state, DS2), DS1, &[]);
+    assert_eq!(meet(&mut successor, &mut copy), [true, false]);
+}
+
+#[test]
 fn a_cluster_that_was_recovered_twice_ranks_as_a_successor_of_the_first() {
     let twice = || director(recovered(&recovered(&cluster(2), DS2), DS1), DS1, &[]);
     assert_first_wins(|| (twice(), director(revised(cluster(2)), DS1, &[])));

@@ -199,9 +199,11 @@ fn decode(wire: ForkStatement) -> Option<Statement> {
 }
 
 fn encode_contest(Contest { claims, received, questions, answers }: Contest) -> ForkContest {
-    let encode_question = |Question { position, overrules }| ForkQuestion {
+    let encode_question = |Question { position, overrules, is_lost, is_disowned }| ForkQuestion {
         position: Some(encode_position(position)),
         overrules,
+        is_lost,
+        is_disowned,
     };
     ForkContest {
         claims_digest: claims.digest,
@@ -217,9 +219,11 @@ fn encode_contest(Contest { claims, received, questions, answers }: Contest) -> 
 
 fn decode_contest(wire: ForkContest) -> Contest {
     let count = |count| usize::try_from(count).unwrap_or(usize::MAX);
-    let decode_question = |ForkQuestion { position, overrules }| Question {
+    let decode_question = |ForkQuestion { position, overrules, is_lost, is_disowned }| Question {
         position: decode_position(position.unwrap_or_default()),
         overrules,
+        is_lost,
+        is_disowned,
     };
     let (total, from) = (count(wire.claims_total), count(wire.claims_from));
     Contest {
@@ -335,7 +339,12 @@ mod tests {
             has_yielded: true,
             revisions: number,
         };
-        let question = Question { position: Position { incarnation: 0, ..position }, overrules: 1 };
+        let question = Question {
+            position: Position { incarnation: 0, ..position },
+            overrules: 1,
+            is_lost: false,
+            is_disowned: true,
+        };
         let contest = Contest {
             claims: ClaimPage { digest: 1, total: 20_000, from: 19_000, items: vec![1; 128] },
             received: Receipt { digest: 1, count: 19_000 },

@@ -31,6 +31,8 @@ pub struct Verdict {
     pub claims: Claims,
     /// How often operators have reversed this verdict, on either side.
     pub overrules: u32,
+    /// The other side has disowned this side. Its proof may have been in one daemon's memory only.
+    pub is_disowned: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +41,7 @@ pub enum VerdictKind {
     /// The other side ranks higher, so this history is to be given up.
     #[default]
     Lost,
-    /// The other side is a separate cluster, which had the claims first.
+    /// The other side is a separate cluster, and the claims were added after the two had met.
     AddedLater,
     /// An operator has made this side the winner.
     Overruled,
@@ -190,6 +192,9 @@ impl State {
         };
         if verdict.kind == VerdictKind::Overruled {
             return Outcome::Done;
+        }
+        if verdict.kind == VerdictKind::AddedLater {
+            forks.foreign.retain(|claim| !verdict.claims.contains(claim));
         }
         verdict.kind = VerdictKind::Overruled;
         verdict.overrules = verdict.overrules.saturating_add(1);

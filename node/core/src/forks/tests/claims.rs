@@ -5,7 +5,7 @@ use super::*;
 const NOTICE: (Code, Severity) = (Code::Fork, Severity::Notice);
 
 /// Production, and a copy that has another VIP and would win any ranking.
-fn two_clusters() -> (ForkResolver, ForkResolver) {
+pub(super) fn two_clusters() -> (ForkResolver, ForkResolver) {
     let (mut production, mut copy) =
         (director(cluster(3), DS1, &[]), director(cluster(3), DS2, &[DS3]));
     copy.commit(serve(&[101]));

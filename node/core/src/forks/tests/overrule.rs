@@ -4,7 +4,7 @@ use super::*;
 
 /// Runs the command that the side's condition gives.
 fn overrule(side: &mut ForkResolver) {
-    let reason = side.conditions().remove(0).1.reason;
+    let reason = side.conditions().pop().unwrap().1.reason;
     let (_, rest) = reason.split_once("`leasehold overrule ").expect("a command");
     let fork = ForkId::parse(rest.split_once('`').unwrap().0).unwrap();
     assert_eq!(side.commit(Command::Overrule { fork }), Outcome::Done);
@@ -75,4 +75,19 @@ fn a_third_side_ends_no_verdict_about_the_winner() {
     let (mut loser, mut copy) = (loser.restarted(), director(cluster(3), DS2, &[DS1]));
     copy.commit(serve(&[101]));
     assert_eq!(meet(&mut loser, &mut copy), [false, false]);
+}
+
+#[test]
+fn the_choice_between_two_clusters_moves_only_what_was_contested() {
+    let (mut production, mut copy) = super::claims::two_clusters();
+    production.commit(serve(&[VIP, 102]));
+    meet(&mut production, &mut copy);
+    copy.commit(serve(&[101, 102]));
+    meet(&mut production, &mut copy);
+    overrule(&mut copy);
+    meet(&mut production, &mut copy);
+    copy.commit(serve(&[VIP, 101, 102]));
+    assert_eq!(meet(&mut production, &mut copy), [true, false]);
+    assert_eq!([production.serves(102), copy.serves(102)], [false, true]);
+    assert_eq!(production.forks.loss(), None, "production must not be told to rejoin its copy");
 }

@@ -7,8 +7,8 @@ use crate::forks::rank::Standing;
 fn sides(cluster: &str, predecessor: Option<&str>, node: NodeId) -> Vec<(Side, Standing)> {
     let succession = |old: &str| Succession { cluster: old.to_owned(), ..Succession::default() };
     let mut all = Vec::new();
-    for (members, machines) in [(2, 0), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3)] {
-        for bits in 0..32 {
+    for (members, machines) in [(2, 0), (2, 1), (2, 2), (3, 2)] {
+        for bits in 0..64 {
             let has = |bit: u32| bits & (1 << bit) != 0;
             let side = Side {
                 cluster: cluster.to_owned(),
@@ -22,7 +22,16 @@ fn sides(cluster: &str, predecessor: Option<&str>, node: NodeId) -> Vec<(Side, S
                 ..Side::default()
             };
             let (overrules, is_disowned, is_late) = (has(2).into(), has(3), has(4));
-            all.push((side, Standing { overrules, is_disowned, is_late, ..Standing::default() }));
+            all.push((
+                side,
+                Standing {
+                    has_lost_elsewhere: has(5),
+                    overrules,
+                    is_disowned,
+                    is_late,
+                    ranks_as_format_9: false,
+                },
+            ));
         }
     }
     all
@@ -39,7 +48,9 @@ fn of_any_two_sides_exactly_one_wins_by_the_first_rule_that_tells_them_apart() {
             let is_stale = |side: &Side, other: &Side, standing: &Standing| {
                 standing.is_disowned && side.succession_of(&other.cluster).is_some()
             };
-            let promised = (ours.overrules.cmp(&theirs.overrules))
+            let is_chosen = |standing: &Standing| standing.overrules > 0 && !standing.is_late;
+            let promised = (theirs.has_lost_elsewhere.cmp(&ours.has_lost_elsewhere))
+                .then(is_chosen(&ours).cmp(&is_chosen(theirs)))
                 .then(is_stale(second, &first, theirs).cmp(&is_stale(&first, second, &ours)))
                 .then(theirs.is_late.cmp(&ours.is_late))
                 .then(first.machines.cmp(&second.machines));
