@@ -1,5 +1,7 @@
-//! A store of the first release opens. It moves to format 3 when an entry of that format is written.
+//! A data directory of every release opens, with all its content. A store of the first release moves
+//! to format 3 when an entry of that format is written.
 //!
+//! `tests/data/make.sh` made the archives that are named after a release, with that release's binary.
 //! `tests/data/format-1.tar.gz` is the `raft` directory of a single-node cluster that ran 0.1.0.
 //! Documents with 40, 41 and 42 virtual servers were applied, with a snapshot before the last one.
 
@@ -7,6 +9,83 @@ use leasehold_model::Config;
 use leasehold_raft_core::state::{CHANGES, Command, FIRST, Note, State};
 
 use super::*;
+use crate::identity::Directory;
+use crate::store::inspect;
+
+/// Each archive, the format that its members announced, its revisions, and the epochs of its leases.
+const RELEASES: [(&str, u8, [u64; 3], [u64; 2]); 4] = [
+    ("0.1.0", 1, [16, 20, 22], [18, 17]),
+    ("0.1.0-ca77a2e", 5, [16, 19, 21], [17, 17]),
+    ("0.2.0", 8, [18, 21, 2123], [19, 19]),
+    ("0.3.0", 9, [19, 22, 24], [20, 20]),
+];
+
+fn unpack(name: &str, dir: &Path) {
+    let archive = format!("{}/tests/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = std::process::Command::new("tar");
+    assert!(tar.args(["-xzf", &archive, "-C"]).arg(dir).status().unwrap().success(), "{name}");
+}
+
+/// Opens a data directory as the daemon does, and returns the state at the end of its log. That state
+/// must survive a snapshot by this version.
+async fn open_release(name: &str, dir: &Path) -> State {
+    unpack(name, dir);
+    let directory = Directory::open(dir).unwrap();
+    let state = inspect(&directory.store()).await.unwrap().state;
+    assert_eq!(directory.settings().name, "ds1");
+    assert_eq!(state.members[&directory.identity().node()].name, "ds1");
+    assert_eq!(state.cluster, directory.identity().cluster());
+
+    let mut opened = open_existing(&directory.store()).unwrap();
+    let applied = opened.state.borrow().applied;
+    let mut entries = read_all(&mut opened).await;
+    entries.retain(|entry| applied == 0 || entry.log_id.index > applied);
+    snapshot(&mut opened, entries).await;
+    assert_eq!(**reopen(opened, &directory.store()).state.borrow(), state, "{name}");
+    state
+}
+
+/// Each revision, with the priority that it gave to ds1.
+fn revisions(state: &State) -> Vec<(u64, u8)> {
+    let all = state.revisions();
+    all.map(|view| (view.revision.0, view.config.instances["VI_1"].priority_of("ds1"))).collect()
+}
+
+fn leases(state: &State) -> [(&str, u64); 2] {
+    ["VI_1", "VI_2"].map(|instance| {
+        let lease = state.leases.get(&state.groups[instance]).unwrap();
+        (state.members[&lease.holder.unwrap()].name.as_str(), lease.epoch.0)
+    })
+}
+
+#[test]
+fn a_data_directory_of_every_release_opens_with_its_members_revisions_and_leases() {
+    for (name, format, [first, second, third], [epoch_1, epoch_2]) in RELEASES {
+        in_a_directory(async |dir| {
+            let state = open_release(name, dir).await;
+            let members = state.members.values();
+            let members: Vec<_> =
+                members.map(|member| (&*member.name, member.drained, member.format)).collect();
+            let wanted = [("ds1", false, format), ("ds2", false, format), ("ds3", true, format)];
+            assert_eq!(members, wanted, "{name}");
+            assert_eq!(state.voters, [state.members.keys().copied().collect()], "{name}");
+            assert_eq!(revisions(&state), [(first, 150), (second, 160), (third, 170)], "{name}");
+            assert_eq!(leases(&state), [("ds1", epoch_1), ("ds2", epoch_2)], "{name}");
+        });
+    }
+}
+
+#[test]
+fn a_cluster_that_an_earlier_release_recovered_keeps_its_history_and_its_predecessor() {
+    in_a_directory(async |dir| {
+        let state = open_release("0.3.0-recovered", dir).await;
+        assert_eq!(state.members.len(), 1);
+        assert_eq!(revisions(&state), [(19, 150), (22, 160), ((1 << 32) + 26, 170)]);
+        assert_eq!(leases(&state), [("ds1", (1 << 32) + 30); 2]);
+        // Only the predecessor has the old cluster's id.
+        assert!(serde_json::to_string(&state).unwrap().contains("459ad5140e59615d"));
+    });
+}
 
 fn servers(state: &State) -> Vec<usize> {
     state.revisions().map(|revision| revision.config.virtual_servers.len()).collect()
@@ -15,9 +94,7 @@ fn servers(state: &State) -> Vec<usize> {
 #[test]
 fn a_store_of_the_first_release_opens_whole_and_keeps_its_format_until_a_change_needs_more() {
     in_a_directory(async |dir| {
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-1.tar.gz");
-        let tar = std::process::Command::new("tar").args(["-xzf", archive, "-C"]).arg(dir).status();
-        assert!(tar.unwrap().success());
+        unpack("format-1", dir);
         let format = || std::fs::read(dir.join("raft/snapshot")).unwrap()[0];
 
         let mut opened = open(dir).unwrap();
