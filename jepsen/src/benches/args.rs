@@ -113,7 +113,8 @@ pub(crate) enum Bench {
         #[arg(long, value_name = "BINARY")]
         from: PathBuf,
     },
-    /// Upgrade one member at a time under open flows, and check every frame sent from a VIP
+    /// Upgrade one member at a time under open flows, with failovers in between. Fails after a
+    /// frame without a grant, or if a status reports a fork
     RollingUpgrade {
         /// The binary to upgrade from
         #[arg(long, value_name = "BINARY")]
