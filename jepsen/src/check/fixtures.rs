@@ -141,7 +141,8 @@ impl HistoryBuilder {
 
 /// ds2 has its own history from 1 s to 9 s, and hears the others from 3 s on.
 pub(super) fn fork_of_ds2() -> Vec<Op> {
-    let fork = Fork { losers: vec!["ds2".to_owned()], from_ns: 1_000 * MS, contact_ns: 3_000 * MS };
+    let (from_ns, contact_ns) = (1_000 * MS, 3_000 * MS);
+    let fork = Fork { losers: vec!["ds2".to_owned()], from_ns, contact_ns, ..Fork::default() };
     let fault = Fault::new(1, "restore").with(Effect { fork: Some(fork), ..Effect::default() });
     let mut builder = HistoryBuilder::default();
     builder.fault(&fault, 3_000 * MS, 9_000 * MS);

@@ -1,7 +1,7 @@
 //! Sets aside what the losing side of a deliberate fork may do, so that the checkers see one history.
 //!
 //! The losers may answer until shortly after contact. Their grants never count, so each later reply
-//! or frame of theirs is a violation.
+//! or frame of theirs is a violation. What a restore has undone is set aside too.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -31,14 +31,20 @@ pub fn without_losers(run: &Run) -> Cow<'_, Run> {
     let mut kept = Cow::Borrowed(run);
     for (fork, during) in forks(run) {
         let lost = |node: &str| fork.losers.iter().any(|loser| loser == node);
+        let is_undone = |at_ns: Nanos| (fork.from_ns..fork.restored_ns).contains(&at_ns);
+        let must_yield = |mac: Mac| {
+            run.setup.director(mac).map_or_else(|| fork.outsiders.contains(&mac.to_string()), lost)
+        };
         let is_allowed = |mac: Mac, earliest_ns: Nanos, received_ns: Nanos| {
             fork.from_ns <= received_ns
                 && earliest_ns <= fork.contact_ns.saturating_add(nanos(YIELDS_WITHIN))
-                && run.setup.director(mac).is_some_and(lost)
+                && (is_undone(received_ns) || must_yield(mac))
         };
         let seen = &mut kept.to_mut().observations;
         seen.reports
             .retain(|report| !(during.contains(&report.seen_ns) && lost(&report.source.node)));
+        seen.reports.retain(|report| !is_undone(report.seen_ns));
+        seen.states.retain(|state| !is_undone(state.seen_ns));
         for record in seen.neighbours.values_mut().flat_map(|seen| seen.records.values_mut()) {
             record.replies.retain(|reply| !is_allowed(reply.mac, reply.sent_ns, reply.received_ns));
             record

@@ -22,6 +22,7 @@ mod one_history;
 mod quorum;
 mod summary;
 mod versions;
+mod way_out;
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -35,6 +36,7 @@ pub use forks::{YIELDS_WITHIN, without_losers};
 pub use majority::SERVES_WITHIN;
 pub use one_answerer::{Overlap, overlaps};
 pub use summary::{OverallVerdict, format_verdicts, sum};
+pub use way_out::{RETURNS_AFTER_CHECKS_WITHIN, RETURNS_WITHIN};
 
 /// All the records of a run.
 #[derive(Clone, Debug, Default)]
@@ -90,7 +92,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 11] = [
+pub const CHECKERS: [Checker; 12] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -111,6 +113,11 @@ pub const CHECKERS: [Checker; 11] = [
         name: "majority",
         guarantee: "any majority of the machines serves every VIP",
         judge: majority::judge,
+    },
+    Checker {
+        name: "way-out",
+        guarantee: "every VIP returns in time, by itself or by the commands that `status` prints",
+        judge: way_out::judge,
     },
     Checker {
         name: "one-history",
@@ -172,9 +179,11 @@ pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
 }
 
 fn run_checker(checker: &Checker, run: &Run) -> Judged {
-    // A checker that panics has no verdict, and must not count as valid.
-    let mut judged = catch_unwind(AssertUnwindSafe(|| (checker.judge)(run)))
-        .unwrap_or_else(|_| Judged::unclear("the checker panicked; see its message above"));
+    // A panic may hide a violation, so it fails the run. The other checkers still give their verdicts.
+    let mut judged = catch_unwind(AssertUnwindSafe(|| (checker.judge)(run))).unwrap_or_else(|_| {
+        let panicked = Violation::new(0, "the checker panicked; see its message above");
+        Judged::by(vec![panicked], &[], Vec::new())
+    });
     let refused = run.setup.refused;
     if refused > 0 && judged.verdict == Verdict::Valid {
         let why = format!("the history was full, and is missing {}", plural(refused, "operation"));

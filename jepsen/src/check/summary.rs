@@ -14,7 +14,7 @@ pub enum OverallVerdict {
     Good,
     /// A checker was inconclusive.
     Unclear,
-    /// A guarantee was violated.
+    /// A guarantee was violated, or a checker panicked.
     Broken,
 }
 
@@ -128,12 +128,12 @@ mod tests {
     }
 
     #[test]
-    fn a_checker_that_panics_is_inconclusive() {
+    fn a_checker_that_panics_fails_the_run() {
         fn stumble(_: &Run) -> Judged {
             panic!("planted")
         }
         let checker = Checker { judge: stumble, ..CHECKERS[0] };
         let judged = super::super::run_checker(&checker, &Run::default());
-        assert!(matches!(judged.verdict, Verdict::Unknown(Doubt::Unclear(_))));
+        assert_eq!(sum(&[(checker, judged)]), OverallVerdict::Broken);
     }
 }

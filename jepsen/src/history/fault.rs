@@ -59,8 +59,14 @@ pub struct Effect {
 pub struct Fork {
     /// The members of the side that must yield.
     pub losers: Vec<String>,
+    /// The MAC addresses of hosts that must yield, and are no members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outsiders: Vec<String>,
     /// Until then, there was one history.
     pub from_ns: u64,
+    /// If not 0, the winners were restored from snapshots. Until then they had the losers' history.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub restored_ns: u64,
     /// From then on, the sides could hear each other.
     pub contact_ns: u64,
 }

@@ -20,6 +20,7 @@ mod recorder;
 mod setup;
 #[cfg(test)]
 mod tests;
+mod way_out;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -33,6 +34,7 @@ pub use lines::{LineError, from_lines, to_lines};
 pub use observations::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateReport};
 pub use recorder::{HistoryFull, Recorder};
 pub use setup::{Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Setup};
+pub use way_out::{Remedy, WayOut};
 
 /// Nanoseconds of CLOCK_BOOTTIME, as returned by `leasehold_lab::now_ns`.
 pub type Nanos = u64;

@@ -8,7 +8,7 @@ use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
 use super::setup::mac_text;
-use super::{LineError, Nanos};
+use super::{LineError, Nanos, WayOut};
 
 /// The maximum number of timestamps in one line of the file.
 const INSTANTS_PER_LINE: usize = 256;
@@ -24,6 +24,7 @@ pub struct Observations {
     pub reports: Vec<LeaseReport>,
     /// The members' applied states, in the order in which they were read.
     pub states: Vec<StateReport>,
+    pub ways_out: Vec<WayOut>,
 }
 
 /// A member's applied state, as its status shows it.
@@ -104,6 +105,9 @@ impl Observations {
         for state in &self.states {
             push(&mut out, &Line::State(state.clone()));
         }
+        for way_out in &self.ways_out {
+            push(&mut out, &Line::WayOut(way_out.clone()));
+        }
         out
     }
 
@@ -157,6 +161,7 @@ impl Observations {
                 self.seen(medium, by).records.entry(vip).or_default().frames.extend(frames);
             }
             Line::State(state) => self.states.push(state),
+            Line::WayOut(way_out) => self.ways_out.push(way_out),
             Line::Report(report) => self.reports.push(report),
         }
     }
@@ -223,6 +228,7 @@ enum Line {
     #[serde(rename = "told")]
     Report(LeaseReport),
     State(StateReport),
+    WayOut(WayOut),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -179,6 +179,7 @@ fn observations_round_trip() {
         holder: "ds1".to_owned(),
     };
     let all = Observations {
+        ways_out: vec![WayOut::default()],
         neighbours: BTreeMap::from([("client".to_owned(), seen.clone())]),
         echoes: BTreeMap::from([("client".to_owned(), Observation { frames_lost: 0, ..seen })]),
         reports: vec![report],

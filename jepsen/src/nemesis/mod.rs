@@ -7,6 +7,7 @@
 mod active;
 mod acts;
 mod address_moved;
+mod client_checks;
 mod disk;
 mod edits;
 mod firewall;
@@ -21,6 +22,7 @@ mod process;
 mod program_ahead;
 mod schedule;
 mod single_path;
+mod way_out;
 mod world;
 
 use std::fmt::Debug;
@@ -105,6 +107,13 @@ pub enum Kind {
     Confirmed,
     Unconfirmed,
     Pause,
+    LostMajority,
+    LongFork,
+    Overrule,
+    Copy,
+    Drill,
+    CheckEverywhere,
+    CheckClosedStandby,
 }
 
 impl Kind {
@@ -162,7 +171,14 @@ impl Kind {
             | Kind::OffInTurn
             | Kind::Wipe
             | Kind::Restore
-            | Kind::Recover => true,
+            | Kind::Recover
+            | Kind::LostMajority
+            | Kind::LongFork
+            | Kind::Overrule
+            | Kind::Copy
+            | Kind::Drill
+            | Kind::CheckEverywhere
+            | Kind::CheckClosedStandby => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -265,7 +281,16 @@ impl Kind {
                 (seconds(1), seconds(3))
             }
             // These last until their steps are done.
-            Kind::Reload | Kind::Confirmed | Kind::Unconfirmed => (ttl, ttl * 2),
+            Kind::Reload
+            | Kind::Confirmed
+            | Kind::Unconfirmed
+            | Kind::LostMajority
+            | Kind::LongFork
+            | Kind::Overrule
+            | Kind::Copy
+            | Kind::Drill
+            | Kind::CheckEverywhere
+            | Kind::CheckClosedStandby => (ttl, ttl * 2),
             Kind::Pause => (seconds(2), seconds(4)),
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),
@@ -327,6 +352,13 @@ impl Kind {
             Kind::Wipe => acts::wipe(random, site),
             Kind::Restore => acts::restore(random, site),
             Kind::Recover => acts::recover(random, site),
+            Kind::LostMajority => acts::lost_majority(random, site),
+            Kind::LongFork => acts::long_fork(random, site),
+            Kind::Overrule => acts::overrule(random, site),
+            Kind::Copy => acts::copy(random, site),
+            Kind::Drill => acts::drill(random, site),
+            Kind::CheckEverywhere => client_checks::everywhere(random, site),
+            Kind::CheckClosedStandby => client_checks::closed_standby(random, site),
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, MemberCli, SOON};
-use leasehold_lab::{Host, LabError, Lan, Observer, until};
+use leasehold_lab::{Host, LabError, Lan, Observer, Port, until};
 use leasehold_random::Random;
 use serde_json::Value;
 
 use super::Site;
-use crate::history::Recorder;
+use crate::history::{Recorder, WayOut};
 use crate::workload::document::{Change, ChangeQueue};
 use crate::workload::register::Shared;
 
@@ -74,6 +75,12 @@ pub struct World {
     pub observer: Option<Observer>,
     /// The network of the directors and real servers.
     pub back: Option<Lan>,
+    /// The program under test, and the directory for the logs of daemons that are no members.
+    pub binary: PathBuf,
+    pub logs: PathBuf,
+    /// The hosts for a second cluster, one for each member. They are made at their first use.
+    pub(super) spares: Vec<(Host, Port)>,
+    pub ways_out: Vec<WayOut>,
     /// The stopped processes, once for each fault that keeps them stopped.
     pub(super) stopped: Vec<i32>,
     /// Whether a reload or a change that needs confirming is under way.
@@ -103,6 +110,10 @@ impl World {
             clients: None,
             observer: None,
             back: None,
+            binary: PathBuf::new(),
+            logs: PathBuf::new(),
+            spares: Vec::new(),
+            ways_out: Vec::new(),
             stopped: Vec::new(),
             is_editing: false,
             held: BTreeMap::new(),
@@ -130,18 +141,32 @@ impl World {
     }
 
     fn try_to_settle(&mut self) -> Result<(), LabError> {
-        (0..self.site.members).try_for_each(|member| self.restart_if_down(member))?;
+        self.restart_all_down()?;
         self.cluster.wait_for_voters()?;
-        while let Some(words) = self.pending_commands.last() {
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            self.cluster.cli(self.cluster.any_up()?, &words)?;
-            self.pending_commands.pop();
-        }
+        self.run_pending_commands()?;
         for subject in &self.subjects {
             self.cluster.wait_for_holder(&subject.name)?;
         }
         self.wait_for_a_change()?;
         self.observer.as_ref().map_or(Ok(()), |observer| observer.wait_for_all(SOON))
+    }
+
+    pub(super) fn restart_all_down(&mut self) -> Result<(), LabError> {
+        (0..self.site.members).try_for_each(|member| self.restart_if_down(member))
+    }
+
+    /// Finishes the heals whose commands failed at their time.
+    ///
+    /// # Errors
+    /// If a command fails again.
+    pub fn run_pending_commands(&mut self) -> Result<(), LabError> {
+        self.restart_all_down()?;
+        while let Some(words) = self.pending_commands.last() {
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
+            self.cluster.cli(self.cluster.any_up()?, &words)?;
+            self.pending_commands.pop();
+        }
+        Ok(())
     }
 
     /// Has a client put the wandering VIP into the first instance, and waits for the acknowledgement.

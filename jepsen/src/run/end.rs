@@ -14,6 +14,7 @@ use super::{Report, Settings, fence};
 use crate::check::{self, Judged, Run, Verdict};
 use crate::history::{
     Config, Final, Folder, FolderError, Kernel, Member, Observations, Planned, Setup, Version,
+    WayOut,
 };
 use crate::nemesis::{Active, World};
 use crate::workload::document::Document;
@@ -34,7 +35,14 @@ pub(super) struct Recovery(pub(super) Result<Duration, String>);
 /// Heals the network, and waits until the cluster has settled.
 pub(super) fn wait_for_recovery(world: &mut World) -> Recovery {
     let begun = Instant::now();
-    let settled = world.cluster.lan.heal_all().and_then(|()| world.settle(REST_WITHIN));
+    let settled = world.cluster.lan.heal_all().and_then(|()| {
+        // If they still fail, the cluster does not settle.
+        let _ = until("the last heals", SETTLED_WITHIN, || world.run_pending_commands().ok());
+        if !world.wait_for_way_out(WayOut::after("the last heal"), &[]) {
+            return Err(LabError::Argument("the VIPs did not return".to_owned()));
+        }
+        world.settle(REST_WITHIN)
+    });
     Recovery(settled.map(|()| begun.elapsed()).map_err(|error| error.to_string()))
 }
 
@@ -177,6 +185,7 @@ pub(super) fn judge(
         neighbours,
         reports: seen.reports,
         states: seen.states,
+        ways_out: seen.ways_out,
         ..Observations::default()
     };
     let run = Run { setup: testbed.setup.clone(), history, observations, end };

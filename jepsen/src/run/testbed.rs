@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, grant_log};
 use crate::history::{
-    Director, LeaseReport, Limits, Observations, Recorder, Setup, StateReport, Version,
+    Director, LeaseReport, Limits, Observations, Recorder, Setup, StateReport, Version, WayOut,
 };
 use crate::nemesis::{
     Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max, pair_outage_max,
@@ -127,6 +127,7 @@ pub(super) struct Collected {
     pub(super) observation: Observation,
     pub(super) reports: Vec<LeaseReport>,
     pub(super) states: Vec<StateReport>,
+    pub(super) ways_out: Vec<WayOut>,
     pub(super) failures: Vec<LabError>,
 }
 
@@ -210,6 +211,7 @@ impl Testbed {
         };
         let mut world = World::new(cluster, subjects, site, Arc::clone(recorder));
         world.back = Some(back);
+        (world.binary, world.logs) = (settings.binary.clone(), self.folder.join(LOGS));
         self.describe(settings, &world)?;
         Ok(world)
     }
@@ -291,7 +293,8 @@ impl Testbed {
             }
             None => Observation::default(),
         };
-        Collected { observation, reports, states, failures }
+        let ways_out = std::mem::take(&mut world.ways_out);
+        Collected { observation, reports, states, ways_out, failures }
     }
 
     /// The wandering VIP, which is the last in `vips`.

@@ -15,6 +15,9 @@ use toml::{Table, Value};
 /// The instance that holds the number.
 const REGISTER: &str = "register";
 
+/// The instance that [`Change::Check`] adds.
+pub const CHECKED: &str = "checked";
+
 /// The key under which each ballast virtual server repeats the document's number.
 const ECHO: &str = "virtualhost";
 
@@ -44,6 +47,12 @@ pub enum Change {
     /// Moves the wandering VIP to this instance, or removes it.
     Wander {
         to: Option<usize>,
+    },
+    /// Moves the wandering VIP to a new instance, which tracks port 80 and has a client check of it.
+    /// The next `Wander` removes that instance.
+    Check {
+        /// The directors, by falling priority.
+        order: Vec<usize>,
     },
 }
 
@@ -129,7 +138,10 @@ impl Document {
                     }
                 }
             }
+            Change::Check { order } => return self.with_check(order, layout),
             Change::Wander { to } => {
+                self.instances_mut().remove(CHECKED);
+                self.0.remove("endpoint");
                 for (nth, name) in layout.instances.iter().enumerate() {
                     let Some(Value::Table(table)) = self.instances_mut().get_mut(name) else {
                         continue;
@@ -145,6 +157,25 @@ impl Document {
             }
         }
         self
+    }
+
+    fn with_check(self, order: &[usize], layout: &Layout) -> Document {
+        let mut document = self.with(&Change::Wander { to: None }, layout);
+        let wanderer = layout.wanderer.as_str();
+        let mut instance = toml::toml! {
+            virtual_router_id = 53
+            interface = "eth0"
+            virtual_ipaddress = [wanderer]
+            client_check = 80
+            track_endpoint = { web = -20 }
+        };
+        let priorities = order.iter().rev().zip(100..).map(|(director, priority)| {
+            (layout.directors[*director].clone(), toml::toml! { priority = priority }.into())
+        });
+        instance.insert("director".to_owned(), priorities.collect::<Table>().into());
+        document.instances_mut().insert(CHECKED.to_owned(), instance.into());
+        document.0.extend(toml::toml! { endpoint = { web = { url = "tcp://127.0.0.1:80" } } });
+        document
     }
 
     /// The index of the instance that has the wandering VIP.

@@ -49,6 +49,17 @@ fn the_old_voter_of_a_recovered_pair_yields() {
 }
 
 #[test]
+fn a_pair_serves_beside_a_drill_and_returns_from_a_lost_majority_as_its_status_says() {
+    assert_acts_pass(&settings(2, &[Kind::Drill, Kind::LostMajority]));
+}
+
+#[test]
+fn a_vip_returns_from_a_standby_that_fails_its_client_check() {
+    let report = assert_passes(&settings(2, &[Kind::CheckClosedStandby]));
+    assert_eq!(installed(&report), 1);
+}
+
+#[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
     // With this seed, both changes lose their leader, and no two acts overlap.
@@ -58,7 +69,7 @@ fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
         let mut done = report.faults.iter().filter(|fault| fault.outcome == Outcome::Installed);
         assert!(done.any(|fault| fault.kind == kind && fault.legend.contains(detail)), "{kind:?}");
     }
-    assert_valid(&report, &["one-answerer", "versions", "durability", "confirmation"]);
+    assert_valid(&report, &["versions", "durability", "confirmation"]);
 }
 
 /// The time is enough for one fault of each kind, even on a slow machine.
@@ -101,6 +112,7 @@ fn assert_passes(settings: &Settings) -> Report {
     let report = report.expect("the testbed works");
     println!("{report}");
     assert_ne!(report.sum(), OverallVerdict::Broken, "run saved in {}", report.folder.display());
+    assert_valid(&report, &["one-answerer", "way-out"]);
     assert_eq!(report.failures, Vec::<String>::new());
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
     assert!(acknowledged >= 5, "too few changes were acknowledged");
