@@ -71,13 +71,18 @@ impl Args {
 }
 
 /// The events that a run with `--members` counts in its summary.
-const SHOWN: [&str; 13] = [
+const SHOWN: [&str; 18] = [
+    "checks_failed",
+    "copied",
     "drilled",
     "forked",
     "joined",
+    "left_alone",
     "majority_served",
     "majority_without_vote",
+    "overruled",
     "recovered",
+    "rejoined",
     "restored",
     "restored_with_all",
     "rolled_back",

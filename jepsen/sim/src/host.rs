@@ -3,11 +3,12 @@
 mod backup;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http_body_util::{BodyExt, Full};
-use leasehold_model::{Code, NodeId};
+use leasehold_model::{Code, Condition, NodeId};
 use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
@@ -27,7 +28,7 @@ pub(crate) use backup::Backup;
 use crate::daemon::joining::{self, EmptyHost, json_answer};
 use crate::daemon::{self, Ledger, OperatorRequest, Parts, Services};
 use crate::disk::Disk;
-use crate::network::{Answer, Call, DaemonRun, Network};
+use crate::network::{Answer, Call, DaemonRun, Moved, Network};
 use crate::plant::Plant;
 use crate::shape::Shape;
 use crate::sys::set_now;
@@ -40,13 +41,16 @@ const UNSYNCED_BATCHES_MAX: u64 = 40;
 const REQUESTS_MAX: usize = 64;
 const DATAGRAMS_MAX: usize = 256;
 
-/// The settings and state that all hosts share.
+/// The settings and state that all hosts share. Spare machines have their own `listed` and `moved`.
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) seed: u64,
     /// The directory for the hosts' files.
     pub(crate) scratch: PathBuf,
     pub(crate) shape: Shape,
+    /// The hosts in the cluster file.
+    pub(crate) listed: Range<usize>,
+    pub(crate) moved: Moved,
     pub(crate) timing: Timing,
     /// In this many runs, each daemon claims a version that renews only with the leader.
     pub(crate) old_runs: u64,
@@ -75,10 +79,12 @@ struct Daemon {
 
 pub(crate) struct Host {
     pub(crate) index: usize,
-    site: Site,
+    pub(crate) site: Site,
     pub(crate) disk: Disk,
     dir: PathBuf,
     incarnation: u64,
+    /// How often a daemon has started.
+    starts: u64,
     daemon: Option<Daemon>,
     /// The simulation time until which the host's processes are stopped.
     pub(crate) frozen_until: Option<u64>,
@@ -107,6 +113,7 @@ impl Host {
             disk,
             dir,
             incarnation: 0,
+            starts: 0,
             daemon: None,
             frozen_until: None,
             starts_at: None,
@@ -140,11 +147,17 @@ impl Host {
         set_now(world.kernels[self.index].clock.at(world.now));
     }
 
+    fn begin_run(&mut self) {
+        self.activate_clock();
+        let mut ledger = self.site.ledger();
+        ledger.incarnation += 1;
+        (self.incarnation, self.starts) = (ledger.incarnation, self.starts + 1);
+        (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
+    }
+
     /// Starts a daemon that only founds or joins. The daemon proper replaces it afterwards.
     pub(crate) fn start_empty(&mut self) {
-        self.activate_clock();
-        self.incarnation += 1;
-        (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
+        self.begin_run();
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
         self.site.world.lock().note(self.index, "starts_empty", &json!(null));
         let state = watch::Sender::new(HostState::Joining);
@@ -169,21 +182,22 @@ impl Host {
 
     pub(crate) fn start(&mut self, identity: MemberIdentity) {
         let node = identity.node;
-        self.activate_clock();
-        self.incarnation += 1;
+        self.begin_run();
+        let name = self.site.ledger().name(self.index);
         self.site.ledger().runs.insert(self.life(), identity.clone());
         let is_stopping = watch::Sender::default();
-        (self.powered_off, self.starts_at, self.frozen_until) = (false, None, None);
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
         let (errands, queue) = mpsc::channel(REQUESTS_MAX);
         let parts = Parts {
             life: self.life(),
             node,
+            name,
             shape: self.site.shape,
+            moved: self.site.moved,
             is_stopping: is_stopping.clone(),
             timing: self.site.timing,
             is_patient: self.site.old_runs == 0,
-            format: if self.incarnation > self.site.old_runs { FORMAT } else { VOTER_RENEWALS - 1 },
+            format: if self.starts > self.site.old_runs { FORMAT } else { VOTER_RENEWALS - 1 },
             plant: self.site.plant,
             disk: self.disk.clone(),
             dir: self.dir.clone(),
@@ -219,9 +233,25 @@ impl Host {
     }
 
     /// The condition about a fork that the daemon shows to the operator.
-    pub(crate) fn fork_condition(&self) -> Option<Code> {
+    fn shown_fork(&self) -> Option<Condition> {
         let services = self.daemon.as_ref()?.services.lock().ok()?;
-        Some(services.as_ref()?.report.borrow().conditions.fork()?.code)
+        services.as_ref()?.report.borrow().conditions.fork().cloned()
+    }
+
+    pub(crate) fn fork_condition(&self) -> Option<Code> {
+        Some(self.shown_fork()?.code)
+    }
+
+    /// The arguments of `command`, if this host says that it has lost a fork, and prints that command.
+    pub(crate) fn advises(&self, command: &str) -> Option<String> {
+        let shown = self.shown_fork().filter(|shown| shown.code == Code::ForkLost)?;
+        let (_, rest) = shown.reason.split_once(&format!("`leasehold {command}"))?;
+        Some(rest.split_once('`')?.0.trim().to_owned())
+    }
+
+    /// Whether the daemon knows that it is no longer a member.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.raft().is_some_and(|raft| *raft.removed().borrow())
     }
 
     /// The daemon's view, for the trace.
@@ -232,9 +262,9 @@ impl Host {
             "cluster": state.cluster, "node": raft.node(), "members": Vec::from_iter(state.members.keys()),
             "voters": raft.members().voter_sets, "leader": raft.leadership().borrow().leader,
             "term": raft.status().term, "last_log": raft.status().last_log, "applied": state.applied,
-            "has_quorum": raft.liveness().borrow().has_quorum, "is_removed": *raft.removed().borrow(),
+            "has_quorum": raft.liveness().borrow().has_quorum, "is_removed": self.is_removed(),
             "forked_peers": *raft.histories().forked().borrow(), "forks": state.known_forks(),
-            "shows": self.fork_condition(),
+            "shows": self.shown_fork(),
         }))
     }
 

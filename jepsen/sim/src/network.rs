@@ -222,6 +222,18 @@ impl Inner {
 pub(crate) struct Wires {
     pub(crate) life: DaemonRun,
     pub(crate) network: Network,
+    pub(crate) moved: Moved,
+}
+
+/// The new addresses that `recover --address` has saved: each of the first hosts, this many, is now
+/// that many hosts further on.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Moved(pub(crate) usize);
+
+impl Moved {
+    pub(crate) fn host_of(self, address: &str) -> Option<usize> {
+        host_of(address).map(|host| if host < self.0 { host + self.0 } else { host })
+    }
 }
 
 /// The host at an address of the form `http://host-3:7400`.
@@ -243,7 +255,7 @@ impl Channels for Wires {
     }
 
     fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
-        let to = host_of(&endpoint.uri().to_string());
+        let to = self.moved.host_of(&endpoint.uri().to_string());
         Transport::new(Wire { life: self.life, to, node, network: self.network.clone() })
     }
 }

@@ -25,8 +25,9 @@ impl Shape {
         self.hosts() == 2
     }
 
+    /// The spare machines, which follow these hosts, have the same roles in the same order.
     pub(crate) fn role(self, host: usize) -> Role {
-        if self.has_witness && host == self.directors { Role::Witness } else { Role::Director }
+        if host % self.hosts() == self.directors { Role::Witness } else { Role::Director }
     }
 }
 

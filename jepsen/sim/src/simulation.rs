@@ -2,11 +2,15 @@
 //! invariants.
 
 mod acts;
+mod client_checks;
 mod faults;
+mod forks;
 mod healing;
 mod histories;
 mod members;
 mod placement;
+mod remedies;
+mod spares;
 
 use std::sync::Arc;
 
@@ -14,10 +18,9 @@ use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_random::Random;
 
-use crate::clock::Clock;
 use crate::host::{Host, Site};
 use crate::nemesis::Bounds;
-use crate::network::{Network, Packet, framed};
+use crate::network::{Call, Moved, Network, Packet, framed};
 use crate::panics;
 use crate::plant::Plant;
 use crate::shape::Shape;
@@ -48,6 +51,13 @@ pub struct Settings {
     pub tests_members: bool,
     /// The only act of a run that tests members.
     pub act: Option<Act>,
+}
+
+impl Settings {
+    /// Whether the run has a configuration with client checks, and the acts that make them fail.
+    fn checks_clients(&self) -> bool {
+        self.tests_members && self.act.map_or(self.seed.is_multiple_of(5), Act::needs_client_checks)
+    }
 }
 
 /// The result of a run.
@@ -130,11 +140,8 @@ impl Simulation {
         let hosts = shape.hosts();
         let timing = Timing::profile(settings.profile);
         let stream = |purpose| Random::for_purpose(settings.seed, purpose);
-        // Start the clocks far apart, so that no two hosts have similar readings. The last clock is
-        // that of a spare machine.
-        let clocks = (1..=hosts as u64 + 1).map(|host| Clock::new(host * 1_000 * SECOND)).collect();
-        let world = Shared::new(clocks, settings.plant, Trace::new(scratch));
-        world.lock().tests_placement = settings.tests_placement;
+        let world = Shared::new(hosts, settings.plant, Trace::new(scratch));
+        world.lock().tests_placement = settings.tests_placement || settings.checks_clients();
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
@@ -145,7 +152,20 @@ impl Simulation {
             Some(_) | None => 2 * u64::from(seed.is_multiple_of(4) && can_be_old),
         };
         let scratch = scratch.to_owned();
-        let site = Site { seed, scratch, shape, timing, old_runs, plant, world, network, ledger };
+        let (listed, moved) = (0..hosts, Moved::default());
+        let site = Site {
+            seed,
+            scratch,
+            shape,
+            listed,
+            moved,
+            timing,
+            old_runs,
+            plant,
+            world,
+            network,
+            ledger,
+        };
         let hosts: Vec<Host> = (0..hosts).map(|index| Host::new(index, site.clone())).collect();
         let drift = i64::from(timing.max_clock_drift_ppm) * 1_000;
         let beyond = if plant == Some(Plant::ClockBeyondBound) { 12 } else { 1 };
@@ -181,7 +201,7 @@ impl Simulation {
         if self.settings.tests_placement {
             return self.test_placement();
         }
-        self.make_whole()?;
+        self.heal_and_judge(None)?;
         while self.now < self.settings.span {
             if self.settings.tests_members {
                 self.perform_any_act()?;
@@ -189,7 +209,7 @@ impl Simulation {
                 self.wait(SECOND)?;
                 self.inject_for(4, 39)?;
                 let handicap = self.draw_handicap();
-                self.serve_after_heal(handicap.as_ref())?;
+                self.heal_and_judge(handicap.as_ref())?;
             }
         }
         Ok(())
@@ -270,12 +290,13 @@ impl Simulation {
     fn deliver(&mut self) {
         for packet in self.site.network.arrived(self.now) {
             match packet {
+                // The spare machines are there only during an act.
+                Packet::Call(Call { to, .. }) | Packet::Datagram { to, .. }
+                    if to >= self.hosts.len() => {}
                 Packet::Call(call) => {
                     let to = call.to;
                     self.hosts[to].receive(call);
                 }
-                // The spare machine is there only during a drill.
-                Packet::Datagram { to, .. } if to == self.hosts.len() => {}
                 Packet::Datagram { from, to, bytes } => {
                     self.hosts[to].receive_datagram(from, bytes)
                 }
@@ -346,7 +367,7 @@ impl Simulation {
             stand_for_election: leads,
         };
         let body = framed(&message);
-        for to in (0..self.hosts.len()).filter(|to| *to != host) {
+        for to in self.hosts[host].site.listed.clone().filter(|to| *to != host) {
             let path = "/leasehold.peer.v1.Lease/DaemonDied";
             self.site.network.notify(self.hosts[host].life(), to, path, body.clone());
         }

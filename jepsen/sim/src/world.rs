@@ -18,6 +18,7 @@ pub(crate) const QUICK: Duration = Duration::ZERO;
 
 /// A clock's reading when the daemon starts after a reboot, in nanoseconds.
 const BOOTED: u64 = 10_000_000_000;
+const CLOCKS_APART: u64 = 1_000_000_000_000;
 
 /// A fault of a director's machine. The daemon keeps running, and has to report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +59,24 @@ pub(crate) struct Kernel {
     /// Whether the host's daemon believes that it is the leader.
     pub(crate) leads: bool,
     pub(crate) machine: MachineState,
+    /// The script that tracks a service which has died.
+    pub(crate) dead_service: Option<&'static str>,
+}
+
+impl Kernel {
+    /// The clocks start far apart, so that no two hosts have similar readings.
+    pub(crate) fn new(host: usize) -> Self {
+        Self {
+            clock: Clock::new((host as u64 + 1) * CLOCKS_APART),
+            vips: BTreeMap::new(),
+            deadlines: BTreeMap::new(),
+            bound: BTreeSet::new(),
+            binds_in: QUICK,
+            leads: false,
+            machine: MachineState::default(),
+            dead_service: None,
+        }
+    }
 }
 
 /// A violated guarantee.
@@ -93,19 +112,10 @@ pub(crate) struct World {
 pub(crate) struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
-    pub(crate) fn new(clocks: Vec<Clock>, plant: Option<Plant>, trace: Trace) -> Self {
-        let kernels = clocks.into_iter().map(|clock| Kernel {
-            clock,
-            vips: BTreeMap::new(),
-            deadlines: BTreeMap::new(),
-            bound: BTreeSet::new(),
-            binds_in: QUICK,
-            leads: false,
-            machine: MachineState::default(),
-        });
+    pub(crate) fn new(hosts: usize, plant: Option<Plant>, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(World {
             now: 0,
-            kernels: kernels.collect(),
+            kernels: (0..hosts).map(Kernel::new).collect(),
             trace,
             violation: None,
             plant,
@@ -216,11 +226,19 @@ impl World {
         self.forks.as_ref().is_some_and(|forks| forks.contains(&pair))
     }
 
-    pub(crate) fn answers_for_any(&self, host: usize) -> bool {
-        self.kernels[host].bound.iter().any(|address| self.answers(host, *address))
+    /// An address for which both hosts answer.
+    pub(crate) fn duplicate(&self, first: usize, second: usize) -> Option<IpAddr> {
+        let mut bound = self.kernels[first].bound.iter().copied();
+        bound.find(|address| self.answers(first, *address) && self.answers(second, *address))
     }
 
-    fn answers(&self, host: usize, address: IpAddr) -> bool {
+    /// Whether the clients of `address` get their service from `host`.
+    pub(crate) fn serves(&self, host: usize, address: IpAddr) -> bool {
+        self.answers(host, address)
+            && self.kernels[host].machine.fault != Some(MachineFault::DropsClients)
+    }
+
+    pub(crate) fn answers(&self, host: usize, address: IpAddr) -> bool {
         let kernel = &self.kernels[host];
         let is_cut =
             matches!(kernel.machine.fault, Some(MachineFault::LinkDown | MachineFault::BindFails));

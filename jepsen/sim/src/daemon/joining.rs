@@ -15,9 +15,8 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::host::Site;
-use crate::network::{Answer, DaemonRun, address_of};
+use crate::network::{Answer, DaemonRun, address_of, host_of};
 use crate::plant::Plant;
-use crate::shape::Shape;
 
 pub(crate) const INQUIRE: &str = "/Admission/Inquire";
 pub(crate) const ENROL: &str = "/Admission/Enrol";
@@ -41,20 +40,21 @@ impl EmptyHost {
     pub(crate) async fn run(self) {
         let (own, mut bootstrap) = (self.life.0, Bootstrap::default());
         let members: Vec<_> =
-            (0..self.site.shape.hosts()).map(|host| listed(self.site.shape, host)).collect();
+            self.site.listed.clone().map(|host| listed(&self.site, host)).collect();
+        let name = self.site.ledger().name(own);
         let identity = loop {
             if *self.state.borrow() == HostState::Joining {
                 let run = self.site.world.lock().now;
                 self.state.send_replace(HostState::Empty { run, members: members.clone() });
             }
-            let others = (0..members.len()).filter(|host| *host != own);
+            let others = self.site.listed.clone().filter(|host| *host != own);
             let round = join_all(others.map(|host| self.inquire(host, &members))).await;
-            match bootstrap.handle_round(&members, &members[own].name, round) {
+            match bootstrap.handle_round(&members, &name, round) {
                 Step::Confirm => continue,
                 Step::Wait(why) => self.site.world.lock().note(own, "waits", &json!(why)),
                 Step::Found => break self.found(),
                 Step::Join(directors) => {
-                    if let Some(identity) = self.join(&members, directors).await {
+                    if let Some(identity) = self.join(directors).await {
                         break identity;
                     }
                 }
@@ -69,7 +69,7 @@ impl EmptyHost {
         if reply.is_none() && self.site.plant == Some(Plant::UnreachableCountsAsEmpty) {
             reply = Some(HostState::Empty { run: 0, members: members.to_vec() });
         }
-        (members[host].clone(), reply.ok_or_else(|| "no answer".to_owned()))
+        (listed(&self.site, host), reply.ok_or_else(|| "no answer".to_owned()))
     }
 
     fn found(&self) -> MemberIdentity {
@@ -82,14 +82,10 @@ impl EmptyHost {
         founder_of(CLUSTER)
     }
 
-    async fn join(
-        &self,
-        members: &[ListedMember],
-        directors: Vec<(ListedMember, MemberIdentity)>,
-    ) -> Option<MemberIdentity> {
+    async fn join(&self, directors: Vec<(ListedMember, MemberIdentity)>) -> Option<MemberIdentity> {
         self.state.send_replace(HostState::Joining);
         for (director, identity) in directors {
-            let to = (members.iter().position(|member| *member == director)?, Some(identity.node));
+            let to = (host_of(&director.address)?, Some(identity.node));
             if let Some(node) = self.call(to, ENROL, ENROLMENT_TIMEOUT).await {
                 self.site.world.lock().note(self.life.0, "joined", &json!(node));
                 return Some(MemberIdentity { node, ..identity });
@@ -110,8 +106,9 @@ impl EmptyHost {
     }
 }
 
-fn listed(shape: Shape, host: usize) -> ListedMember {
-    ListedMember { name: format!("host-{host}"), address: address_of(host), role: shape.role(host) }
+fn listed(site: &Site, host: usize) -> ListedMember {
+    let name = site.ledger().name(host);
+    ListedMember { name, address: address_of(host), role: site.shape.role(host) }
 }
 
 pub(crate) fn founder_of(cluster: &str) -> MemberIdentity {
@@ -127,7 +124,7 @@ pub(crate) async fn admit(site: &Site, raft: &RaftNode, host: usize) -> Option<N
     if !raft.has_leader() {
         return None;
     }
-    let ListedMember { name, address, role } = listed(site.shape, host);
+    let ListedMember { name, address, role } = listed(site, host);
     let replaces = raft.state().borrow().node_named(&name).map(|(node, _)| node);
     let command = if site.old_runs == 0 {
         Command::Enrol { name, address, role, replaces }

@@ -38,7 +38,7 @@ pub(super) async fn run(
     let is_director = parts.role() == Role::Director;
     let settings = Settings {
         node: parts.node,
-        name: format!("host-{}", parts.host()),
+        name: parts.name.clone(),
         incarnation: parts.life.1,
         timing: parts.timing,
         fencing: if is_director { Fencing::Program } else { Fencing::Nothing },
@@ -51,9 +51,10 @@ pub(super) async fn run(
     let programmed = done.subscribe();
     tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
     if parts.world.lock().tests_placement {
-        let checks =
-            report::run(parts.clone(), report.clone(), orderer.clone(), desired.subscribe());
-        tokio::spawn(checks);
+        if is_director {
+            let desired = desired.subscribe();
+            tokio::spawn(report::run(parts.clone(), report.clone(), orderer.clone(), desired));
+        }
         tokio::spawn(super::client_probes::run(
             parts.clone(),
             raft.state(),

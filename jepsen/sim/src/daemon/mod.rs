@@ -1,6 +1,7 @@
 //! A member's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
+pub(crate) mod ancestry;
 mod client_probes;
 pub(crate) mod joining;
 pub(crate) mod keys;
@@ -26,11 +27,11 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
 use keys::HashKeys;
-pub(crate) use proposals::{Ledger, OperatorRequest, changes};
+pub(crate) use proposals::{Ledger, OperatorRequest, VIP_OF_COPY, changes};
 use socket::{Received, Socket};
 
 use crate::disk::{Disk, Paced};
-use crate::network::{DaemonRun, Network, Wires, address_of};
+use crate::network::{DaemonRun, Moved, Network, Wires, address_of};
 use crate::plant::Plant;
 use crate::shape::Shape;
 use crate::world::Shared;
@@ -49,7 +50,9 @@ pub(crate) struct Services {
 pub(crate) struct Parts {
     pub(crate) life: DaemonRun,
     pub(crate) node: NodeId,
+    pub(crate) name: String,
     pub(crate) shape: Shape,
+    pub(crate) moved: Moved,
     /// Set by the signal for a clean stop.
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) timing: Timing,
@@ -106,13 +109,13 @@ async fn serve(
     tokio::spawn(Paced::new(writer, parts.disk.clone()));
     let settings = RaftSettings {
         node: parts.node,
-        name: format!("host-{}", parts.host()),
+        name: parts.name.clone(),
         address: address_of(parts.host()),
         timing: parts.timing,
         is_patient: parts.is_patient,
     };
     let wires: Arc<dyn Channels> =
-        Arc::new(Wires { life: parts.life, network: parts.network.clone() });
+        Arc::new(Wires { life: parts.life, network: parts.network.clone(), moved: parts.moved });
     let raft = RaftNode::start(settings, opened, wires.clone());
     let raft = raft.await.map_err(|error| error.to_string())?;
     let liveness = watch::Sender::default();
@@ -126,7 +129,7 @@ async fn serve(
         parts.role() == Role::Director && parts.plant != Some(Plant::ForkStatementsLost);
     tokio::spawn(forks::run(forks::Inputs {
         raft: raft.clone(),
-        name: format!("host-{}", parts.host()),
+        name: parts.name.clone(),
         incarnation: parts.life.1,
         keys: Arc::new(HashKeys { identity, has_ca_key }),
         channels,

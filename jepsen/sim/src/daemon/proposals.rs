@@ -12,9 +12,10 @@ use leasehold_raft::state::{Cause, Command, FORMAT, Note, Outcome, Part, State, 
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use super::ancestry::Ancestry;
 use super::joining::{CLUSTER, FOUNDER};
 use super::{Parts, RaftNode};
-use crate::network::{DaemonRun, address_of};
+use crate::network::{DaemonRun, Moved, address_of};
 use crate::plant::Plant;
 
 /// A change of the voters is given up after this long.
@@ -22,6 +23,9 @@ const VOTE_WITHIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The `router_id` key that stores the change counter. Nothing else reads this key.
 const COUNTER: &str = "changes";
+
+/// The last byte of the VIP that only a copy of the cluster has.
+pub(crate) const VIP_OF_COPY: u8 = 101;
 
 /// An operator's request.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +50,8 @@ pub(crate) enum OperatorRequest {
     Transfer,
     /// Change the timing to this profile, or back to the initial profile if `None`.
     Retime(Option<Profile>),
+    /// Add this many entries to the log, which change nothing.
+    FillLog(u64),
 }
 
 /// Results that the cluster has acknowledged to its clients.
@@ -59,9 +65,20 @@ pub(crate) struct Ledger {
     pub(crate) has_demoted: bool,
     /// The revision of each acknowledged change, by change number.
     pub(crate) acknowledged: BTreeMap<u64, u64>,
+    pub(crate) ancestry: Ancestry,
+    /// The spare machines that have taken the name of another host, with that host.
+    pub(crate) namesakes: BTreeMap<usize, usize>,
+    /// The latest incarnation of any daemon. Real incarnations follow the wall clock.
+    pub(crate) incarnation: u64,
+    /// Whether the next configuration of a copy of the cluster has a VIP of the original.
+    pub(crate) copy_contests: bool,
 }
 
 impl Ledger {
+    pub(crate) fn name(&self, host: usize) -> String {
+        format!("host-{}", self.namesakes.get(&host).unwrap_or(&host))
+    }
+
     pub(crate) fn node(&self, host: usize) -> Option<NodeId> {
         self.identities.get(&host).map(|identity| identity.node)
     }
@@ -79,7 +96,7 @@ pub(super) async fn run(
 }
 
 /// Founds the cluster on its first node, and commits this daemon's incarnation, as the real daemon
-/// does. That entry ends the leases of earlier incarnations.
+/// does. That entry ends the leases of earlier incarnations. A new address follows it.
 async fn record_start(parts: Parts, raft: RaftNode) {
     let (node, incarnation, format) = (parts.node, parts.life.1, parts.format);
     if node == FOUNDER {
@@ -88,11 +105,14 @@ async fn record_start(parts: Parts, raft: RaftNode) {
     }
     loop {
         let state = raft.state().borrow().clone();
-        let known = state.members.get(&node).map(|member| member.incarnation);
-        if known >= Some(incarnation) {
-            return;
-        }
-        let command = if node == FOUNDER && state.cluster.is_empty() {
+        let started = state.members.get(&node).filter(|member| member.incarnation >= incarnation);
+        let command = if let Some(member) = started {
+            let address = address_of(parts.host());
+            if member.address == address {
+                return;
+            }
+            Command::Address { node, address }
+        } else if node == FOUNDER && state.cluster.is_empty() {
             let (name, address) = ("host-0".to_owned(), address_of(0));
             Command::Found { cluster: CLUSTER.to_owned(), name, address }
         } else if let Some(default) =
@@ -174,12 +194,20 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
                 propose(&raft, Command::Retime { from, to, choice: TimingSource::Manual }).await;
             done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
         }
+        OperatorRequest::FillLog(entries) => fill_log(&raft, entries).await,
         OperatorRequest::Transfer => {
             raft.change_leader(Reason::Stalls).await.map_err(|error| error.to_string())
         }
     };
     let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
     parts.world.lock().note(parts.host(), "errand", &event);
+}
+
+async fn fill_log(raft: &RaftNode, entries: u64) -> Result<(), String> {
+    for _ in 0..entries {
+        propose(raft, Command::Drain { node: raft.node(), drained: false }).await?;
+    }
+    Ok(())
 }
 
 async fn revoke(
@@ -256,7 +284,12 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let number = changes(&state) + 1;
     let floor = highest(parts);
     let tests_placement = parts.world.lock().tests_placement;
-    let config = if tests_placement { placement_document(number) } else { document(number) }?;
+    let mut config = match parts.moved {
+        _ if tests_placement => placement_document(number),
+        Moved(0) => document(number),
+        Moved(_) => copy_document(number, parts.ledger().copy_contests),
+    }?;
+    let change = parts.ledger().ancestry.mark(&mut config, &state);
     // All hosts restore the address at the same time, whereas real daemons take turns. Drafts of
     // several entries would keep replacing each other, so use a single entry for this change.
     let restores_address = number % 4 == 1;
@@ -268,6 +301,7 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));
     };
+    parts.ledger().ancestry.acknowledge(change);
     let mut world = parts.world.lock();
     world.note(parts.host(), "configured", &json!({"number": number, "revision": revision}));
     if world.forks.is_some() {
@@ -313,6 +347,20 @@ fn document(number: u64) -> Result<Config, String> {
         "global": {"router_id": {COUNTER: number.to_string()}},
         "instance": instances,
     });
+    serde_json::from_value(text).map_err(|error| error.to_string())
+}
+
+/// The configuration of a copy of the cluster: a VIP of its own, and perhaps one of the original.
+fn copy_document(number: u64, contests: bool) -> Result<Config, String> {
+    let instance = |last: u8| {
+        let vips = [vip(last.into())];
+        let settings = json!({"virtual_router_id": last + 100, "interface": "eth0", "virtual_ipaddress": vips});
+        (format!("TEST_{last}"), settings)
+    };
+    let lasts = [VIP_OF_COPY].into_iter().chain(contests.then_some(1));
+    let instances: serde_json::Map<_, _> = lasts.map(instance).collect();
+    let text =
+        json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
     serde_json::from_value(text).map_err(|error| error.to_string())
 }
 

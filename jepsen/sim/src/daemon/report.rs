@@ -133,8 +133,10 @@ impl Checks {
     }
 
     fn check_tracking(&mut self, state: &State, held: &BTreeMap<&String, &GroupId>) {
+        let dead = self.parts.world.lock().kernels[self.parts.host()].dead_service;
         let result = |name: &String| match self.fault {
             _ if self.checked.is_none() => ItemState::Unknown,
+            _ if dead == Some(name) => ItemState::Failed("exited with 7".to_owned()),
             Some(MachineFault::ScriptFails(script)) if script == name => {
                 ItemState::Failed("exited with 1".to_owned())
             }
@@ -143,8 +145,7 @@ impl Checks {
         };
         let scripts = state.config.scripts.keys().map(|name| (name.clone(), result(name)));
         let facts = Facts { scripts: scripts.collect(), ..Facts::default() };
-        let name = format!("host-{}", self.parts.host());
-        self.verdicts = evaluate(&state.config, &name, &facts, &self.verdicts);
+        self.verdicts = evaluate(&state.config, &self.parts.name, &facts, &self.verdicts);
         let (verdicts, revision) = (self.verdicts.clone(), self.checked_revision(state));
         self.report.send(Fact::Tracking {
             verdicts,

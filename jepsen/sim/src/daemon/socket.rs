@@ -12,7 +12,6 @@ use prost::bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 
 use super::Parts;
-use crate::network::host_of;
 
 /// The datagrams that have arrived, each with the sending host.
 pub(crate) type Received = mpsc::Receiver<(usize, Bytes)>;
@@ -25,16 +24,17 @@ pub(super) struct Socket {
 
 impl Datagrams for Socket {
     fn paths(&self, node: NodeId) -> Vec<Path> {
+        let state = self.state.borrow();
         let host =
-            self.state.borrow().members.get(&node).and_then(|member| host_of(&member.address));
+            state.members.get(&node).and_then(|member| self.parts.moved.host_of(&member.address));
         host.map(path_to).into_iter().collect()
     }
 
     fn broadcast_paths(&self) -> Vec<Path> {
         let has_link = !self.state.borrow().config.instances.is_empty();
         let Parts { shape, life: (own, _), .. } = self.parts;
-        // The last host is the spare machine.
-        let others = (0..=shape.hosts()).filter(|host| has_link && *host != own);
+        let machines = self.parts.world.lock().kernels.len();
+        let others = (0..machines).filter(|host| has_link && *host != own);
         others.filter(|host| shape.role(*host) == Role::Director).map(path_to).collect()
     }
 

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
-use leasehold_model::Code;
 use serde_json::json;
 
 use super::{Checked, SECOND, Simulation};
-use crate::host::{Backup, Host};
+use crate::host::Backup;
 use crate::nemesis::Fault;
 
 /// A daemon that has not stopped after this long loses its power.
@@ -26,15 +25,33 @@ pub enum Act {
     RestoreAll,
     /// A director that reaches nobody runs `recover`, and the old members return.
     Recover,
-    /// A spare machine runs `recover` on an old backup, beside the healthy cluster.
+    /// A director runs `recover` twice, and the old members return.
+    RecoverTwice,
+    /// Nobody ends a fork, while one side's log grows by over 1,000 entries.
+    LongFork,
+    /// Spare machines run `recover` on an old backup, beside the healthy cluster.
     Drill,
+    /// All disks are copied to build a test cluster with another VIP.
+    Copy,
+    /// The client check fails everywhere for 15 s, and later the holder's tracked service dies.
+    DeadService,
+    /// The client check fails everywhere for 7 s, and never passes on one standby.
+    ClosedPort,
+    /// The client check fails on random directors, among other faults.
+    ClientFaults,
+}
+
+impl Act {
+    pub(super) fn needs_client_checks(self) -> bool {
+        matches!(self, Self::DeadService | Self::ClosedPort | Self::ClientFaults)
+    }
 }
 
 impl Simulation {
     pub(super) fn perform_any_act(&mut self) -> Checked {
-        let any = self.random.pick(Act::value_variants());
-        let act =
-            self.settings.act.unwrap_or(if self.random.one_in(3) { Act::Faults } else { any });
+        let mut acts = [Act::value_variants(), &[Act::Faults; 2]].concat();
+        acts.retain(|act| act.needs_client_checks() == self.settings.checks_clients());
+        let act = self.settings.act.unwrap_or(self.random.pick(&acts));
         self.site.world.lock().note(0, "act", &json!(format!("{act:?}")));
         match act {
             Act::Faults => self.inject_with_losses(5, 15)?,
@@ -42,12 +59,18 @@ impl Simulation {
             Act::Restore => self.restore_some()?,
             Act::RestoreAll => self.restore_all()?,
             Act::Recover => self.recover_apart()?,
+            Act::RecoverTwice => self.recover_twice()?,
+            Act::LongFork => self.leave_fork_alone()?,
             Act::Drill => self.drill()?,
+            Act::Copy => self.copy_cluster()?,
+            Act::DeadService => self.fail_checks_then_service()?,
+            Act::ClosedPort => self.fail_checks_beside_closed_port()?,
+            Act::ClientFaults => self.fail_checks_at_random()?,
         }
         if matches!(act, Act::Faults | Act::Shutdown) && !self.may_fork() {
             self.serve_with_a_majority()?;
         }
-        self.make_whole()
+        self.heal_and_judge(None)
     }
 
     pub(super) fn shuffled_hosts(&mut self) -> Vec<usize> {
@@ -62,7 +85,7 @@ impl Simulation {
     }
 
     /// Shuts `hosts` down, at nearly the same time or in turn. They stay off until they are powered on.
-    fn shut_down(&mut self, hosts: &[usize]) -> Checked {
+    pub(super) fn shut_down(&mut self, hosts: &[usize]) -> Checked {
         let longest_pause = self.random.pick(&[0, 1, 4, 4]);
         for host in hosts.iter().copied() {
             self.site.world.lock().note(host, "shut_down", &json!(null));
@@ -81,7 +104,7 @@ impl Simulation {
     }
 
     /// Changes the configuration now and then on any host, for `least` to `most` seconds.
-    fn configure_for(&mut self, least: u64, most: u64) -> Checked {
+    pub(super) fn configure_for(&mut self, least: u64, most: u64) -> Checked {
         self.repeat_for(least, most, |this| {
             let host = this.random.below(this.hosts.len());
             if this.random.one_in(3) {
@@ -91,18 +114,19 @@ impl Simulation {
     }
 
     /// Makes a cold backup of each of `hosts`, and then lets the cluster move on.
-    fn back_up(&mut self, hosts: &[usize]) -> Checked<Vec<Backup>> {
+    pub(super) fn back_up(&mut self, hosts: &[usize]) -> Checked<Vec<Backup>> {
         self.shut_down(hosts)?;
         let backups = hosts.iter().map(|host| self.hosts[*host].backup());
         let backups = backups.collect::<Option<_>>().expect("a whole cluster has no empty host");
-        self.make_whole()?;
+        self.heal_and_judge(None)?;
         self.inject_for(0, 4)?;
-        self.make_whole()?;
+        self.heal_and_judge(None)?;
         Ok(backups)
     }
 
     pub(super) fn restore(&mut self, host: usize, backup: &Backup, what: &'static str) {
         self.faults += 1;
+        self.discard_data(host);
         self.hosts[host].restore(backup);
         let Backup { identity, state, votes_alone, .. } = backup;
         let data =
@@ -112,13 +136,24 @@ impl Simulation {
     }
 
     pub(super) fn wipe(&mut self, host: usize) {
+        self.discard_data(host);
         self.hosts[host].wipe();
         self.site.world.lock().note(host, "wiped", &json!(null));
         self.compare_logs();
     }
 
+    /// Call this before the operator overwrites the disk of `host`.
+    fn discard_data(&self, host: usize) {
+        let others = self.hosts.iter().filter(|other| other.index != host);
+        let others = others.map(|other| &*other.applied);
+        self.site.ledger().ancestry.destroy(&self.hosts[host].applied, others);
+        if let Some(forks) = &mut self.site.world.lock().forks {
+            forks.retain(|(first, second)| *first != host && *second != host);
+        }
+    }
+
     /// Cuts `side` off from the other hosts.
-    fn separate(&mut self, side: &[usize]) {
+    pub(super) fn separate(&mut self, side: &[usize]) {
         for to in (0..self.hosts.len()).filter(|host| !side.contains(host)) {
             side.iter().for_each(|from| self.inject(Fault::Cut { from: *from, to, both: true }));
         }
@@ -153,7 +188,7 @@ impl Simulation {
     }
 
     /// Starts those of `hosts` that are off in turn, perhaps followed by random faults.
-    fn bring_back(&mut self, hosts: &[usize]) -> Checked {
+    pub(super) fn bring_back(&mut self, hosts: &[usize]) -> Checked {
         if self.random.one_in(3) {
             self.inject(Fault::HealNetwork);
         }
@@ -240,48 +275,6 @@ impl Simulation {
             return self
                 .fail("the old director of a pair serves instead of its successor".to_owned());
         }
-        Ok(())
-    }
-
-    fn drill(&mut self) -> Checked {
-        let original = self.random.below(self.settings.shape.directors);
-        let cold = self.back_up(&[original])?.remove(0);
-        let older = self.any_backup(original).filter(|_| self.random.one_in(2));
-        if self.random.one_in(3) {
-            self.shut_down(&[original])?;
-        }
-        // A pair serves nothing if its voter has just lost power.
-        if !self.wait_for_service()? {
-            return Ok(());
-        }
-        let spare = self.hosts.len();
-        self.hosts.push(Host::new(spare, self.site.clone()));
-        self.separate(&[spare]);
-        self.allow_forks();
-        self.restore(spare, &older.unwrap_or(cold), "drilled");
-        self.recover(spare)?;
-        self.inject(Fault::Configure { host: spare });
-        self.wait(SECOND)?;
-        self.inject(Fault::HealNetwork);
-        let mut last_served = self.now;
-        let is_stopped = |this: &Self| {
-            if this.is_served_by(|host| host != spare) {
-                last_served = this.now;
-            }
-            // A planned handover may fall into this time.
-            this.now - last_served > this.ttl()
-                || this.hosts[..spare]
-                    .iter()
-                    .any(|host| host.fork_condition() == Some(Code::ForkLost))
-        };
-        if self.wait_until(5 * SECOND, is_stopped)? {
-            return self.fail("a drill has stopped the healthy cluster".to_owned());
-        }
-        self.power_off(spare);
-        self.hosts[spare].wipe();
-        self.wait(self.ttl())?;
-        self.hosts.pop();
-        self.compare_logs();
         Ok(())
     }
 }

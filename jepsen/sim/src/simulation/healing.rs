@@ -1,14 +1,14 @@
-//! The healing phase: the faults end, and every address must be served again. At most one lasting
-//! fault, the handicap, remains.
+//! The judge of outages. The faults end, and every VIP must serve its clients again within a bound.
+//! At most one lasting fault, the handicap, remains. Only `remedies.rs` may repair anything.
 
 use std::net::IpAddr;
 
 use serde_json::json;
 
 use super::{Checked, SECOND, Simulation, TICK};
-use crate::daemon::OperatorRequest;
+use crate::daemon::{OperatorRequest, VIP_OF_COPY};
 use crate::host::Host;
-use crate::world::QUICK;
+use crate::world::{MachineFault, QUICK};
 
 /// The time limit for recovery, in units of the ttl or of one second, whichever is longer.
 const HEALS_WITHIN: u64 = 20;
@@ -19,6 +19,12 @@ const MEMBERS_HEAL_WITHIN: u64 = 40;
 /// The last bytes of the addresses that every configuration has, and of the address that moves.
 const PERMANENT: [u8; 4] = [1, 2, 3, 4];
 const MOVING: u8 = 9;
+
+/// The addresses of the configuration with client checks.
+const CHECKED: [u8; 2] = [1, 2];
+
+/// How long they must be served without a break. It is longer than a check needs to fail.
+const CHECKED_STEADY_FOR: u64 = 8 * SECOND;
 
 /// A lasting fault. A majority still works under it, and at least one director can serve.
 #[derive(Debug)]
@@ -34,13 +40,21 @@ pub(super) enum Handicap {
     Cut { leader: usize, director: usize },
     /// These hosts, a minority, are off.
     Off(Vec<usize>),
+    /// The director's machine has a fault.
+    Machine(usize, MachineFault),
+    /// The director's service is dead, which a script with a weight and the client check both show.
+    DeadService(usize),
 }
 
 impl Handicap {
     fn drains(&self, host: usize) -> bool {
         match *self {
             Self::Firewall(shut) => host == shut,
-            Self::HungDisk(_) | Self::SmallPackets(_) | Self::Off(_) => false,
+            Self::HungDisk(_)
+            | Self::SmallPackets(_)
+            | Self::Off(_)
+            | Self::Machine(..)
+            | Self::DeadService(_) => false,
             Self::Cut { director, .. } => host != director,
         }
     }
@@ -50,7 +64,9 @@ impl Simulation {
     pub(super) fn heal(&mut self) {
         let mut world = self.site.world.lock();
         world.note(0, "heal", &json!(null));
-        world.kernels.iter_mut().for_each(|kernel| kernel.binds_in = QUICK);
+        for kernel in &mut world.kernels {
+            (kernel.binds_in, kernel.machine.fault, kernel.dead_service) = (QUICK, None, None);
+        }
         drop(world);
         self.site.network.heal();
         for host in &mut self.hosts {
@@ -89,7 +105,7 @@ impl Simulation {
         is_promised.then_some(Handicap::Off(hosts))
     }
 
-    fn impose(&mut self, handicap: &Handicap) {
+    pub(super) fn impose(&mut self, handicap: &Handicap) {
         let hosts = self.hosts.len();
         self.site.world.lock().note(0, "handicap", &json!(format!("{handicap:?}")));
         match *handicap {
@@ -106,6 +122,14 @@ impl Simulation {
                 self.hosts[(host + 1) % self.settings.shape.directors]
                     .submit(OperatorRequest::Configure);
             }
+            Handicap::Machine(host, fault) => {
+                self.site.world.lock().kernels[host].machine.fault = Some(fault)
+            }
+            Handicap::DeadService(host) => {
+                let kernel = &mut self.site.world.lock().kernels[host];
+                kernel.machine.fault = Some(MachineFault::DropsClients);
+                kernel.dead_service = Some("bonus");
+            }
             Handicap::HungDisk(host) => self.hosts[host].disk.hang(),
             Handicap::Cut { leader, director } => {
                 self.site.network.change(leader, director, |link| link.cut = true);
@@ -117,51 +141,24 @@ impl Simulation {
     /// Any majority of the machines serves, and has every acknowledged change.
     pub(super) fn serve_with_a_majority(&mut self) -> Checked {
         let Some(minority) = self.draw_minority() else { return Ok(()) };
-        self.serve_after_heal(Some(&minority))?;
+        self.heal_and_judge(Some(&minority))?;
         self.site.world.lock().note(0, "majority_served", &json!(null));
         Ok(())
     }
 
-    /// Ends all faults and any fork.
-    pub(super) fn make_whole(&mut self) -> Checked {
-        if self.may_fork() { self.end_fork() } else { self.serve_after_heal(None) }
-    }
-
-    /// Ends all faults but `handicap`, and requires that every address is served.
-    pub(super) fn serve_after_heal(&mut self, handicap: Option<&Handicap>) -> Checked {
+    /// Ends all faults but `handicap`, and any fork, and requires that every VIP is served.
+    pub(super) fn heal_and_judge(&mut self, handicap: Option<&Handicap>) -> Checked {
+        let had_fork = self.may_fork();
+        if had_fork {
+            self.end_fork()?;
+        }
         self.heal();
         handicap.into_iter().for_each(|handicap| self.impose(handicap));
-        let (since, mut last_outage) = (self.now, self.now);
-        let lacks = |this: &Self| match handicap {
-            None => this.unsettled(),
-            Some(Handicap::Off(_)) => this.lost_change(),
-            Some(_) => None,
-        };
-        let is_whole = self.wait_until(self.heal_limit(), |this| {
-            if (this.now - since) % SECOND == TICK {
-                this.operate(handicap);
-            }
-            if !this.down().is_empty() || this.lacks_chosen_quorum() {
-                last_outage = this.now;
-            }
-            // Require three ttls without an outage. This rules out a lease left over from before
-            // the handicap, and a lease that is lost repeatedly.
-            this.now - last_outage > handicap.map_or(0, |_| 3 * this.ttl()) && lacks(this).is_none()
-        })?;
-        if !is_whole {
-            let (down, seconds) = (self.down(), (self.now - since) / SECOND);
-            let detail = match handicap {
-                Some(Handicap::Off(hosts)) if !down.is_empty() => {
-                    format!("a majority of the machines runs, all but hosts {hosts:?}")
-                }
-                Some(_) | None => {
-                    lacks(self).unwrap_or_else(|| format!("remaining fault: {handicap:?}"))
-                }
-            };
-            return self.fail(format!("{down:?} still down {seconds} s after healing; {detail}"));
+        self.require_service(handicap)?;
+        if had_fork {
+            self.judge_end_of_fork()?;
         }
         if handicap.is_none() {
-            self.longest_heal = self.longest_heal.max(self.now - since);
             self.site.ledger().has_demoted = false;
             self.members.lost.clear();
         }
@@ -173,21 +170,57 @@ impl Simulation {
         Ok(())
     }
 
-    /// Waits until the permanent addresses have been served for three ttls. False if they never are.
-    pub(super) fn wait_for_service(&mut self) -> Checked<bool> {
-        let mut last_outage = self.now;
-        self.wait_until(self.heal_limit(), |this| {
-            if this.now.is_multiple_of(SECOND) {
-                this.drain_for(None);
-                // Faults may have refused every change so far.
-                let unconfigured = this.hosts.iter().filter(|host| host.applied.revision.0 == 0);
-                unconfigured.for_each(|host| host.submit(OperatorRequest::RestoreAddress));
+    pub(super) fn require_service(&mut self, handicap: Option<&Handicap>) -> Checked {
+        let since = self.now;
+        if self.wait_for_service(handicap)? {
+            return Ok(());
+        }
+        let (down, seconds) = (self.down(), (self.now - since) / SECOND);
+        let detail = match handicap {
+            Some(Handicap::Off(hosts)) if !down.is_empty() => {
+                format!("a majority of the machines runs, all but hosts {hosts:?}")
             }
-            if !this.is_served_by(|_| true) {
+            Some(_) | None => {
+                self.lacks(handicap).unwrap_or_else(|| format!("remaining fault: {handicap:?}"))
+            }
+        };
+        self.fail(format!("{down:?} still down {seconds} s after healing; {detail}"))
+    }
+
+    /// Waits until every VIP is steadily served, and the members lack nothing. False if that takes
+    /// longer than the bound.
+    pub(super) fn wait_for_service(&mut self, handicap: Option<&Handicap>) -> Checked<bool> {
+        let (since, mut last_outage) = (self.now, self.now);
+        // This rules out a lease that is left over from before, and a lease that is lost repeatedly.
+        let steady_for = match handicap {
+            _ if self.settings.checks_clients() => CHECKED_STEADY_FOR,
+            None if !self.may_fork() => 0,
+            Some(_) | None => 3 * self.ttl(),
+        };
+        let is_served = self.wait_until(self.heal_limit() + steady_for, |this| {
+            if (this.now - since) % SECOND == TICK {
+                this.operate(handicap);
+            }
+            if !this.down().is_empty() {
                 last_outage = this.now;
             }
-            this.now - last_outage > 3 * this.ttl()
-        })
+            this.now - last_outage > steady_for && this.lacks(handicap).is_none()
+        })?;
+        if is_served {
+            self.longest_heal = self.longest_heal.max(last_outage - since);
+        }
+        Ok(is_served)
+    }
+
+    /// What the members must have reached, beside serving.
+    fn lacks(&self, handicap: Option<&Handicap>) -> Option<String> {
+        match handicap {
+            _ if self.is_divided() => None,
+            _ if self.lacks_chosen_quorum() => Some("the quorum is not dynamic".to_owned()),
+            None => self.unsettled(),
+            Some(Handicap::Off(_)) => self.lost_change(),
+            Some(_) => None,
+        }
     }
 
     pub(super) fn heal_limit(&self) -> u64 {
@@ -195,19 +228,25 @@ impl Simulation {
         limit * self.ttl().max(SECOND)
     }
 
+    /// Whether `host` answers for a VIP of the cluster.
     pub(super) fn answers(&self, host: usize) -> bool {
-        self.site.world.lock().answers_for_any(host)
-    }
-
-    /// Whether each permanent address is served by a host that `counts`.
-    pub(super) fn is_served_by(&self, counts: impl Fn(usize) -> bool) -> bool {
         let world = self.site.world.lock();
-        PERMANENT.into_iter().all(|last| world.answerers(address(last)).into_iter().any(&counts))
+        PERMANENT.into_iter().chain([MOVING]).any(|last| world.answers(host, address(last)))
     }
 
-    fn down(&self) -> Vec<IpAddr> {
-        let (world, all) = (self.site.world.lock(), PERMANENT.into_iter().chain([MOVING]));
-        all.map(address).filter(|address| world.answerers(*address).is_empty()).collect()
+    /// The VIPs whose clients are not served by the cluster that should serve them.
+    pub(super) fn down(&self) -> Vec<IpAddr> {
+        let vips = match self.settings.checks_clients() {
+            true => CHECKED.to_vec(),
+            false => PERMANENT.into_iter().chain((!self.is_divided()).then_some(MOVING)).collect(),
+        };
+        let copy = self.hosts.last().filter(|host| self.is_copy(host.index));
+        let own = vips.into_iter().map(|last| (address(last), &self.site));
+        let all = own.chain(copy.map(|copy| (address(VIP_OF_COPY), &copy.site)));
+        let world = self.site.world.lock();
+        let down =
+            all.filter(|(vip, site)| !site.listed.clone().any(|host| world.serves(host, *vip)));
+        down.map(|(vip, _)| vip).collect()
     }
 
     /// Whether the operator has yet to run `quorum dynamic`.
@@ -217,6 +256,12 @@ impl Simulation {
 
     /// Undoes the operator's actions from the fault phase.
     fn operate(&self, handicap: Option<&Handicap>) {
+        if self.is_divided() {
+            // Faults may have refused every change so far.
+            let unconfigured = self.hosts.iter().filter(|host| host.applied.revision.0 == 0);
+            unconfigured.for_each(|host| host.submit(OperatorRequest::RestoreAddress));
+            return self.drain_for(handicap);
+        }
         self.ask_all(OperatorRequest::RestoreAddress);
         self.ask_all(OperatorRequest::Retime(None));
         if self.lacks_chosen_quorum() {
@@ -239,6 +284,6 @@ impl Simulation {
     }
 }
 
-fn address(last: u8) -> IpAddr {
+pub(super) fn address(last: u8) -> IpAddr {
     IpAddr::from([192, 0, 2, last])
 }

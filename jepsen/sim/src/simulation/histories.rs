@@ -21,7 +21,9 @@ pub(super) struct ForkJudge {
     /// When each host last had no quorum for its renewals.
     no_quorum_at: BTreeMap<usize, u64>,
     /// Whether any histories have differed during this act.
-    has_forked: bool,
+    pub(super) has_forked: bool,
+    /// Whether the operator has done what the members print.
+    pub(super) is_remedied: bool,
     /// The condition that each host showed last.
     shown: BTreeMap<usize, Option<Code>>,
 }
@@ -31,11 +33,16 @@ impl Simulation {
         self.site.world.lock().forks.is_some()
     }
 
+    /// Whether there may be a fork that the operator has not dealt with.
+    pub(super) fn is_divided(&self) -> bool {
+        self.may_fork() && !self.judge.is_remedied
+    }
+
     pub(super) fn allow_forks(&self) {
         self.site.world.lock().forks.get_or_insert_default();
     }
 
-    fn are_forked(&self, first: usize, second: usize) -> bool {
+    pub(super) fn are_forked(&self, first: usize, second: usize) -> bool {
         self.site.world.lock().are_forked(first, second)
     }
 
@@ -64,15 +71,19 @@ impl Simulation {
         format!("hosts {first} and {second} have different states at the applied index {index}")
     }
 
-    /// Finds the hosts whose histories differ, while the operator may have caused that.
+    /// Finds the hosts whose histories differ, while the operator may have caused that. Only a new
+    /// disk ends a difference.
     pub(super) fn compare_logs(&mut self) {
         let Some(known) = self.site.world.lock().forks.clone() else { return };
         let differ = |(first, second): &(usize, usize)| {
             let [own, other] = [first, second].map(|host| &self.hosts[*host]);
             let common = own.applied.applied.min(other.applied.applied);
-            own.identity()
-                .zip(other.identity())
-                .is_some_and(|(own, other)| own.cluster != other.cluster)
+            known.contains(&(*first, *second))
+                || own.site.listed != other.site.listed
+                || own
+                    .identity()
+                    .zip(other.identity())
+                    .is_some_and(|(own, other)| own.cluster != other.cluster)
                 || own.disk.contradicts(&other.disk, common)
                 || self.states_differ(*first, *second)
         };
@@ -128,14 +139,15 @@ impl Simulation {
             if !self.are_forked(first, second) || !met(first, second) {
                 continue;
             }
-            if self.answers(first) && self.answers(second) {
+            let duplicate = self.site.world.lock().duplicate(first, second);
+            if let Some(address) = duplicate {
                 return self.fail(format!(
-                    "hosts {first} and {second} answer for different histories 2 s after contact"
+                    "hosts {first} and {second} answer for {address} with different histories 2 s after contact"
                 ));
             }
             let is_named =
                 [first, second].iter().any(|host| self.hosts[*host].fork_condition().is_some());
-            if self.states_differ(first, second) && !is_named {
+            if self.states_differ(first, second) && !is_named && !self.is_copy(second) {
                 let states = self.describe_states(first, second);
                 return self.fail(format!("{states}, and neither says so 2 s after contact"));
             }
@@ -171,9 +183,12 @@ impl Simulation {
     }
 
     /// The hosts of another history that `host` has met, if they are a majority of the machines.
-    fn majority_against(&self, host: usize) -> impl Iterator<Item = &Host> {
+    /// Spare machines never count.
+    pub(super) fn majority_against(&self, host: usize) -> impl Iterator<Item = &Host> {
         let is_rival = move |other: &&Host| {
-            self.are_forked(host, other.index) && self.have_met(host, other.index)
+            self.site.listed.contains(&other.index)
+                && self.are_forked(host, other.index)
+                && self.have_met(host, other.index)
         };
         let half = self.settings.shape.hosts() / 2;
         let rivals = self.hosts.iter().filter(is_rival);
@@ -187,7 +202,7 @@ impl Simulation {
     }
 
     /// Whether `host` is a voter with the newest state of its side, and that side has a quorum.
-    fn can_lead(&self, host: &Host) -> bool {
+    pub(super) fn can_lead(&self, host: &Host) -> bool {
         let Some(raft) = host.raft() else { return false };
         let side: BTreeSet<NodeId> = self.side_of(host.index).filter_map(Host::node).collect();
         let elects = |voters: &BTreeSet<NodeId>| {
@@ -211,74 +226,7 @@ impl Simulation {
         if let Some(host) = self.answering_minority() {
             self.fail(format!("host {host} serves, and a majority with the votes never does"))?;
         }
-        self.wait_for_service()
-    }
-
-    /// Heals all faults, and requires one side to serve. The operator then wipes the other hosts.
-    pub(super) fn end_fork(&mut self) -> Checked {
-        if self.judge.has_forked && self.random.one_in(2) {
-            // The operator takes a while to come, and faults go on after the first contact.
-            self.heal();
-            self.inject_for(1, 10)?;
-        }
-        let is_served = self.reunite()?;
-        let may_win = |host: &&Host| self.majority_against(host.index).next().is_none();
-        if let Some(host) = self.hosts.iter().find(|host| !is_served && self.can_lead(host)) {
-            return self.fail(format!(
-                "no side serves, although that of host {} has a quorum",
-                host.index
-            ));
-        }
-        let directors = self.hosts[..self.settings.shape.directors].iter();
-        let rank = |host: &&Host| (self.answers(host.index), may_win(host), host.applied.applied);
-        let winner = directors.max_by_key(rank).map_or(0, |host| host.index);
-        if is_served && self.majority_against(winner).next().is_some() {
-            self.site.world.lock().note(winner, "majority_without_vote", &json!(null));
-        }
-        if is_served {
-            self.judge_remedies(winner)?;
-        }
-        let members = self.hosts[winner].applied.members.clone();
-        for host in (0..self.hosts.len()).filter(|host| *host != winner) {
-            let is_removed =
-                self.hosts[host].node().is_some_and(|node| !members.contains_key(&node));
-            if !is_served || is_removed || self.are_forked(winner, host) {
-                self.power_off(host);
-                self.wipe(host);
-            }
-        }
-        if !is_served {
-            // The only vote was lost with the data, so the manual says to recover.
-            self.site.world.lock().note(winner, "vote_lost", &json!(null));
-            self.power_off(winner);
-            self.recover(winner)?;
-        }
-        self.wait(self.ttl())?;
-        self.serve_after_heal(None)?;
-        let is_quiet = |this: &Self| this.hosts.iter().all(|host| host.fork_condition().is_none());
-        if !self.wait_until(self.heal_limit(), is_quiet)? {
-            return self.fail("a fork is still reported after the losers were wiped".to_owned());
-        }
-        self.forget_other_histories();
-        Ok(())
-    }
-
-    /// The operator wipes the hosts that say so. They must be those whose history has lost.
-    fn judge_remedies(&mut self, winner: usize) -> Checked {
-        let misled = |this: &Self| {
-            this.hosts.iter().position(|host| {
-                let is_removed = host.raft().is_some_and(|raft| *raft.removed().borrow());
-                let has_lost = host.fork_condition() == Some(Code::ForkLost);
-                !is_removed && has_lost != this.are_forked(winner, host.index)
-            })
-        };
-        self.wait_until(self.heal_limit(), |this| misled(this).is_none())?;
-        misled(self).map_or(Ok(()), |host| {
-            let shown = self.hosts[host].fork_condition();
-            self.fail(format!(
-                "the side of host {winner} serves, and host {host} wrongly shows {shown:?}"
-            ))
-        })
+        self.wait_for_service(None)
     }
 
     /// Takes the hosts' data for the only history from now on.
