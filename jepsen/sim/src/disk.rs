@@ -40,6 +40,9 @@ pub(crate) struct Disk(Arc<Mutex<Inner>>);
 /// The minimum and maximum sync time of a healthy disk, in milliseconds.
 const QUICK: (u64, u64) = (0, 3);
 
+/// Most entries have a time, so two histories go on differing after their fork.
+const COMPARED: usize = 50;
+
 impl Disk {
     pub(crate) fn new(random: Random, pretends: Option<u64>) -> Self {
         Self(Arc::new(Mutex::new(Inner {
@@ -74,12 +77,12 @@ impl Disk {
         self.cut_power();
     }
 
-    /// Whether the two logs have different entries at an index up to `last`.
+    /// Whether the two logs differ in the latest entries up to `last`.
     pub(crate) fn contradicts(&self, other: &Self, last: u64) -> bool {
         let (own, other) = (self.lock(), other.lock());
         let differs =
             |(index, record)| other.written.log.get(index).is_some_and(|theirs| theirs != record);
-        own.written.log.range(..=last).any(differs)
+        own.written.log.range(..=last).rev().take(COMPARED).any(differs)
     }
 
     /// The index of the first entry that is not purged.

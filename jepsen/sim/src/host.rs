@@ -249,6 +249,10 @@ impl Host {
         Some(rest.split_once('`')?.0.trim().to_owned())
     }
 
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.raft().is_some_and(|raft| raft.liveness().borrow().has_quorum)
+    }
+
     /// Whether the daemon knows that it is no longer a member.
     pub(crate) fn is_removed(&self) -> bool {
         self.raft().is_some_and(|raft| *raft.removed().borrow())

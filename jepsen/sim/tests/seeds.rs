@@ -141,6 +141,16 @@ fn a_drill_does_not_stop_a_healthy_cluster() {
 }
 
 #[test]
+fn a_cluster_that_was_recovered_twice_meets_the_old_members() {
+    assert_passes_with(&["--act=recover-twice"], &["forked", "rejoined"]);
+}
+
+#[test]
+fn a_fork_stays_known_while_the_log_grows() {
+    assert_passes_with(&["--act=long-fork", "--directors=2"], &["left_alone", "rejoined"]);
+}
+
+#[test]
 fn a_fork_that_lasts_is_found() {
     let run = simulate(&["--members", "--act=recover", "--plant=fork-statements-lost"]);
     assert!(!run.status.success() && text(&run).contains("different histories"), "{}", text(&run));

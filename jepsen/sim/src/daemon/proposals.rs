@@ -8,7 +8,9 @@ use leasehold_node_core::bootstrap::MemberIdentity;
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
-use leasehold_raft::state::{Cause, Command, FORMAT, Note, Outcome, Part, State, TimingSource};
+use leasehold_raft::state::{
+    Cause, Command, FORMAT, ForkId, Note, Outcome, Part, State, TimingSource,
+};
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -52,6 +54,7 @@ pub(crate) enum OperatorRequest {
     Retime(Option<Profile>),
     /// Add this many entries to the log, which change nothing.
     FillLog(u64),
+    Overrule(ForkId),
 }
 
 /// Results that the cluster has acknowledged to its clients.
@@ -193,6 +196,9 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             let done =
                 propose(&raft, Command::Retime { from, to, choice: TimingSource::Manual }).await;
             done.map(|_| parts.world.lock().note(parts.host(), "retimed", &json!(profile)))
+        }
+        OperatorRequest::Overrule(fork) => {
+            propose(&raft, Command::Overrule { fork }).await.map(drop)
         }
         OperatorRequest::FillLog(entries) => fill_log(&raft, entries).await,
         OperatorRequest::Transfer => {

@@ -53,6 +53,9 @@ impl Simulation {
         acts.retain(|act| act.needs_client_checks() == self.settings.checks_clients());
         let act = self.settings.act.unwrap_or(self.random.pick(&acts));
         self.site.world.lock().note(0, "act", &json!(format!("{act:?}")));
+        if act.needs_client_checks() {
+            self.forget_failed_checks()?;
+        }
         match act {
             Act::Faults => self.inject_with_losses(5, 15)?,
             Act::Shutdown => self.shut_down_site()?,

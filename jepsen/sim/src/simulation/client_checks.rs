@@ -1,6 +1,7 @@
 //! The acts in which the client check fails. Whatever the members remember of that, the VIPs must
 //! reach a director that serves.
 
+use leasehold_node_core::timers::CLIENT_STEADY_AFTER;
 use serde_json::json;
 
 use super::healing::{Handicap, address};
@@ -8,6 +9,16 @@ use super::{Checked, SECOND, Simulation};
 use crate::world::MachineFault;
 
 impl Simulation {
+    /// Requires that the earlier failures are forgotten, since they would make the waits longer.
+    pub(super) fn forget_failed_checks(&mut self) -> Checked {
+        let is_clean = |this: &Self| this.hosts[0].applied.client_check_failures.is_empty();
+        let steady_after = CLIENT_STEADY_AFTER.as_secs() * SECOND;
+        if self.wait_until(steady_after + self.heal_limit(), is_clean)? {
+            return Ok(());
+        }
+        self.fail("a failed client check is still recorded, although clients are served".to_owned())
+    }
+
     pub(super) fn fail_checks_then_service(&mut self) -> Checked {
         self.fail_checks_everywhere(15)?;
         self.heal_and_judge(None)?;

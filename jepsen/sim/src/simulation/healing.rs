@@ -228,10 +228,10 @@ impl Simulation {
         limit * self.ttl().max(SECOND)
     }
 
-    /// Whether `host` answers for a VIP of the cluster.
+    /// Whether `host` answers for a VIP that every side of a fork has. A loser keeps any other VIP.
     pub(super) fn answers(&self, host: usize) -> bool {
         let world = self.site.world.lock();
-        PERMANENT.into_iter().chain([MOVING]).any(|last| world.answers(host, address(last)))
+        PERMANENT.into_iter().any(|last| world.answers(host, address(last)))
     }
 
     /// The VIPs whose clients are not served by the cluster that should serve them.

@@ -22,6 +22,8 @@ pub(super) struct ForkJudge {
     no_quorum_at: BTreeMap<usize, u64>,
     /// Whether any histories have differed during this act.
     pub(super) has_forked: bool,
+    /// Whether the operator has chosen a side, which may be a minority.
+    pub(super) has_overruled: bool,
     /// Whether the operator has done what the members print.
     pub(super) is_remedied: bool,
     /// The condition that each host showed last.
@@ -130,7 +132,7 @@ impl Simulation {
         let since = |pair| (pair, self.judge.contacts.get(&pair).copied().unwrap_or(self.now));
         self.judge.contacts = self.pairs().filter(hear).map(since).collect();
         for host in &self.hosts {
-            if !host.raft().is_some_and(|raft| raft.liveness().borrow().has_quorum) {
+            if !host.has_quorum() {
                 self.judge.no_quorum_at.insert(host.index, self.now);
             }
         }
@@ -183,7 +185,7 @@ impl Simulation {
     }
 
     /// The hosts of another history that `host` has met, if they are a majority of the machines.
-    /// Spare machines never count.
+    /// Spare machines never count, and nor does a majority after `overrule`.
     pub(super) fn majority_against(&self, host: usize) -> impl Iterator<Item = &Host> {
         let is_rival = move |other: &&Host| {
             self.site.listed.contains(&other.index)
@@ -191,7 +193,7 @@ impl Simulation {
                 && self.have_met(host, other.index)
         };
         let half = self.settings.shape.hosts() / 2;
-        let rivals = self.hosts.iter().filter(is_rival);
+        let rivals = self.hosts.iter().filter(|_| !self.judge.has_overruled).filter(is_rival);
         rivals.filter(move |rival| self.side_of(rival.index).filter(is_rival).count() > half)
     }
 

@@ -2,9 +2,11 @@
 //! the members print.
 
 use leasehold_model::Code;
+use leasehold_raft::state::ForkId;
 use serde_json::json;
 
-use super::{Checked, Simulation};
+use super::{Checked, SECOND, Simulation};
+use crate::daemon::OperatorRequest;
 use crate::host::Host;
 
 impl Simulation {
@@ -23,10 +25,22 @@ impl Simulation {
             self.site.world.lock().note(winner, "majority_without_vote", &json!(null));
         }
         self.judge_advice(winner)?;
+        for _ in 0..self.random.pick(&[0, 0, 1, 2]) {
+            self.overrule()?;
+        }
+        let is_in_turn = self.random.one_in(2);
         let losers: Vec<_> =
             self.hosts.iter().filter(|host| must_rejoin(host)).map(|host| host.index).collect();
         for host in losers {
+            if !self.wait_until(self.heal_limit(), |this| must_rejoin(&this.hosts[host]))? {
+                return self.fail(format!("host {host} has stopped advising rejoin"));
+            }
             self.rejoin(host);
+            if is_in_turn {
+                self.wait(self.ttl())?;
+                self.power_on(host);
+                self.wait(3 * SECOND)?;
+            }
         }
         self.judge.is_remedied = true;
         self.wait(self.ttl())
@@ -67,6 +81,40 @@ impl Simulation {
                 "the side of host {winner} serves, and host {host} wrongly shows {shown:?}"
             ))
         })
+    }
+
+    /// Runs `overrule` on a director that prints it, if there is one. Its side must then serve.
+    fn overrule(&mut self) -> Checked {
+        let printed = |host: &Host| ForkId::parse(&host.advises("overrule")?);
+        let directors = &self.hosts[..self.settings.shape.directors];
+        let can_overrule = |host: &Host| printed(host).is_some() && host.has_quorum();
+        let Some(chosen) = directors.iter().position(can_overrule) else { return Ok(()) };
+        self.site.world.lock().note(chosen, "overruled", &json!(null));
+        self.judge.has_overruled = true;
+        let side: Vec<_> =
+            (0..self.hosts.len()).filter(|host| !self.are_forked(chosen, *host)).collect();
+        if self.random.one_in(2) {
+            self.separate(&side);
+        }
+        let has_won = |this: &Self| side.iter().any(|host| this.answers(*host));
+        // With three sides, the director may have lost twice.
+        let insists = |this: &Self| {
+            if let Some(fork) =
+                printed(&this.hosts[chosen]).filter(|_| this.now.is_multiple_of(SECOND))
+            {
+                this.hosts[chosen].submit(OperatorRequest::Overrule(fork));
+            }
+            has_won(this) && this.down().is_empty()
+        };
+        self.wait_until(self.heal_limit(), insists)?;
+        if self.random.one_in(2) {
+            self.inject_for(0, 5)?;
+        }
+        self.heal();
+        if !self.wait_until(self.heal_limit(), insists)? || !self.reunite()? || !has_won(self) {
+            return self.fail(format!("host {chosen} has overruled, but its side does not serve"));
+        }
+        self.judge_advice(chosen)
     }
 
     /// Saves the host's configuration, and wipes it.

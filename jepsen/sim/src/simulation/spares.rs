@@ -52,7 +52,9 @@ impl Simulation {
         self.require_service(None)?;
         self.inject(Fault::HealNetwork);
         self.watch("a copy")?;
-        self.reboot_standby()?;
+        if !self.random.one_in(4) {
+            self.reboot_standby()?;
+        }
         if self.random.one_in(2) {
             self.inject_for(1, 6)?;
             self.heal();
@@ -162,12 +164,13 @@ impl Simulation {
         if !self.wait_until(WATCHED_FOR, is_disturbed)? {
             return Ok(());
         }
-        let down = self.down();
+        let (down, loser) = (self.down(), self.hosts.iter().position(has_lost));
         self.heal();
         let outcome = match self.wait_for_service(None)? {
-            true => format!("{down:?} were down, or a host said that it had lost"),
+            true if down.is_empty() => format!("host {} said that it had lost", loser.unwrap_or(0)),
+            true => format!("{down:?} were down"),
             false => format!("{:?} stay down with all machines up", self.down()),
         };
-        self.fail(format!("{cause} has stopped a healthy cluster: {outcome}"))
+        self.fail(format!("{cause} disturbed a healthy cluster: {outcome}"))
     }
 }
