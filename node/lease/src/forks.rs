@@ -172,6 +172,7 @@ impl Task {
                     () = &mut round => break,
                     () = quorum_changed => break,
                     _ = forked.changed(), if !is_searching => break,
+                    Some(_) = self.proposals.join_next() => break,
                     received = self.inputs.channels.received.recv() => {
                         self.handle(received?);
                         tokio::time::sleep(VERIFY_PAUSE).await;
@@ -253,14 +254,19 @@ impl Task {
             self.conditions.clone_from(&conditions);
             report.send(Fact::Fork(conditions));
         }
-        drop(self.proposals.try_join_next());
         if let Some(command) = self.resolver.proposal().filter(|_| self.proposals.is_empty()) {
-            let raft = raft.clone();
-            self.proposals.spawn(async move {
-                if let Err(error) = raft.propose(command).await {
-                    tracing::debug!(%error, "cannot log the outcome of the fork yet");
-                }
-            });
+            self.proposals.spawn(commit(raft.clone(), command));
+        }
+    }
+}
+
+/// Returns once this member has applied the entry, or when it is time to try again.
+async fn commit(raft: RaftNode, command: Command) {
+    match raft.propose(command).await {
+        Ok(entry) => drop(raft.state().wait_for(|state| state.applied >= entry.index).await),
+        Err(error) => {
+            tracing::debug!(%error, "cannot log the outcome of the fork yet");
+            tokio::time::sleep(STATEMENT_INTERVAL).await;
         }
     }
 }

@@ -75,6 +75,9 @@ pub struct ForkResolver {
     /// What the log has, and what it should have.
     logged: Forks,
     forks: Forks,
+    /// The last copy of this director that was ahead: its incarnation, and the index applied here then.
+    /// An idle original is only the beginning of its copy's history, until it logs something.
+    copy_ahead: Option<(u64, u64)>,
     /// The claims of the configuration.
     claims: Claims,
     /// What must not be served here. It includes other sides' claims, in case they are added.
@@ -145,6 +148,11 @@ impl ForkResolver {
             || (is_witness && self.view.forked.contains(&side.node))
             || (comparison == Comparison::Unknown
                 && (is_outcast || self.rivals.contains_key(&key)));
+        let is_copy = is_peer && side.node == self.view.node && !self.rivals.contains_key(&key);
+        if is_copy && comparison == Comparison::Ahead {
+            self.copy_ahead.take_if(|(incarnation, _)| *incarnation != key.2);
+            self.copy_ahead.get_or_insert((key.2, state.applied));
+        }
         let is_newest =
             self.rivals.get(&key).is_none_or(|known| known.statement.id <= statement.id);
         let counts = is_forked && is_newest && (is_fresh || is_witness);
@@ -193,9 +201,12 @@ impl ForkResolver {
     /// The entry that brings the log up to date with this member's decisions.
     #[must_use]
     pub fn proposal(&self) -> Option<Command> {
-        (self.forks != self.logged).then(|| match self.view.state.forks {
-            Some(_) => Command::Forks(self.forks.clone()),
-            None => Command::Yield { to: self.forks.loss().map(|loss| loss.winner.clone()) },
+        let is_prefix = self.copy_ahead.is_some_and(|(_, at)| at == self.view.state.applied);
+        (self.forks != self.logged || (is_prefix && self.view.has_quorum)).then(|| {
+            match self.view.state.forks {
+                Some(_) => Command::Forks(self.forks.clone()),
+                None => Command::Yield { to: self.forks.loss().map(|loss| loss.winner.clone()) },
+            }
         })
     }
 

@@ -324,6 +324,16 @@ fn a_side_that_has_lost_does_not_stop_a_recovery_of_the_winner() {
 }
 
 #[test]
+fn an_idle_cluster_logs_one_entry_to_tell_its_copy_from_itself() {
+    let mut original = director(cluster(2), DS1, &[DS2]);
+    let mut copy = director(State::clone(&original.view.state), DS1, &[]);
+    let applied = original.view.state.applied;
+    assert_eq!(meet(&mut copy, &mut original), [false, true]);
+    meet(&mut copy, &mut original);
+    assert_eq!(original.view.state.applied, applied + 1);
+}
+
+#[test]
 fn a_cluster_that_was_recovered_twice_ranks_as_a_successor_of_the_first() {
     let twice = || director(recovered(&recovered(&cluster(2), DS2), DS1), DS1, &[]);
     assert_first_wins(|| (twice(), director(revised(cluster(2)), DS1, &[])));
