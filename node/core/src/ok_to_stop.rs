@@ -191,7 +191,10 @@ impl Status {
             })
         };
         let counts = |found: &&ListedCondition| {
-            let is_doubtful = found.severity >= Severity::Suspect || DOUBTFUL.contains(&found.code);
+            let is_over =
+                (found.code, found.severity) == (Code::CloudAttachFailed, Severity::Notice);
+            let is_doubtful =
+                found.severity >= Severity::Suspect || (DOUBTFUL.contains(&found.code) && !is_over);
             found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
         };
         let name = &successor.name;

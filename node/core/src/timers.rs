@@ -44,17 +44,29 @@ pub const CLIENT_ROUND: Duration = Duration::from_millis(500);
 /// The number of consecutive failed probes after which a member reports a VIP.
 pub const CLIENT_FAILURES: u32 = 8;
 
-/// How long a client check must pass on a new holder before a move counts as having helped.
+/// How long a client check must pass on a holder before the earlier failures are forgotten.
 pub const CLIENT_STEADY_AFTER: Duration = Duration::from_secs(60);
 
-/// The same, if the fault has followed the VIP. It is probably behind all directors, and may recur.
-pub const CLIENT_STEADY_AFTER_FAILURE: Duration = Duration::from_secs(3600);
+/// When they are forgotten if no member can run the check.
+pub const CLIENT_UNCHECKED_FOR: Duration = Duration::from_secs(600);
+
+/// The waits after rounds in which a client check has failed on every director.
+pub const CLIENT_ROUND_WAIT: Backoff =
+    Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
+
+/// The waits before health or tracking gives a group back to a director that failed the client check
+/// in spite of them. The first outlasts [`CLIENT_STEADY_AFTER`].
+pub const CLIENT_RETURN_WAIT: Backoff =
+    Backoff::new(Duration::from_secs(120), Duration::from_secs(3600));
 
 /// How long calls to a cloud provider must fail before that is a condition.
 pub const CLOUD_FAILS_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a provider may take to show an address that it has agreed to attach.
 pub const CLOUD_CONFIRMS_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long a failure to attach addresses still counts against a standby, once it may try again.
+pub const CLOUD_DOUBT_LASTS: Duration = Duration::from_secs(600);
 
 /// The pauses between failed bind probes.
 pub const BIND_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
@@ -126,6 +138,8 @@ mod tests {
     fn the_manual_has_the_same_values() {
         let page = concat!(
             include_str!("../../../docs/placement.md"),
+            include_str!("../../../docs/client-checks.md"),
+            include_str!("../../../docs/cloud.md"),
             include_str!("../../../docs/contributors/SPECIFICATION.md")
         );
         let s = |span: Duration| span.as_secs();
@@ -149,7 +163,19 @@ mod tests {
             format!("twice in {} s", s(DISPLACEMENT_LASTS)),
             format!("in its first {} s", s(NEW_FAULT_FOR)),
             format!("{CLIENT_FAILURES} failed probes, {} ms apart", CLIENT_ROUND.as_millis()),
-            format!("passed there for {} s", s(CLIENT_STEADY_AFTER)),
+            format!("has passed for {} s", s(CLIENT_STEADY_AFTER)),
+            format!("after {} min if no member", minutes(CLIENT_UNCHECKED_FOR)),
+            format!(
+                "{} s, doubling up to {} min",
+                s(CLIENT_ROUND_WAIT.first),
+                minutes(CLIENT_ROUND_WAIT.longest)
+            ),
+            format!(
+                "{} min, doubling up to {} min",
+                minutes(CLIENT_RETURN_WAIT.first),
+                minutes(CLIENT_RETURN_WAIT.longest)
+            ),
+            format!("for another {} min", minutes(CLOUD_DOUBT_LASTS)),
             format!("have failed for {} s", s(CLOUD_FAILS_AFTER)),
             format!("unconfirmed for {} s", s(CLOUD_CONFIRMS_WITHIN)),
             format!("{GRACE_TTLS} ttls without progress"),

@@ -5,7 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Check, Config, Epoch, Instance, Network, SecretUrl, ServiceMatch, TrackEndpoint};
+use crate::{
+    Check, Config, Epoch, Instance, Network, Revision, SecretUrl, ServiceMatch, TrackEndpoint,
+};
 
 /// How long a probe of a VIP waits for each reply. TCP repeats a lost SYN once in that time.
 pub const CLIENT_TIMEOUT_MS: u32 = 2000;
@@ -63,6 +65,9 @@ impl Config {
 pub struct ClientView {
     /// The result of each `client_check` that the member can try, by its VIP.
     pub checks: BTreeMap<IpAddr, ClientCheckResult>,
+    /// The revision that these checks are from. `None` without checks, and from earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Revision>,
     /// The networks in which a VIP has answered this member's pings.
     pub pinged: BTreeSet<Network>,
     /// The first few VIPs that do not answer them.
@@ -75,6 +80,9 @@ pub struct ClientCheckResult {
     pub epoch: Epoch,
     /// Set once the check has failed for several seconds.
     pub failure: Option<ClientFailure>,
+    /// The check has passed under this lease, and has not been found failing since.
+    #[serde(default)]
+    pub has_passed: bool,
     /// The check has passed under this lease for so long that a failure is a new fault.
     pub was_steady: bool,
 }

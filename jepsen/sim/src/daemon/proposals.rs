@@ -40,7 +40,7 @@ pub(crate) enum OperatorRequest {
     Drain(usize, bool),
     /// Pin the group to a host.
     Pin(GroupId, usize),
-    /// `move` and `unpin` for the groups that this host has lost by a client check.
+    /// `move` and `unpin` for the instance that prefers this host, if a client check has moved it.
     MoveBack,
     /// Grant the group to a host, whether or not its holder has failed.
     Revoke(GroupId, usize),
@@ -175,7 +175,7 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
             None => Ok(()),
         },
-        OperatorRequest::MoveBack => move_back(&raft, parts.node).await,
+        OperatorRequest::MoveBack => move_back(&raft, parts.node, parts.host()).await,
         OperatorRequest::Revoke(group, host) => revoke(&parts, &raft, group, node(host)).await,
         OperatorRequest::Vote(host, votes) => {
             let differs = |node: &NodeId| {
@@ -267,10 +267,10 @@ async fn in_parts(raft: &RaftNode, base: &State, config: &Config) -> Result<Prop
     last.ok_or_else(|| "the revision has no parts".to_owned())
 }
 
-async fn move_back(raft: &RaftNode, node: NodeId) -> Result<(), String> {
+async fn move_back(raft: &RaftNode, node: NodeId, host: usize) -> Result<(), String> {
     let mut state = raft.state();
-    let failures = state.borrow().client_check_failures.clone();
-    for (group, _) in failures.into_iter().filter(|(_, failed)| *failed == node) {
+    let group = state.borrow().groups[&format!("VI_{}", host + 1)];
+    if state.borrow().client_check_failures.contains(&(group, node)) {
         while propose(raft, Command::Pin { group, node }).await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }

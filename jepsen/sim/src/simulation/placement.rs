@@ -14,6 +14,14 @@ use crate::world::{MachineFault, MachineState};
 /// How long each half of a trial lasts. Nothing may move in its last third.
 const WATCHED_FOR: u64 = 18 * SECOND;
 
+/// How long a fault follows the VIPs. That is time for three rounds of the client check.
+const FOLLOWS_FOR: u64 = 60 * SECOND;
+
+/// After a failed client check: when the operator moves the instances back, and when the failure
+/// is certainly forgotten.
+const MOVED_BACK_AFTER: u64 = 2 * SECOND;
+const FORGOTTEN_AFTER: u64 = 66 * SECOND;
+
 /// The longest outage after one fault, in ttls.
 const OUTAGE_MAX: u64 = 3;
 
@@ -63,11 +71,33 @@ impl Trial {
         Self { scenario: Scenario::Start, is_healed: true, since, seen: Default::default() }
     }
 
+    fn drops_clients(&self) -> bool {
+        matches!(
+            self.scenario,
+            Scenario::One(_, MachineFault::DropsClients) | Scenario::AllDropClients
+        )
+    }
+
+    fn has_rounds(&self) -> bool {
+        matches!(self.scenario, Scenario::AllDropClients) && !self.is_healed
+    }
+
+    fn length(&self) -> u64 {
+        match self.is_healed && self.drops_clients() {
+            true => FORGOTTEN_AFTER,
+            false if self.has_rounds() => FOLLOWS_FOR,
+            false => WATCHED_FOR,
+        }
+    }
+
     /// The most moves that one instance may make in this half.
     fn moves_max(&self, hosts: usize) -> usize {
         match self.scenario {
             Scenario::Start => usize::MAX,
-            Scenario::One(..) | Scenario::Restart(_) | Scenario::AllDropClients => 1,
+            Scenario::One(..) | Scenario::Restart(_) => 1,
+            // A turn may be ending when the fault does.
+            Scenario::AllDropClients if self.is_healed => 2,
+            Scenario::AllDropClients => 3 * hosts,
             Scenario::All(_) => 0,
             // Each director may turn out to be slow once, and then gets the instance back.
             Scenario::AllSlow(_) => 2 * hosts + 2,
@@ -126,7 +156,10 @@ impl Simulation {
         {
             self.hosts[host].submit(OperatorRequest::Drain(host, false));
         }
-        if self.now >= trial.since + WATCHED_FOR {
+        if trial.is_healed && trial.drops_clients() && self.now == trial.since + MOVED_BACK_AFTER {
+            (0..INSTANCES).for_each(|host| self.hosts[host].submit(OperatorRequest::MoveBack));
+        }
+        if self.now >= trial.since + trial.length() {
             if let Some(why) = (0..INSTANCES).find_map(|instance| self.judge(&trial, instance)) {
                 let half = if trial.is_healed { "after" } else { "during" };
                 let why = format!("{why} {half} {:?}", trial.scenario);
@@ -143,7 +176,9 @@ impl Simulation {
         let is_start = matches!(trial.scenario, Scenario::Start);
         let fault = if moves > trial.moves_max(self.hosts.len()) {
             format!("moved {moves} times")
-        } else if last_move + WATCHED_FOR / 3 > self.now {
+        } else if trial.has_rounds() && moves < self.hosts.len() {
+            "was not tried on every director".to_owned()
+        } else if !trial.has_rounds() && last_move + trial.length() / 3 > self.now {
             "did not settle".to_owned()
         } else if !is_start && longest_outage > OUTAGE_MAX * self.bounds.ttl_ms * TICK {
             format!("was down for {} ms", longest_outage / TICK)
@@ -181,11 +216,6 @@ impl Simulation {
         }
         match scenario {
             Scenario::All(_) => self.ask_leader(OperatorRequest::Configure),
-            Scenario::One(_, MachineFault::DropsClients) | Scenario::AllDropClients
-                if is_healed =>
-            {
-                (0..INSTANCES).for_each(|host| self.hosts[host].submit(OperatorRequest::MoveBack));
-            }
             _ if is_healed => {}
             Scenario::Restart(host) => self.kill(host, 1_000, true),
             Scenario::AllSlow(host) => self.hosts[host].submit(OperatorRequest::Drain(host, true)),

@@ -153,8 +153,10 @@ impl ClientProbes {
                 Some(&self.targets[vip]).filter(|target| self.pinged.contains(&target.network));
             Some((*vip, target?.unanswered_pings()?))
         };
+        let checks: BTreeMap<_, _> = self.checks.vips.iter().filter_map(check).collect();
         ClientView {
-            checks: self.checks.vips.iter().filter_map(check).collect(),
+            revision: (!checks.is_empty()).then_some(self.state.revision),
+            checks,
             pinged: self.pinged.clone(),
             unanswered: self.unanswered.iter().take(UNANSWERED_MAX).filter_map(pings).collect(),
         }

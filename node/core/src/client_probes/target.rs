@@ -6,9 +6,7 @@ use std::sync::Arc;
 use leasehold_model::{Check, ClientCheckResult, ClientFailure, Epoch, Network, UnansweredPings};
 
 use super::{Outcome, Probe};
-use crate::timers::{
-    CLIENT_FAILURES, CLIENT_ROUND, CLIENT_STEADY_AFTER, CLIENT_STEADY_AFTER_FAILURE,
-};
+use crate::timers::{CLIENT_FAILURES, CLIENT_ROUND, CLIENT_STEADY_AFTER};
 
 #[derive(Debug)]
 pub(super) struct Target {
@@ -35,7 +33,6 @@ struct Results {
     /// The latest failure, until there are enough. It then stays, so that the report is stable.
     failure: Option<ClientFailure>,
     passes_since: Option<u32>,
-    has_failed: bool,
     was_steady: bool,
 }
 
@@ -80,12 +77,7 @@ impl Target {
         match outcome {
             Outcome::Passed => {
                 let since = *results.passes_since.get_or_insert(round);
-                let needed = if results.has_failed {
-                    CLIENT_STEADY_AFTER_FAILURE
-                } else {
-                    CLIENT_STEADY_AFTER
-                };
-                results.was_steady |= CLIENT_ROUND * (round - since) >= needed;
+                results.was_steady |= CLIENT_ROUND * (round - since) >= CLIENT_STEADY_AFTER;
                 results.unanswered.take_if(|latest| *latest == round);
                 (results.first_round, results.failures, results.failure) = (round, 0, None);
                 self.has_answered = true;
@@ -93,7 +85,7 @@ impl Target {
             Outcome::Failed(failure) if results.failures < CLIENT_FAILURES => {
                 (results.failures, results.failure) = (results.failures + 1, Some(failure));
                 if results.failures == CLIENT_FAILURES {
-                    (results.passes_since, results.has_failed) = (None, true);
+                    results.passes_since = None;
                 }
             }
             Outcome::Failed(ClientFailure { is_reachable, .. }) => {
@@ -119,10 +111,17 @@ impl Target {
     }
 
     pub(super) fn check_result(&self, is_witness: bool) -> Option<ClientCheckResult> {
-        let Results { failures, passes_since, was_steady, .. } = self.results;
+        let Results { first_round, failures, passes_since, was_steady, .. } = self.results;
         let failure = self.results.failure.clone().filter(|_| failures == CLIENT_FAILURES);
-        (self.expects_answer(is_witness) && (failures > 0 || passes_since.is_some()))
-            .then_some(ClientCheckResult { epoch: self.epoch?, failure, was_steady })
+        let has_passed = passes_since.is_some();
+        // A check that has no result yet is listed, so that its sync group does not pass without it.
+        let is_possible = failures > 0 || has_passed || self.last_tried < first_round;
+        (self.expects_answer(is_witness) && is_possible).then_some(ClientCheckResult {
+            epoch: self.epoch?,
+            failure,
+            has_passed,
+            was_steady,
+        })
     }
 
     pub(super) fn unanswered_pings(&self) -> Option<UnansweredPings> {

@@ -141,15 +141,30 @@ fn a_witness_has_no_say_until_the_check_has_passed_for_it() {
 }
 
 #[test]
-fn a_check_is_steady_after_a_minute_or_after_an_hour_if_it_has_failed() {
+fn a_check_is_steady_once_it_has_passed_for_a_minute_under_one_lease() {
     let mut member = Member::new(Role::Director, 1, "client_check = 80");
     for (epoch, rounds, was_steady) in
-        [(1, 100, false), (1, 7000, false), (1, 7204, true), (2, 124, true)]
+        [(1, 100, false), (1, 100, false), (1, 124, true), (2, 100, false)]
     {
         member.grant(HOLDER, epoch);
         member.run(rounds, |_| Outcome::Passed);
         member.run(10, |_| failed());
         assert_eq!(member.probes.view().checks[&vip(1)].was_steady, was_steady);
+    }
+}
+
+#[test]
+fn a_check_has_passed_only_after_a_reply_and_is_left_out_if_it_is_impossible() {
+    let mut member = Member::new(Role::Director, 1, "client_check = 80");
+    for (outcome, has_passed) in [
+        (Outcome::Postponed, Some(false)),
+        (failed(), Some(false)),
+        (Outcome::Passed, Some(true)),
+        (Outcome::Impossible, None),
+    ] {
+        member.run(2, |_| outcome.clone());
+        let result = member.probes.view().checks.remove(&vip(1));
+        assert_eq!(result.map(|result| result.has_passed), has_passed, "{outcome:?}");
     }
 }
 

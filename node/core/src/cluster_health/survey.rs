@@ -92,11 +92,11 @@ pub(crate) fn survey<'a>(
 /// A standby counts, because it gets the role if the holder fails.
 fn could_serve(candidacy: &Candidacy) -> bool {
     !candidacy.has(Code::ClientCheckFailedBefore)
-        && !candidacy.has(Code::CloudAttachFailed)
-        && candidacy
-            .conditions
-            .iter()
-            .all(|found| found.severity < Severity::Impaired || found.code == Code::RoleStandby)
+        && candidacy.conditions.iter().all(|found| {
+            let is_doubt = found.code == Code::CloudAttachFailed;
+            found.severity < if is_doubt { Severity::Warning } else { Severity::Impaired }
+                || found.code == Code::RoleStandby
+        })
 }
 
 fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {

@@ -17,6 +17,7 @@ pub(super) enum Subject {
     RenewWithVoters,
     PauseCountdown,
     CommonResults,
+    ClientRecords,
 }
 
 /// One change that is to be proposed.

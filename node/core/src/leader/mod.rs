@@ -12,6 +12,7 @@
 //! 5. [`handle_idle`](Leader::handle_idle), then sleep until
 //!    [`poll_timeout`](Leader::poll_timeout).
 
+mod client_records;
 mod command;
 mod expiry;
 mod in_flight;
@@ -41,6 +42,7 @@ use crate::holdings::Holdings;
 use crate::placement::{Explanation, Lag, Placer};
 use crate::renewals::Liveness;
 use crate::timers::GRACE_TTLS;
+use client_records::RecordAges;
 use expiry::Failures;
 use in_flight::InFlight;
 use overdue::OverdueHolders;
@@ -77,6 +79,7 @@ pub struct Leader {
     failures: Failures,
     reports: Reports,
     placer: Placer,
+    record_ages: RecordAges,
     overdue: OverdueHolders,
     progress: Progress,
     in_flight: InFlight,
@@ -110,6 +113,7 @@ impl Leader {
             failures: Failures::default(),
             reports: Reports::default(),
             placer: Placer::new(),
+            record_ages: RecordAges::default(),
             overdue: OverdueHolders::default(),
             progress: Progress::new(timing.ttl),
             in_flight: InFlight::default(),
@@ -128,6 +132,7 @@ impl Leader {
         if !Arc::ptr_eq(&self.state, &state) {
             self.progress.handle_applied(&state, now);
             self.holdings.update(&state);
+            self.record_ages.handle_applied(&self.state, &state, now);
             self.failures.handle_applied(&self.holdings, self.state.applied, now);
             let is_move = !self.index.update(&state) && only_moves_leases(&self.state, &state);
             self.state = state;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, Unit};
-use leasehold_raft_core::state::{Lease, State};
+use leasehold_raft_core::state::{CLIENT_RECORDS, Lease, State};
 
 use super::Reports;
 use crate::placement::{self, Director, Lag, Load, Slot};
@@ -82,6 +82,7 @@ impl<'a> PlacementInput<'a> {
         units: impl Iterator<Item = (Unit<'a>, GroupId, &'a Lease)>,
     ) -> Vec<Slot<'a>> {
         let directors = self.directors();
+        let has_records = self.state.common_format() >= CLIENT_RECORDS;
         units
             .map(|(unit, group, lease)| Slot {
                 foreign: placement::foreign(&directors, &unit.members),
@@ -96,6 +97,7 @@ impl<'a> PlacementInput<'a> {
                 holder: lease.holder,
                 epoch: lease.epoch,
                 client_check_failures: self.state.client_check_failures_of(group).collect(),
+                client_record: self.state.client_records.get(&group).filter(|_| has_records),
                 over: self.over.contains(&group),
                 handover: lease.handover,
                 pin: self.state.pins.get(&group).copied(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{BootNanos, Code, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::{Cause, Command, LINEAGE, Retiring, State};
+use leasehold_raft_core::state::{CLIENT_RECORDS, Cause, Command, LINEAGE, Retiring, State};
 
 use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
@@ -40,6 +40,17 @@ impl Leader {
         let input = PlacementInput::new(state, &self.reports, |group, _| self.is_over(group, now));
         let (directors, slots) = (input.directors(), input.slots());
         let placement = self.placer.place(&directors, &slots, self.node, now);
+        let (records, wait) = match state.common_format() >= CLIENT_RECORDS {
+            true => placement::review_client_records(&directors, &slots, self.node, |group| {
+                self.record_ages.age_of(group, now)
+            }),
+            false => Default::default(),
+        };
+        // A turn that is not recorded would be repeated.
+        let awaits_record = |decision: &Decision| {
+            matches!(decision, Decision::Handover { group, cause: Cause::ClientCheckFailed, .. }
+                if records.contains_key(group))
+        };
         let held = state.leases.keys().filter_map(|group| self.group_over_at(*group));
         let retiring = state.retiring.iter().filter_map(|item| self.retiring_over_at(item));
         let over = held.chain(retiring);
@@ -60,14 +71,14 @@ impl Leader {
             orphans.filter(|group| !granted.contains(group) && !self.in_flight.affects(*group));
         let ended =
             orphans.filter_map(|group| Some(expired((group, state.leases.get(&group)?.epoch))));
-        let new = placement
-            .decisions
-            .into_iter()
-            .filter(|decision| !self.in_flight.affects(decision.group()));
+        let new = placement.decisions.into_iter().filter(|decision| {
+            !self.in_flight.affects(decision.group()) && !awaits_record(decision)
+        });
         let (spared, needed): (Vec<_>, Vec<_>) =
             new.partition(|decision| self.can_be_renewed(decision, now));
         let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
-        let wake = over.filter(|due| *due > now).chain(placement.wake).chain(recheck).min();
+        let timers = [placement.wake, recheck, wait.map(|wait| now.after(wait))];
+        let wake = over.filter(|due| *due > now).chain(timers.into_iter().flatten()).min();
         let changes: Vec<Change> = needed
             .into_iter()
             .filter_map(|decision| change(state, decision))
@@ -78,6 +89,11 @@ impl Leader {
         if !results.is_empty() && state.common_format() >= LINEAGE {
             let command = Command::CommonResults { revision: state.revision, results };
             self.propose_once(Subject::CommonResults, command);
+        }
+        if !records.is_empty() {
+            let records = records.into_iter().take(CHANGES_MAX).collect();
+            let command = Command::ClientRecords { revision: state.revision, records };
+            self.propose_once(Subject::ClientRecords, command);
         }
         wake
     }

@@ -1,5 +1,6 @@
 //! Tests of how the leader handles directors that keep renewing but can't serve.
 
+mod client_checks;
 mod moves;
 mod pause;
 mod shares;

@@ -133,6 +133,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 pin: None,
                 epoch: Default::default(),
                 client_check_failures: Vec::new(),
+                client_record: None,
                 paused: false,
                 cause: Cause::Created,
                 changed_ago: Duration::ZERO,

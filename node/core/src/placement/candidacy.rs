@@ -76,11 +76,13 @@ pub struct Candidacy {
 }
 
 impl Candidacy {
-    /// The worst severity. Everything up to a warning ranks the same.
+    /// The worst severity. Everything up to a warning ranks the same. An earlier failure of the
+    /// client check is left out, so that it never outweighs tracking.
     #[must_use]
     pub fn severity(&self) -> Severity {
-        let all = self.conditions.iter().map(|condition| condition.severity);
-        all.fold(Severity::Warning, Ord::max)
+        let all =
+            self.conditions.iter().filter(|found| found.code != Code::ClientCheckFailedBefore);
+        all.map(|condition| condition.severity).fold(Severity::Warning, Ord::max)
     }
 
     #[must_use]
@@ -91,8 +93,7 @@ impl Candidacy {
     #[must_use]
     pub fn fitness(&self) -> Fitness {
         // A failure that was measured ranks below other suspicions.
-        let has_failed = self.has(Code::ClientCheckFailedBefore)
-            || self.has(Code::CloudRecovered)
+        let has_failed = self.has(Code::CloudRecovered)
             || self.conditions.iter().any(super::cloud::is_repeated_failure);
         let priority = if has_failed { 0 } else { self.effective };
         (Reverse(self.severity()), priority)
@@ -101,6 +102,12 @@ impl Candidacy {
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
         self.conditions.iter().any(|condition| condition.code == code)
+    }
+
+    /// Whether health or tracking speaks for this director rather than for `other`.
+    pub(super) fn is_favoured_over(&self, other: &Self) -> bool {
+        self.severity() < other.severity()
+            || (self.fitness() > other.fitness() && self.delta > other.delta)
     }
 
     /// Whether a tracked link that has a weight is down.
@@ -222,10 +229,6 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
             let (address, priority) = report.foreigners.get(*name)?.master?;
             Some(format!("{address} advertises priority {priority}"))
         });
-    }
-    if !is_holder && slot.client_check_failures.contains(&director.node) {
-        let why = "the client check failed when it last held the instance";
-        conditions.push(Condition::new(Code::ClientCheckFailedBefore, why));
     }
     if slot.paused && is_holder && !slot.over {
         for condition in conditions.iter_mut().filter(|found| is_service_check(found)) {

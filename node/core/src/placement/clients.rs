@@ -7,9 +7,10 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Cause, ClientCheckResult, ClientFailure, ClientView, Code, Condition, Network, Role, Severity,
+    ClientCheckResult, ClientFailure, ClientView, Code, Condition, Network, Role, Severity,
 };
 
+use super::client_rounds::why_it_stays;
 use super::{Candidacy, Director, Slot, cloud, networks};
 
 /// A failure of the holder that the members agree on.
@@ -17,7 +18,8 @@ use super::{Candidacy, Director, Slot, cloud, networks};
 pub(crate) struct AgreedFailure<'a> {
     pub(crate) instance: &'a str,
     pub(crate) condition: Condition,
-    pub(super) may_move: bool,
+    /// It is a confirmed failure of the client check.
+    may_move: bool,
 }
 
 /// The members' views of one held group.
@@ -56,6 +58,37 @@ impl<'a, 'b> Clients<'a, 'b> {
         })
     }
 
+    pub(super) fn calls_for_move(&self) -> bool {
+        !self.slot.paused && self.failures().any(|failure| failure.may_move)
+    }
+
+    /// Whether any member runs a client check of this group.
+    pub(super) fn is_checked(&self) -> bool {
+        self.checked_vips().next().is_some()
+    }
+
+    pub(super) fn has_passed(&self) -> bool {
+        self.has_every_check(|result| result.has_passed)
+    }
+
+    pub(super) fn was_steady(&self) -> bool {
+        self.has_every_check(|result| result.was_steady)
+    }
+
+    /// Whether some member has such a result under this lease, for each check that is run.
+    fn has_every_check(&self, is_good: impl Fn(&ClientCheckResult) -> bool) -> bool {
+        self.is_checked()
+            && self.checked_vips().all(|vip| {
+                self.results(vip)
+                    .any(|(_, result)| result.epoch == self.slot.epoch && is_good(result))
+            })
+    }
+
+    fn checked_vips(&self) -> impl Iterator<Item = IpAddr> {
+        let vips = self.slot.members.iter().flat_map(|(_, instance)| instance.vips());
+        vips.map(|vip| vip.address).filter(|vip| self.results(*vip).next().is_some())
+    }
+
     fn views(&self) -> impl Iterator<Item = (&'b Director<'a>, &'a ClientView)> {
         let others = self.members.iter().filter(|member| member.node != self.holder.node);
         others.filter_map(|member| Some((member, &member.report?.client_view)))
@@ -65,7 +98,12 @@ impl<'a, 'b> Clients<'a, 'b> {
         &self,
         vip: IpAddr,
     ) -> impl Iterator<Item = (&'b Director<'a>, &'a ClientCheckResult)> {
-        self.views().filter_map(move |(member, view)| Some((member, view.checks.get(&vip)?)))
+        // A group without a history may have a new check, while a report still has the former.
+        let Slot { client_record, client_check_failures, revision, .. } = self.slot;
+        let has_history = client_record.is_some() || !client_check_failures.is_empty();
+        self.views()
+            .filter(move |(_, view)| has_history || view.revision.is_none_or(|at| at >= *revision))
+            .filter_map(move |(member, view)| Some((member, view.checks.get(&vip)?)))
     }
 
     fn failed_check(&self, instance: &'a str, vip: IpAddr) -> Option<AgreedFailure<'a>> {
@@ -77,14 +115,9 @@ impl<'a, 'b> Clients<'a, 'b> {
         let first = failures.first()?;
         let is_confirmed = members.iter().any(|member| member.role == Role::Director)
             && (members.len() > 1 || first.is_reachable || full_conntrack(self.holder).is_some());
-        let has_followed = self.slot.cause == Cause::ClientCheckFailed
-            && self.slot.handover.is_none()
-            && !self.slot.client_check_failures.is_empty()
-            && !self.results(vip).any(|(_, result)| result.was_steady);
-        let remark = match (has_followed, is_confirmed) {
-            (true, _) => ". It failed on the previous holder too, so the instance stays",
-            (false, false) => ". No other member confirms that, so the instance stays",
-            (false, true) => "",
+        let remark = match is_confirmed {
+            true => why_it_stays(self.slot).unwrap_or_default(),
+            false => ". No other member confirms that, so the instance stays".to_owned(),
         };
         // A semicolon would begin the remedy.
         let (names, why) = (names(&members), first.why.replace(';', ","));
@@ -92,7 +125,7 @@ impl<'a, 'b> Clients<'a, 'b> {
         let severity = if is_confirmed { Severity::Down } else { Severity::Warning };
         let condition =
             self.with_cause(Condition::new(Code::ClientCheckFailed, why).with_severity(severity));
-        Some(AgreedFailure { instance, condition, may_move: is_confirmed && !has_followed })
+        Some(AgreedFailure { instance, condition, may_move: is_confirmed })
     }
 
     fn failed_pings(
@@ -124,7 +157,7 @@ impl<'a, 'b> Clients<'a, 'b> {
     }
 }
 
-/// Whether nothing says that clients would fail on `rival` too. An earlier failure only ranks it last.
+/// Whether nothing says that clients would fail on `rival` too.
 pub(super) fn may_help(rival: &Director<'_>, candidacy: &Candidacy) -> bool {
     full_conntrack(rival).is_none()
         && candidacy.conditions.iter().all(|found| {

@@ -37,7 +37,14 @@ pub(super) fn only_rival_can_attach(holder: &Candidacy, rival: &Candidacy) -> bo
         && !rival.has(Code::CloudFailed)
 }
 
-/// Whether a standby has failed to attach so often that only an operator should have it try again.
+/// Whether a standby is a spare again after repeated failures to attach, though it is not known to
+/// be repaired.
+pub(super) fn has_failed_long_ago(standby: &Candidacy) -> bool {
+    let mut all = standby.conditions.iter();
+    all.any(|found| found.code == Code::CloudAttachFailed && found.severity == Severity::Notice)
+}
+
+/// Whether a standby has lately failed to attach so often that it is passed over.
 pub(super) fn is_repeated_failure(condition: &Condition) -> bool {
     condition.code == Code::CloudAttachFailed && condition.severity >= Severity::Suspect
 }

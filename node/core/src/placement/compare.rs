@@ -17,6 +17,7 @@ use leasehold_model::{
 };
 
 use super::candidacy::{Candidacy, candidacy};
+use super::client_rounds::recent_failure;
 use super::{Clients, Director, Slot, cloud};
 
 /// A director's worst connectivity problem; `None` if it has no problem.
@@ -71,6 +72,7 @@ impl<'a> Comparison<'a> {
         for (director, candidacy) in self.directors.iter().zip(&mut all) {
             candidacy.conditions.iter_mut().for_each(|found| self.excuse(director, slot, found));
             cloud::judge(self.directors, director, slot, &mut candidacy.conditions);
+            candidacy.conditions.extend(recent_failure(self.directors, director.node, slot));
         }
         if self.alike {
             return all;

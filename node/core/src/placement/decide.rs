@@ -8,7 +8,6 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Code, ConnectivityFault, GroupId, NodeId, Severity};
 
 use super::candidacy::{Candidacy, Fitness};
-use super::clients::{Clients, may_help};
 use super::cloud::only_rival_can_attach;
 use super::shares::Step;
 use super::wait::Wait;
@@ -206,6 +205,8 @@ impl<'a> Board<'a> {
         let rank = |(node, candidacy): &(NodeId, &Candidacy)| {
             (
                 *pin == Some(*node) && self.is_ready(slot, *node),
+                Reverse(candidacy.severity()),
+                !candidacy.has(Code::ClientCheckFailedBefore),
                 candidacy.fitness(),
                 *holder == Some(*node),
                 Reverse(self.load(*node)),
@@ -214,17 +215,6 @@ impl<'a> Board<'a> {
             )
         };
         candidates.max_by_key(rank).map(|(node, _)| node)
-    }
-
-    /// The director that should take over because the holder fails the client check.
-    fn replacement_for_clients(&self, index: usize) -> Option<NodeId> {
-        let slot = Some(&self.slots[index]).filter(|slot| !slot.paused)?;
-        Clients::of(self.directors, slot)?.failures().find(|failure| failure.may_move)?;
-        self.best(index, |node, candidacy| {
-            slot.holder != Some(node)
-                && Director::find(self.directors, node)
-                    .is_some_and(|rival| may_help(rival, candidacy))
-        })
     }
 
     /// Whether a group is changing its holder, or will once the directors have checked the
@@ -367,13 +357,15 @@ impl Round<'_> {
         let has_worsened =
             |before: &_| self.board.own_health(index, holder).is_some_and(|now| now < *before);
         let is_free = pin.is_none() || pinned_as.is_some_and(has_worsened);
-        if let Some(sounder) = self.board.best(index, |_, rival| {
-            rival.severity() < own.severity() && (is_free || only_rival_can_attach(own, rival))
+        if let Some(sounder) = self.board.best(index, |node, rival| {
+            rival.severity() < own.severity()
+                && (is_free || only_rival_can_attach(own, rival))
+                && self.board.may_take_back(index, node, own)
         }) {
             return Some((sounder, Cause::Unserviceable));
         }
         if pin.is_none_or(|pin| pin == holder)
-            && let Some(to) = self.board.replacement_for_clients(index)
+            && let Some(to) = self.board.replacement_for_clients(index, own)
         {
             return Some((to, Cause::ClientCheckFailed));
         }
@@ -386,12 +378,16 @@ impl Round<'_> {
         let delay = preempt_delay(slot);
         let may_preempt =
             |rival: &Candidacy| !slot.paused || (own.has_lost_link() && !rival.has_lost_link());
-        let higher =
-            |candidacy: &Candidacy| may_preempt(candidacy) && candidacy.fitness() > own.fitness();
+        let higher = |node, rival: &Candidacy| {
+            may_preempt(rival)
+                && rival.fitness() > own.fitness()
+                && self.board.may_take_back(index, node, own)
+        };
         let due = |node| self.due(slot, node, delay);
-        let to = self.board.best(index, |node, rival| higher(rival) && due(node) <= self.now);
+        let to = self.board.best(index, |node, rival| higher(node, rival) && due(node) <= self.now);
         if to.is_none() {
-            let candidates = self.board.candidates(index).filter(|(_, rival)| higher(rival));
+            let candidates =
+                self.board.candidates(index).filter(|(node, rival)| higher(*node, rival));
             let next = candidates.map(|(node, _)| due(node)).min();
             self.wake_at(next);
         }
@@ -416,10 +412,11 @@ impl Round<'_> {
             {
                 continue;
             }
-            let held_with = self.board.candidacy(index, holder).map(Candidacy::fitness);
+            let Some(own) = self.board.candidacy(index, holder) else { continue };
             for (node, candidacy) in self.board.candidates(index) {
                 let gap = self.board.load(holder).saturating_sub(self.board.load(node));
-                if gap < 2 || Some(candidacy.fitness()) != held_with {
+                let is_equal = candidacy.fitness() == own.fitness();
+                if gap < 2 || !is_equal || !self.board.may_take_back(index, node, own) {
                     continue;
                 }
                 let due = self.due(slot, node, preempt_delay(slot).max(BALANCE_AFTER));

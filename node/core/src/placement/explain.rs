@@ -9,7 +9,6 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Code, GroupId, NodeId, Severity};
 use serde::Serialize;
 
-use super::candidacy::Fitness;
 use super::decide::{Board, Placer, Unfit, why_not};
 use super::shares::{Share, Step};
 use super::{Candidacy, Cause, Clients, Decision, Director, Slot};
@@ -249,7 +248,7 @@ impl Teller<'_> {
             true => vec![format!(
                 "until the pause ends, it stays with {name} despite priorities and checks"
             )],
-            false => self.challenge(own.map(Candidacy::fitness), holder),
+            false => own.map(|own| self.challenge(own, holder)).unwrap_or_default(),
         };
         next.push(match other {
             Some(_) if Director::is_needed_for_quorum(self.board.directors, holder) => {
@@ -262,12 +261,12 @@ impl Teller<'_> {
     }
 
     /// Explains why each director that ranks above the holder does not hold the instance.
-    fn challenge(&self, held_with: Option<Fitness>, holder: NodeId) -> Vec<String> {
+    fn challenge(&self, own: &Candidacy, holder: NodeId) -> Vec<String> {
         let pinned = self.slot.pin == Some(holder);
         let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
         let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
         let higher = all
-            .filter(|(_, candidacy)| candidacy.eligible() && Some(candidacy.fitness()) > held_with);
+            .filter(|(_, candidacy)| candidacy.eligible() && candidacy.fitness() > own.fitness());
         let describe = |(director, candidacy): (&Director<'_>, &Candidacy)| {
             let (name, priority) = (director.name, candidacy.effective);
             if pinned {
@@ -275,6 +274,17 @@ impl Teller<'_> {
             }
             if !self.slot.preempt() {
                 return format!("{name} has priority {priority}, but preemption is off");
+            }
+            if !self.board.may_take_back(self.index, director.node, own) {
+                let until = match candidacy.is_favoured_over(own) {
+                    true => "it tries again within an hour",
+                    false => "its priority alone moves nothing",
+                };
+                return format!(
+                    "{name} has priority {priority}, but failed as the holder, so {until}; after \
+                     the repair, run `leasehold move {} --to {name}`",
+                    self.slot.members[0].0
+                );
             }
             let since = self.placer.eligible_since(self.slot.group, director.node);
             let left = since.unwrap_or(self.now).after(delay).since(self.now);

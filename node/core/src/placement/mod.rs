@@ -12,9 +12,10 @@
 //!
 //! Placement converges. A preemption raises the sum of the holders' fitness; a balancing move keeps
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
-//! A failed client check moves a group again only after it has passed: see `clients.rs`.
+//! Only a failing client check moves a group on and on, with growing waits: see `client_rounds.rs`.
 
 mod candidacy;
+mod client_rounds;
 mod clients;
 mod cloud;
 mod compare;
@@ -35,6 +36,7 @@ use leasehold_model::{
     BootNanos, Cause, ConnectivityFault, Eligibility, Epoch, ForeignMaster, GroupId, Instance,
     NodeId, Revision, Role,
 };
+use leasehold_raft_core::state::ClientRecord;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use candidacy::member_conditions;
@@ -42,6 +44,7 @@ pub use candidacy::{
     Candidacy, Fitness, Lag, candidacy, describe_bar, effective, interfaces, shared_on_link,
     wire_of,
 };
+pub(crate) use client_rounds::review_client_records;
 pub(crate) use clients::Clients;
 pub use compare::{Comparison, complaints, networks};
 pub use decide::{Load, Placer, successors};
@@ -119,8 +122,10 @@ pub struct Slot<'a> {
     pub handover: Option<NodeId>,
     /// The director that an operator moved the group to.
     pub pin: Option<NodeId>,
-    /// The directors that lost the group because its client check failed.
+    /// The directors that lost the group because its client check failed, and have not held it since.
     pub client_check_failures: Vec<NodeId>,
+    /// `None` until the check's first result, and while a member runs an earlier version.
+    pub client_record: Option<&'a ClientRecord>,
     /// Priorities and the checks of services do not move the group.
     pub paused: bool,
     /// Why the lease last changed holder.

@@ -122,6 +122,7 @@ pub(super) fn slots<'a>(
                 pin: None,
                 epoch: Default::default(),
                 client_check_failures: Vec::new(),
+                client_record: None,
                 paused: false,
                 cause: Cause::Created,
                 changed_ago: Duration::ZERO,

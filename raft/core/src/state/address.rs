@@ -19,7 +19,7 @@ impl State {
         self.spare_addresses.get(&node).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn set_spare_addresses(&mut self, node: NodeId, addresses: &[String]) -> Outcome {
+    pub(super) fn set_spares(&mut self, node: NodeId, addresses: &[String]) -> Outcome {
         if !self.members.contains_key(&node) {
             return Outcome::Refused(format!("node {node} is not a member"));
         }

@@ -85,9 +85,7 @@ impl State {
             Command::OwnRealServers { node, addresses } => {
                 self.set_own_real_servers(*node, addresses)
             }
-            Command::SpareAddresses { node, addresses } => {
-                self.set_spare_addresses(*node, addresses)
-            }
+            Command::SpareAddresses { node, addresses } => self.set_spares(*node, addresses),
             Command::Remove { node } => self.remove(index, at, *node),
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => self.add_to_journal(news),
@@ -96,6 +94,7 @@ impl State {
             Command::RenewWithVoters => self.renew_with_voters(index),
             Command::Pause(change) => self.change_pause(at, change),
             Command::CommonResults { revision, results } => self.add_results(*revision, results),
+            Command::ClientRecords { revision, records } => self.set_records(*revision, records),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
     }
@@ -181,6 +180,7 @@ impl State {
         self.leases.retain(|group, _| kept.contains(group));
         self.pins.retain(|group, _| kept.contains(group));
         self.client_check_failures.retain(|(group, _)| kept.contains(group));
+        Arc::make_mut(&mut self.client_records).retain(|group, _| kept.contains(group));
         for group in kept {
             if !self.leases.contains_key(&group) {
                 self.leases.insert(group, Lease { since_unix_ms: at, ..Lease::default() });

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
 use super::{
-    Cause, CommonResults, CredentialChange, ForkId, Forks, JournalRecord, Note, Origin, Part,
-    PauseChange, Retiring, Silence, TimingSource, Winner,
+    Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord, Note,
+    Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
 };
 use crate::lease::Timing;
 
@@ -212,6 +212,11 @@ pub enum Command {
     CaughtUp {
         node: NodeId,
         key: Option<String>,
+    },
+    /// Replace these groups' records, unless the configuration has changed. Since format 10.
+    ClientRecords {
+        revision: Revision,
+        records: ClientRecords,
     },
     /// Since format 9.
     Pause(PauseChange),

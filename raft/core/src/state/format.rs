@@ -28,11 +28,15 @@ use crate::lease::Timing;
 /// 9. [`Command::Pause`], [`Command::CommonResults`],
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
-/// 10. [`Command::Forks`], [`Command::Overrule`], checkpoints, and earlier predecessors.
+/// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints, and
+///     earlier predecessors.
 pub const FORMAT: u8 = 10;
 
 /// The first format in which a fork closes only what is contested.
 pub const VERDICTS: u8 = 10;
+
+/// The first format with [`Command::ClientRecords`].
+pub const CLIENT_RECORDS: u8 = 10;
 
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;
@@ -90,6 +94,7 @@ impl Command {
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
+            Self::ClientRecords { .. } => CLIENT_RECORDS,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,
@@ -168,6 +173,9 @@ impl State {
     pub fn format(&self) -> u8 {
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
+        }
+        if !self.client_records.is_empty() {
+            return CLIENT_RECORDS;
         }
         if self.unconfirmed.is_some() {
             return SAFE_CHANGES;

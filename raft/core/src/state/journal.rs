@@ -306,6 +306,7 @@ impl State {
             | Command::Address { .. }
             | Command::Asked { .. }
             | Command::Shortened { .. }
+            | Command::ClientRecords { .. }
             | Command::CommonResults { .. }
             | Command::RenewWithVoters
             | Command::SpareAddresses { .. }

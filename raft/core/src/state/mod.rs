@@ -44,13 +44,16 @@ use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, Shared
 use serde::{Deserialize, Serialize};
 
 pub use claims::{Claim, Claims};
+pub use client_checks::{ClientRecord, ClientRecords};
 pub use command::{Command, Entry, Outcome};
 pub use common_results::CommonResults;
 pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
-pub use format::{CHANGES, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VERDICTS, VOTER_RENEWALS};
+pub use format::{
+    CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VERDICTS, VOTER_RENEWALS,
+};
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
 };
@@ -129,6 +132,8 @@ pub struct State {
     /// See [`State::client_check_failures_of`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub client_check_failures: BTreeSet<(GroupId, NodeId)>,
+    #[serde(default, skip_serializing_if = "has_no_client_records")]
+    pub client_records: Arc<ClientRecords>,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,
@@ -203,6 +208,10 @@ pub struct Token {
 
 fn has_no_overrides(overrides: &Arc<Overrides>) -> bool {
     overrides.is_empty()
+}
+
+fn has_no_client_records(records: &Arc<ClientRecords>) -> bool {
+    records.is_empty()
 }
 
 fn has_no_shares(shares: &Arc<Shares>) -> bool {

@@ -63,6 +63,7 @@ impl State {
         self.pause = None;
         self.pins.clear();
         self.client_check_failures.clear();
+        self.client_records = Arc::default();
         self.tokens.clear();
         self.clients = self.clients.map(|_| Arc::default());
         Arc::make_mut(&mut self.journal).absent.clear();

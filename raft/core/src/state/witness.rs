@@ -17,6 +17,7 @@ impl Command {
             Self::CaughtUp { key, .. } => key.is_some(),
             Self::Pause(change) => !matches!(change, PauseChange::Countdown { .. }),
             Self::Grant { .. }
+            | Self::ClientRecords { .. }
             | Self::CommonResults { .. }
             | Self::Release { .. }
             | Self::Handover { .. }

@@ -192,7 +192,7 @@ fn a_failing_service_is_shown_and_stays_during_a_pause() -> Result<()> {
 }
 
 #[test]
-fn a_failed_check_moves_the_vip_only_while_that_helps() -> Result<()> {
+fn a_failed_check_gives_each_director_its_turn_until_clients_are_served() -> Result<()> {
     let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
     let site = Site::of(Cluster::start(&plan)?, "client_check = 80")?;
     let cluster = &site.cluster;
@@ -203,14 +203,19 @@ fn a_failed_check_moves_the_vip_only_while_that_helps() -> Result<()> {
         "{refusal}"
     );
 
-    add_rule(site.host(0), INPUT, "tcp dport 80 reject")?;
+    site.wait_for_probes()?;
+    for director in [1, 0] {
+        add_rule(site.host(director), INPUT, "tcp dport 80 reject")?;
+    }
+    cluster.eventually_prints(2, &["events"], "the client check failed on ds2")?;
+    cluster.eventually_prints(2, &["status"], "which get another turn within")?;
+    assert!(!is_served(cluster));
+
+    remove_rules(site.host(1), INPUT)?;
+    cluster.wait_for("the next round", |_| is_served(cluster).then_some(()))?;
     cluster.settled_on("web", 1)?;
     assert_shown(cluster, "degraded", "client_check_failed_before")?;
-    cluster.eventually_prints(2, &["events"], "the client check failed on ds1")?;
-
-    add_rule(site.host(1), INPUT, "tcp dport 80 reject")?;
-    cluster.eventually_prints(2, &["status"], "It failed on the previous holder too")?;
-    site.assert_steady("down", Duration::from_secs(2));
+    cluster.eventually_prints(2, &["explain", "web"], "run `leasehold move web --to ds1`")?;
 
     remove_rules(site.host(0), INPUT)?;
     cluster.cli(0, &["move", "web", "--to", "ds1"])?;

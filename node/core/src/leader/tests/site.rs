@@ -139,12 +139,15 @@ impl Site {
                         .entry(NodeId(request))
                         .and_modify(|director| director.confirmed = good);
                 }
-                LeaderCommand::Propose { proposal, command, .. } => {
+                LeaderCommand::Propose { proposal, command, .. }
+                    if command != Command::RenewWithVoters =>
+                {
                     self.commit(command);
                     let reply = Reply::Committed(self.state.applied);
                     self.leader.handle_settled(proposal, Settled { definite: true, reply });
                 }
                 LeaderCommand::Answer { .. }
+                | LeaderCommand::Propose { .. }
                 | LeaderCommand::AskVoters { .. }
                 | LeaderCommand::StepDown
                 | LeaderCommand::Publish(_)

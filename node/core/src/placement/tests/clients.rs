@@ -12,7 +12,8 @@ const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
 pub(super) fn passes(world: &mut World, node: u64) -> &mut ClientCheckResult {
     world.groups[0].instance.client_check = Some(ClientCheck::Port(80));
-    let result = ClientCheckResult { epoch: Epoch(0), failure: None, was_steady: false };
+    let result =
+        ClientCheckResult { epoch: Epoch(0), failure: None, has_passed: false, was_steady: false };
     world.report(node).client_view.checks.entry(VIP).insert_entry(result).into_mut()
 }
 
@@ -58,22 +59,6 @@ fn a_witness_alone_moves_nothing_and_neither_does_a_director_that_may_be_cut_off
     assert_stays(&mut world, Degraded);
     fails(&mut world, 2, true);
     assert_eq!(world.decisions(), handover(2, Cause::ClientCheckFailed));
-}
-
-#[test]
-fn the_failed_director_takes_nothing_back_and_a_fault_that_follows_moves_nothing_more() {
-    let mut world = serving();
-    world.held_by(2);
-    world.groups[0].cause = Cause::ClientCheckFailed;
-    world.groups[0].client_check_failures = vec![NodeId(1)];
-    assert_stays(&mut world, Degraded);
-    fails(&mut world, 1, true);
-    fails(&mut world, 3, true);
-    assert_stays(&mut world, Down);
-    fails(&mut world, 3, true).was_steady = true;
-    assert_eq!(world.decisions(), handover(3, Cause::ClientCheckFailed));
-    world.drain(3);
-    assert_eq!(world.decisions(), handover(1, Cause::ClientCheckFailed));
 }
 
 #[test]

@@ -136,6 +136,18 @@ fn a_director_that_failed_to_attach_is_no_spare_and_after_two_tries_needs_a_move
 }
 
 #[test]
+fn a_director_that_failed_to_attach_long_ago_is_a_spare_but_does_not_preempt() {
+    let mut world = attached();
+    loses_access(&mut world, 3);
+    let failure = Condition::new(Code::CloudAttachFailed, "refused");
+    world.report(2).conditions.insert(Some("web"), failure.with_severity(Severity::Notice));
+    world.groups[0].instance.directors.get_mut("ds2").unwrap().priority = Some(200);
+    assert_eq!((world.decisions(), health(&mut world).survives), (vec![], Some(1)));
+    world.report(1).priority_delta.insert("web".to_owned(), -20);
+    assert_eq!(world.decisions(), handover(2, Cause::Preempted));
+}
+
+#[test]
 fn without_a_provider_a_pin_outranks_the_record_of_the_addresses() {
     let mut world = attached();
     status(&mut world, 1).is_confirmed = false;

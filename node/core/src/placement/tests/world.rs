@@ -155,6 +155,7 @@ impl World {
                 pin: group.pin,
                 epoch: Default::default(),
                 client_check_failures: group.client_check_failures.clone(),
+                client_record: None,
                 paused: self.state.is_paused(&group.members()),
                 cause: group.cause,
                 changed_ago: Duration::from_secs(180),

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use leasehold_model::{AttachmentStatus, Backoff, BootNanos, Code, Condition, Epoch, Severity};
 
-use crate::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_FAILS_AFTER, HOLDER_RETRY};
+use crate::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_DOUBT_LASTS, CLOUD_FAILS_AFTER, HOLDER_RETRY};
 
 pub use intervals::Intervals;
 
@@ -115,6 +115,8 @@ pub struct Attachment {
     failures: BTreeMap<Call, Failure>,
     /// How many leases in a row have ended while attaching failed.
     failed_leases: u32,
+    /// Until when those failures count against this director.
+    doubted_until: Option<BootNanos>,
     recovering_until: Option<BootNanos>,
 }
 
@@ -146,6 +148,7 @@ impl Attachment {
             self.handle_intervals(self.intervals, now);
         } else if self.failures.get(&Call::Attach).is_some_and(Failure::is_lasting) {
             self.failed_leases = self.failed_leases.saturating_add(1);
+            self.doubted_until = Some(now.after(self.attach_pause() + CLOUD_DOUBT_LASTS));
         } else {
             self.failures.remove(&Call::Attach);
         }
@@ -185,6 +188,7 @@ impl Attachment {
         let was_attached = self.is_attached();
         self.must_attach = false;
         self.recovering_until.take_if(|until| *until <= now);
+        self.doubted_until.take_if(|until| *until <= now);
         match outcome {
             Outcome::Failed(why) => self.record_failure(call, why, now.since(begun), now),
             Outcome::Read { location, pages } => {
@@ -232,21 +236,30 @@ impl Attachment {
     /// Why a standby whose calls pass may be no better than the holder.
     fn doubt(&self) -> Option<Condition> {
         let unattached = |why| Condition::new(Code::CloudAttachFailed, why);
-        match (self.failed_leases, self.recovering_until) {
+        match (self.failed_leases, self.doubted_until, self.recovering_until) {
             _ if self.lease.is_some() => None,
-            (2.., _) => Some(
+            (2.., Some(_), _) => Some(
                 unattached("it has failed to attach the addresses twice, so it is passed over")
                     .with_severity(Severity::Suspect),
             ),
-            (_, Some(_)) => Some(Condition::new(
+            (.., Some(_)) => Some(Condition::new(
                 Code::CloudRecovered,
                 "it has just regained its access to the provider",
             )),
-            (1, None) => {
+            (1, Some(_), None) => {
                 Some(unattached("it failed to attach the addresses when it last held the instance"))
             }
-            (0, None) => None,
+            (2.., None, None) => Some(
+                unattached("it has failed to attach the addresses twice, so it does not preempt")
+                    .with_severity(Severity::Notice),
+            ),
+            (0 | 1, _, None) => None,
         }
+    }
+
+    /// Only a holder can try to attach, and each failed try is an outage.
+    fn attach_pause(&self) -> Duration {
+        HOLDER_RETRY.delay(self.failed_leases.saturating_sub(1))
     }
 
     fn interval_of(&self, call: Call) -> Duration {
@@ -298,8 +311,7 @@ impl Attachment {
             self.record_unconfirmed(now);
         }
         self.read_at = now.after(self.interval_of(Call::Read));
-        // Only a holder can try to attach, and each failed try is an outage.
-        let pause = HOLDER_RETRY.delay(self.failed_leases.saturating_sub(1));
+        let pause = self.attach_pause();
         self.failures
             .retain(|call, failure| *call != Call::Attach || now.since(failure.last) < pause);
     }

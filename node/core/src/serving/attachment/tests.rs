@@ -138,6 +138,9 @@ fn a_director_that_failed_to_attach_waits_longer_each_time() {
         director.run(81);
         assert_eq!(director.code(), Some(Code::CloudAttachFailed));
         assert_eq!(director.severity() == Severity::Suspect, pause > 60);
+        director.run(CLOUD_DOUBT_LASTS.as_secs());
+        let left = director.attachment.condition().map(|found| found.severity);
+        assert_eq!(left, (pause > 60).then_some(Severity::Notice));
     }
 }
 

@@ -1,0 +1,192 @@
+//! Gives each director a turn while a group's client check fails. docs/client-checks.md has the rules.
+//!
+//! Placement reads the group's [`ClientRecord`], and has no timer of its own for it. The leader
+//! advances the records with [`review_client_records`], and commits a change before it acts on it.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use leasehold_model::{Backoff, Code, Condition, GroupId, NodeId};
+use leasehold_raft_core::state::{ClientRecord, ClientRecords};
+
+use super::clients::may_help;
+use super::decide::Board;
+use super::{Candidacy, Clients, Director, Slot, cloud, span};
+use crate::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
+
+/// The group's record. While none can be stored, the directors that lost the group make up a single
+/// round, which is forgotten once the check is steady.
+fn record_of<'a>(members: &[Director<'a>], slot: &Slot<'a>) -> Cow<'a, ClientRecord> {
+    let Some(stored) = slot.client_record else {
+        let is_over = Clients::of(members, slot).is_some_and(|clients| clients.was_steady());
+        let failed = slot.client_check_failures.iter().copied().filter(|_| !is_over).collect();
+        let delays_return = !is_over && !slot.client_check_failures.is_empty();
+        return Cow::Owned(ClientRecord { failed, delays_return, ..ClientRecord::default() });
+    };
+    Cow::Borrowed(stored)
+}
+
+/// The condition of a standby that has lost the group in the latest round.
+pub(super) fn recent_failure<'a>(
+    members: &[Director<'a>],
+    node: NodeId,
+    slot: &Slot<'a>,
+) -> Option<Condition> {
+    let has_failed = slot.holder != Some(node)
+        && slot.client_check_failures.contains(&node)
+        && record_of(members, slot).failed.contains(&node);
+    let why = "the client check failed when it last held the instance";
+    has_failed.then(|| Condition::new(Code::ClientCheckFailedBefore, why))
+}
+
+/// A sentence to append to the holder's failure, if the record keeps the group there.
+pub(super) fn why_it_stays(slot: &Slot<'_>) -> Option<String> {
+    let record = slot.client_record.filter(|record| record.failed.len() > 1)?;
+    if record.last_passed.is_none() {
+        return Some(". It has never passed, so each director gets only one turn".to_owned());
+    }
+    let wait = span(u64::try_from(round_wait(record)?.as_millis()).ok()?);
+    Some(format!(". It failed on the other directors too, which get another turn within {wait}"))
+}
+
+fn round_wait(record: &ClientRecord) -> Option<Duration> {
+    record.is_between_rounds.then(|| nth_delay(CLIENT_ROUND_WAIT, record.failed_rounds))
+}
+
+fn return_wait(record: &ClientRecord) -> Option<Duration> {
+    record.delays_return.then(|| nth_delay(CLIENT_RETURN_WAIT, record.setbacks))
+}
+
+fn nth_delay(waits: Backoff, count: u32) -> Duration {
+    waits.delay(count.saturating_sub(1))
+}
+
+/// The records that have to change, and the time until the next wait ends. `age_of` returns for how
+/// long a group's record and lease have been unchanged.
+pub(crate) fn review_client_records(
+    members: &[Director<'_>],
+    slots: &[Slot<'_>],
+    leader: NodeId,
+    age_of: impl Fn(GroupId) -> Duration,
+) -> (ClientRecords, Option<Duration>) {
+    let (mut changed, mut waits, mut board) = (ClientRecords::new(), Vec::new(), None);
+    for (index, slot) in slots.iter().enumerate() {
+        let has_check = slot.members.iter().any(|(_, instance)| instance.client_check.is_some());
+        let is_held = slot.handover.is_none() && slot.owner.is_none();
+        let Some(clients) = Clients::of(members, slot).filter(|_| has_check && is_held) else {
+            continue;
+        };
+        let board = board.get_or_insert_with(|| Board::new(members, slots, leader));
+        let age = age_of(slot.group);
+        let next = board.next_record(index, &clients, age);
+        let unchecked = (!next.failed.is_empty()).then_some(CLIENT_UNCHECKED_FOR);
+        let ends = [round_wait(&next), return_wait(&next), unchecked].into_iter().flatten();
+        waits.extend(ends.filter(|end| *end > age).map(|end| end.saturating_sub(age)));
+        if next != slot.client_record.cloned().unwrap_or_default() {
+            changed.insert(slot.group, next);
+        }
+    }
+    (changed, waits.into_iter().min())
+}
+
+impl Board<'_> {
+    /// The director that should take over because the holder fails the client check.
+    pub(super) fn replacement_for_clients(&self, index: usize, own: &Candidacy) -> Option<NodeId> {
+        let slot = &self.slots[index];
+        Clients::of(self.directors, slot).filter(Clients::calls_for_move)?;
+        let record = record_of(self.directors, slot);
+        self.next_in_round(index, &record).or_else(|| {
+            // The check has failed everywhere, so it does not overrule health and tracking.
+            let last = record.last_passed.filter(|_| record.is_between_rounds)?;
+            self.best_helper(index, |node, rival| node == last && !own.is_favoured_over(rival))
+        })
+    }
+
+    /// Whether `node` may take the group from the eligible holder, whose candidacy is `own`. After a
+    /// failure that only a holder can show, a priority is no reason to risk another outage.
+    pub(super) fn may_take_back(&self, index: usize, node: NodeId, own: &Candidacy) -> bool {
+        let (slot, Some(rival)) = (&self.slots[index], self.candidacy(index, node)) else {
+            return false;
+        };
+        if !slot.client_check_failures.contains(&node) {
+            return !cloud::has_failed_long_ago(rival) || rival.is_favoured_over(own);
+        }
+        rival.is_favoured_over(own)
+            && (own.is_impaired() || !record_of(self.directors, slot).delays_return)
+    }
+
+    fn next_in_round(&self, index: usize, record: &ClientRecord) -> Option<NodeId> {
+        self.best_helper(index, |node, _| !record.failed.contains(&node))
+    }
+
+    /// The best standby that `among` accepts, and on which clients might be served.
+    fn best_helper(
+        &self,
+        index: usize,
+        among: impl Fn(NodeId, &Candidacy) -> bool,
+    ) -> Option<NodeId> {
+        self.best(index, |node, candidacy| {
+            self.slots[index].holder != Some(node)
+                && among(node, candidacy)
+                && Director::find(self.directors, node)
+                    .is_some_and(|rival| may_help(rival, candidacy))
+        })
+    }
+
+    fn next_record(&self, index: usize, clients: &Clients<'_, '_>, age: Duration) -> ClientRecord {
+        let (slot, holder) = (&self.slots[index], clients.holder.node);
+        // An earlier version has not stored where the check passed. It may be where it failed first.
+        let mut record = slot.client_record.cloned().unwrap_or_else(|| ClientRecord {
+            last_passed: slot.client_check_failures.first().copied(),
+            ..record_of(self.directors, slot).into_owned()
+        });
+        if clients.was_steady() || (!clients.is_checked() && age >= CLIENT_UNCHECKED_FOR) {
+            record.failed.clear();
+            (record.failed_rounds, record.is_between_rounds) = (0, false);
+            record.last_passed = clients.was_steady().then_some(holder).or(record.last_passed);
+        }
+        record.delays_return = return_wait(&record).is_some_and(|wait| age < wait);
+        if clients.calls_for_move() {
+            if round_wait(&record).is_some_and(|wait| age >= wait) {
+                record.failed.clear();
+                record.is_between_rounds = false;
+            }
+            record.failed.insert(holder);
+            self.end_turn(index, holder, &mut record);
+        } else if clients.has_passed() {
+            record.last_passed = Some(holder);
+            if (record.delays_return || record.setbacks > 0)
+                && !self.may_favour_loser(index, holder)
+            {
+                (record.setbacks, record.delays_return) = (0, false);
+            }
+        }
+        record
+    }
+
+    /// Advances the record of a group whose holder has failed.
+    fn end_turn(&self, index: usize, holder: NodeId, record: &mut ClientRecord) {
+        let Some(own) = self.candidacy(index, holder) else { return };
+        if self.next_in_round(index, record).is_some() {
+            let worse = self.best_helper(index, |_, rival| own.is_favoured_over(rival));
+            if worse.is_some() && !record.delays_return {
+                (record.setbacks, record.delays_return) = (record.setbacks.saturating_add(1), true);
+            }
+        } else if record.failed.len() > 1 {
+            (record.setbacks, record.delays_return) = (0, false);
+            if record.last_passed.is_some() && !record.is_between_rounds {
+                record.failed_rounds = record.failed_rounds.saturating_add(1);
+                record.is_between_rounds = true;
+            }
+        }
+    }
+
+    /// Whether health or tracking favours a director that has lost the group, or that is unknown.
+    fn may_favour_loser(&self, index: usize, holder: NodeId) -> bool {
+        let known =
+            |node| self.candidacy(index, node).filter(|found| !found.has(Code::MemberUnreachable));
+        self.slots[index].client_check_failures.iter().any(|loser| {
+            known(*loser).zip(known(holder)).is_none_or(|(loser, own)| loser.is_favoured_over(own))
+        })
+    }
+}
