@@ -11,7 +11,9 @@ use crate::world::MachineFault;
 impl Simulation {
     /// Requires that the earlier failures are forgotten, since they would make the waits longer.
     pub(super) fn forget_failed_checks(&mut self) -> Checked {
-        let is_clean = |this: &Self| this.hosts[0].applied.client_check_failures.is_empty();
+        let is_clean = |this: &Self| {
+            this.hosts[0].applied.client_records.values().all(|record| record.failed.is_empty())
+        };
         let steady_after = CLIENT_STEADY_AFTER.as_secs() * SECOND;
         if self.wait_until(steady_after + self.heal_limit(), is_clean)? {
             return Ok(());
