@@ -124,9 +124,13 @@ fn level(moved: &Move) -> Level {
     }
 }
 
+/// The journal's name for whichever member held a lease before `recover`.
+const LOST: &str = "node 0";
+
 fn describe_move(moved: &Move, account: &MoveDetails) -> String {
     let names = names(&moved.instances);
-    let mut text = match (&moved.from, &moved.to) {
+    let from = moved.from.as_deref().map(|from| if from == LOST { "a lost member" } else { from });
+    let mut text = match (from, &moved.to) {
         (_, Some(to)) if moved.shared => return format!("{to} started serving {names}"),
         (Some(from), None) if moved.last => {
             format!("{from} stopped serving {names}, and no director is left")
@@ -143,7 +147,7 @@ fn describe_move(moved: &Move, account: &MoveDetails) -> String {
         let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
         text += &format!(" (down for {bound}{})", precise_span(silent_ms));
     }
-    let from = moved.from.as_deref().unwrap_or("the previous holder");
+    let from = from.unwrap_or("the previous holder");
     let author = moved.author.as_deref().unwrap_or("an operator");
     let cause = match moved.cause {
         Cause::Created => "newly configured".to_owned(),
