@@ -15,6 +15,7 @@ mod rollback;
 pub mod store;
 mod types;
 
+pub use rollback::MissingEntries;
 pub use types::{
     Answer, CommittedLeaderId, Entry, LogId, Peer, Proposal, SnapshotMeta, StoredMembership,
     TypeConfig, Vote,

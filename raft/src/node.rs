@@ -13,6 +13,7 @@ mod members;
 mod policy;
 mod progress;
 mod propose;
+mod restored;
 mod revise;
 mod round;
 mod settings;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use leasehold_model::NodeId;
+use leasehold_raft_core::leadership::LogEnd;
 use leasehold_raft_core::state;
 use openraft::{Membership, RaftTypeConfig};
 use serde::de::Error as _;
@@ -31,6 +32,10 @@ pub type CommittedLeaderId = openraft::vote::leader_id_std::CommittedLeaderId<u6
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership<u64, Peer>>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership<u64, Peer>>;
+
+pub(crate) fn log_end(last: Option<LogId>) -> LogEnd {
+    last.map(|id| LogEnd { term: id.leader_id.term, index: id.index }).unwrap_or_default()
+}
 
 pub(crate) fn voter_sets(membership: &Membership<u64, Peer>) -> Vec<BTreeSet<NodeId>> {
     let sets = membership.get_joint_config().iter();

@@ -234,6 +234,7 @@ impl Governor {
                 lag.condition().inspect(|lag| tracing::warn!("{name}: {}", lag.reason));
             }
             LeaderCommand::Log(Notice::Stalled { late }) => {
+                raft.record_stall();
                 tracing::warn!(?late, "this node was stalled; restarting the lease expiry timers");
             }
         }

@@ -73,7 +73,8 @@ impl Lease for LeaseService {
         if from != NodeId(request.node) {
             return Err(Status::permission_denied("a node may renew only its own leases"));
         }
-        self.raft.record_report(from, request.hears.iter().copied().map(NodeId).collect());
+        let queried_by = request.hears.iter().copied().map(NodeId).collect();
+        self.raft.record_report(from, queried_by, request.stalls);
         let report = MemberReport {
             sent: BootNanos(request.sent),
             leases: request.leases.iter().map(pair).collect(),

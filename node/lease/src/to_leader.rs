@@ -73,6 +73,7 @@ impl ToLeader {
             eligibility: serde_json::to_vec(&eligibility).ok()?,
             hears: hears.into_iter().map(|node| node.0).collect(),
             history: Some(self.raft.histories().own_position()),
+            stalls: Some(self.raft.recent_stalls()),
         };
         let mut client = LeaseClient::new(self.channel(&leader)?);
         let answer = client.renew(request).await.ok()?.into_inner();

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Code, NodeId};
+use leasehold_model::{Code, NodeId, Role};
 use leasehold_node_core::events::{
-    Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Voters, describe_event,
+    Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, Voters, describe_event,
 };
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::renewals::PathStatus;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::{ReportSender, governor};
+use leasehold_raft::MissingEntries;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::{Members, RaftNode};
 use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord, LINEAGE};
@@ -232,7 +233,7 @@ async fn watch_quorum(
     while !*raft.removed().borrow() {
         raft.pause(raft.timing().ttl / 4).await;
         watch.handle_timing(&raft.timing());
-        let event = match raft.since_leader_contact().filter(|_| raft.has_leader()) {
+        let event = match raft.since_leader_contact().filter(|_| raft.has_working_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
             None => watch.handle_no_leader(voters(raft), boot_now(), unix_ms()),
         };
@@ -250,14 +251,26 @@ async fn watch_quorum(
     }
 }
 
-fn voters(raft: &RaftNode) -> Voters {
+/// The voters, as this member sees them while it has no leader.
+pub(crate) fn voters(raft: &RaftNode) -> Voters {
     let (voters, silent) = (raft.latest_known_voters(), raft.unreachable_peers());
+    let state = raft.state().borrow().clone();
     let Members { voters: mut peers, learners, .. } = raft.members();
     peers.extend(learners);
-    let name =
-        |node| peers.get(node).map_or_else(|| format!("node {node}"), |peer| peer.name.clone());
+    let name = |node: &NodeId| {
+        peers.get(node).map_or_else(|| format!("node {node}"), |peer| peer.name.clone())
+    };
     let is_silent = |node: &&NodeId| silent.contains(node) || !peers.contains_key(node);
+    let rollback = raft.missing_entries().map(|missing| match missing {
+        MissingEntries::NotOnVoters => {
+            Rollback::EntriesMissing { silent: silent.iter().map(name).collect() }
+        }
+        MissingEntries::Unsigned(witness) => Rollback::EntriesUnsigned { witness: name(&witness) },
+    });
+    let survivor = raft.logs().newest(|node| state.role_of(node) == Some(Role::Director));
     Voters {
+        rollback,
+        survivor: survivor.as_ref().map(name),
         voters: voters.len(),
         silent: voters.iter().filter(is_silent).map(name).collect(),
         sole_voter: voters.first().filter(|_| voters.len() == 1).map(name),

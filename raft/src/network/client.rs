@@ -19,9 +19,11 @@ use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use tonic::{Code, Response, Status};
 
+use super::signatures::UNSIGNED;
 use super::wire::{self, AppendReply, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
 use super::{ChunkedUpload, Lane, Peers, Signatures, Transport};
 use crate::blocking::blocking;
+use crate::clock::boot_now;
 use crate::rollback::RollbackCheck;
 use crate::types::Peer;
 use crate::{Entry, TypeConfig};
@@ -236,6 +238,11 @@ impl Client {
         let Ok(payload) = tokio::time::timeout(limit, attempts).await else {
             return Err(RPCError::Timeout(self.timeout(action, limit)));
         };
+        if self.signatures.is_restricted()
+            && payload.as_ref().is_err_and(|status| status.message().ends_with(UNSIGNED))
+        {
+            self.rollbacks.record_unsigned(self.me, boot_now());
+        }
         wire::decode(&payload.map_err(|status| self.rpc_error(action, limit, &status))?)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }

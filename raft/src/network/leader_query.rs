@@ -12,15 +12,26 @@ use tonic::Code;
 
 use super::{Lane, Peers, wire};
 use crate::TypeConfig;
+use crate::leadership::LogEnd;
+use crate::types::log_end;
 
 /// A peer's reply to a leader query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderReply {
-    /// The peer's current vote. A committed vote names an elected leader. Earlier versions omit the
-    /// applied index and the voters.
-    Follows { vote: VoteOf<TypeConfig>, applied: Option<u64>, voters: BTreeSet<NodeId> },
+    /// The peer's current vote, and its log. A committed vote names an elected leader.
+    Follows { vote: VoteOf<TypeConfig>, log: PeerLog },
     /// The node that asked has been removed from the cluster.
     Removed,
+}
+
+/// Earlier versions send only the end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerLog {
+    pub(crate) end: LogEnd,
+    pub(crate) applied: u64,
+    /// The last index that the peer knows to be committed, even beyond its own log.
+    pub(crate) committed: u64,
+    pub(crate) voters: BTreeSet<NodeId>,
 }
 
 /// Asks `peer` which leader it follows. Returns `None` if the peer does not reply, or has another
@@ -55,5 +66,7 @@ pub(crate) async fn query_leader(
     }
     let voters = answer.voters.into_iter().map(NodeId).collect();
     let response: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
-    Some(LeaderReply::Follows { vote: response.vote, applied: answer.applied, voters })
+    let (end, applied) = (log_end(response.last_log_id), answer.applied.unwrap_or_default());
+    let log = PeerLog { end, applied, committed: answer.committed, voters };
+    Some(LeaderReply::Follows { vote: response.vote, log })
 }

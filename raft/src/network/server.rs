@@ -212,12 +212,15 @@ impl RaftRpc for RaftHandler {
         }
         if is_witness(request.extensions()) {
             let committed = self.engine().raft.data_metrics().borrow_watched().local_committed;
-            self.signatures.check_append(&mut rpc, committed)?;
+            let checked = self.signatures.check_append(&mut rpc, committed);
+            checked
+                .inspect_err(|_| self.rollbacks.record_unsigned(sender(&rpc.vote), boot_now()))?;
+        } else {
+            self.rollbacks.forget_unsigned();
         }
         self.protect_applied(&rpc)?;
         if let Some(committed) = rpc.leader_commit {
-            self.rollbacks.record_committed(committed.index);
-            self.rollbacks.end_wait();
+            self.rollbacks.record_leader_commit(committed);
         }
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
         let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
@@ -266,6 +269,7 @@ impl RaftRpc for RaftHandler {
         let rpc = VoteRequest::new(rpc.vote, rpc.last_log_id);
         let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
         reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
+        reply.get_mut().committed = self.rollbacks.committed_first_hand();
         let members = raft.server_metrics().borrow_watched().membership_config.clone();
         let voters = members.membership().get_joint_config().last();
         reply.get_mut().voters.extend(voters.into_iter().flatten());
@@ -316,8 +320,10 @@ impl RaftRpc for RaftHandler {
         }
         if is_witness(&extensions) {
             let signatures = Arc::clone(&self.signatures);
-            bytes =
-                blocking(move || Ok(signatures.check_snapshot(&bytes).map(|()| bytes))).await??;
+            let checked = blocking(move || Ok(signatures.check_snapshot(&bytes).map(|()| bytes)));
+            let refuse =
+                |_: &Status| self.rollbacks.record_unsigned(sender(&head.vote), boot_now());
+            bytes = checked.await?.inspect_err(refuse)?;
         }
         let snapshot = Snapshot { meta: head.meta, snapshot: bytes };
         let term = head.vote.leader_id.term;

@@ -23,6 +23,9 @@ use crate::{Entry, LogId, Proposal, TypeConfig};
 
 const FIELD: &str = r#","signature":""#;
 
+/// The end of the message with which a member refuses a witness's data.
+pub(super) const UNSIGNED: &str = "comes from a witness, and no director has signed it";
+
 /// Takes the place of an entry's position, for a snapshot.
 const SNAPSHOT: &str = "snapshot";
 
@@ -100,9 +103,7 @@ fn check(own: Option<&Identity>, position: &str, json: &str) -> Result<(), Statu
     let (body, signature) = split(json);
     match own {
         Some(own) if own.is_signed_by_director(&digest(position, body), signature) => Ok(()),
-        Some(_) | None => Err(Status::permission_denied(format!(
-            "the {position} comes from a witness, and no director has signed it"
-        ))),
+        Some(_) | None => Err(Status::permission_denied(format!("the {position} {UNSIGNED}"))),
     }
 }
 

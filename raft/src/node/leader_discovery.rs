@@ -27,8 +27,10 @@ use tokio::task::JoinSet;
 use super::{Inner, RaftNode, status};
 use crate::TypeConfig;
 use crate::clock::boot_now;
+use crate::leadership::Logs;
 use crate::lease::IDLE_INTERVAL;
 use crate::network::{LeaderReply, query_leader};
+use crate::types::log_end;
 
 /// This member's record of connectivity between the members and the leader.
 #[derive(Debug, Default)]
@@ -38,10 +40,8 @@ pub(crate) struct LeaderDiscovery {
     queries: Mutex<BTreeMap<NodeId, BootNanos>>,
     /// When a leader last replied to this node, in nanoseconds since boot.
     leader_replied_at: AtomicU64,
-    /// Peers that did not reply to the last query. Queries repeat until these peers reply.
-    unresponsive: watch::Sender<BTreeSet<NodeId>>,
-    /// The applied index and the voters of the most advanced peer that replied to the last query.
-    newest_voters: watch::Sender<(Option<u64>, BTreeSet<NodeId>)>,
+    /// The replies to the last query. Queries repeat until the silent peers reply.
+    pub(super) logs: watch::Sender<Logs>,
     /// Notified when this node must query its peers immediately.
     query_requested: Notify,
 }
@@ -77,11 +77,16 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
             () = pause => false,
         };
         let node = RaftNode { inner: inner.upgrade()? };
-        if !is_requested && node.is_led() && discovery.unresponsive.borrow().is_empty() {
+        let is_led = node.is_led() && node.unsigned_witness().is_none();
+        if !is_requested && is_led && discovery.logs.borrow().silent.is_empty() {
+            discovery.logs.send_replace(Logs::default());
             continue;
         }
-        let (mut asking, mut unresponsive) = (node.ask_all(), BTreeSet::new());
-        let mut newest = (None, BTreeSet::new());
+        let committed = node.inner.rollbacks.committed_first_hand();
+        let mut newest = log_end(node.engine().raft.data_metrics().borrow_watched().last_log);
+        let voters = node.members().voters.into_keys().collect();
+        let mut logs = Logs { ends: [(node.node(), newest)].into(), voters, ..Logs::default() };
+        let mut asking = node.ask_all();
         while let Some(answer) = asking.join_next().await {
             match answer {
                 Ok((peer, Some(LeaderReply::Removed))) if node.believes_removal_by(peer) => {
@@ -94,17 +99,19 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
                     }
                     return None;
                 }
-                Ok((peer, Some(LeaderReply::Follows { vote, applied, voters }))) => {
-                    newest = newest.max((applied.filter(|_| !voters.is_empty()), voters));
-                    node.inner.rollbacks.record_committed(applied.unwrap_or_default());
+                Ok((peer, Some(LeaderReply::Follows { vote, log }))) => {
+                    node.inner.rollbacks.record_reply(peer, log.applied, log.committed);
+                    logs.ends.insert(peer, log.end);
+                    if log.end > newest && !log.voters.is_empty() {
+                        (newest, logs.voters) = (log.end, log.voters);
+                    }
                     node.follow(peer, vote).await
                 }
-                Ok((peer, None | Some(LeaderReply::Removed))) => drop(unresponsive.insert(peer)),
+                Ok((peer, None | Some(LeaderReply::Removed))) => drop(logs.silent.insert(peer)),
                 Err(_) => {}
             }
         }
-        discovery.newest_voters.send_replace(newest);
-        discovery.unresponsive.send_replace(unresponsive);
+        node.handle_logs(logs, committed);
     }
 }
 
@@ -123,13 +130,14 @@ impl RaftNode {
         !self.histories().is_forked(peer) && !self.liveness().borrow().has_quorum
     }
 
-    /// The voters, by this node's log or by a peer that has a longer log. The votes may have moved
+    /// The voters, by this node's log or by a peer that has a newer log. The votes may have moved
     /// while this node was down.
     #[must_use]
     pub fn latest_known_voters(&self) -> BTreeSet<NodeId> {
-        let (applied, voters) = self.inner.discovery.newest_voters.borrow().clone();
-        if applied > self.status().last_log {
-            return voters;
+        let own = log_end(self.engine().raft.data_metrics().borrow_watched().last_log);
+        let logs = self.logs();
+        if logs.ends.values().any(|end| *end > own) {
+            return logs.voters;
         }
         self.members().voters.into_keys().collect()
     }
@@ -153,7 +161,7 @@ impl RaftNode {
 
     /// For the only voter: whether another member has applied an entry that this node lacks. Every
     /// committed entry is in the only voter's log, so that log was rolled back. Then this node must not
-    /// elect itself. If the vote has moved since, the new leader repairs the log.
+    /// elect itself. The member with the newest log [leads instead](super::restored), and repairs it.
     ///
     /// If no peer replies, the members may all have joined after the snapshot. Their leader then gets
     /// the time to reach this node.
@@ -165,17 +173,6 @@ impl RaftNode {
             || *self.inner.removed.borrow()
     }
 
-    pub(super) async fn lacks_committed_entries(&self) -> bool {
-        let last = self.engine().raft.data_metrics().borrow_watched().last_log;
-        self.inner.rollbacks.is_incomplete(last).await
-    }
-
-    /// On the leader: receives the name of each member that is found to have lost entries.
-    #[must_use]
-    pub fn rolled_back_members(&self) -> watch::Receiver<String> {
-        self.inner.rollbacks.last_found.subscribe()
-    }
-
     /// Learns from the peers how far the log is committed. Returns whether any replied.
     async fn ask_for_applied(&self) -> bool {
         let (raft, rollbacks) = (&self.engine().raft, &self.inner.rollbacks);
@@ -183,17 +180,18 @@ impl RaftNode {
         _ = raft.with_raft_state(|_| ()).await;
         let mut has_replies = false;
         for (peer, reply) in self.ask_all().join_all().await {
-            let Some(LeaderReply::Follows { vote, applied, .. }) = reply else { continue };
+            let Some(LeaderReply::Follows { vote, log }) = reply else { continue };
             has_replies = true;
-            let is_news = rollbacks.record_committed(applied.unwrap_or_default());
+            let is_news = log.applied > rollbacks.committed_first_hand();
+            rollbacks.record_reply(peer, log.applied, log.committed);
             if !status::votes_alone(raft) {
                 continue;
             }
             self.follow(peer, vote).await;
-            if is_news && applied > self.status().last_log {
+            if is_news && Some(log.applied) > self.status().last_log {
                 tracing::error!(
-                    "this node was rolled back to a snapshot, and {} has entries that it lacks; if \
-                     this node does not catch up, wipe it and run `leasehold recover` there",
+                    "this node was rolled back to a snapshot, and {} has entries that it lacks; it \
+                     catches up once every member answers, see `leasehold status`",
                     self.state().borrow().name_of(peer)
                 );
             }
@@ -244,7 +242,7 @@ impl RaftNode {
     /// The members that did not reply to this node's latest leader query.
     #[must_use]
     pub fn unreachable_peers(&self) -> BTreeSet<NodeId> {
-        self.inner.discovery.unresponsive.borrow().clone()
+        self.inner.discovery.logs.borrow().silent.clone()
     }
 
     /// Records that the leader has replied to a report from this node.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::NodeId;
 use leasehold_raft_core::leadership::{
     Decision, Limits, Peer, Peers, Policy, Reason, Standings, Vote,
 };
@@ -23,8 +23,8 @@ const SYNCS: u32 = 3;
 pub(super) struct PolicyState {
     current: Mutex<Policy>,
     standings: watch::Sender<Option<Standings>>,
-    /// When each member's last report arrived, and which members had asked it who leads.
-    reports: watch::Sender<BTreeMap<NodeId, (BootNanos, BTreeSet<NodeId>)>>,
+    /// For each member, the columns that its last report has filled.
+    reports: watch::Sender<BTreeMap<NodeId, Peer>>,
     /// Changes when a reason has set a timer of the policy.
     reasons: watch::Sender<()>,
 }
@@ -81,9 +81,21 @@ impl RaftNode {
     }
 
     /// Records a report. `queried_by` has the members that recently asked its sender who leads.
-    pub fn record_report(&self, from: NodeId, queried_by: BTreeSet<NodeId>) {
-        let reports = &self.inner.policy.reports;
-        reports.send_modify(|all| drop(all.insert(from, (boot_now(), queried_by))));
+    pub fn record_report(&self, from: NodeId, queried_by: BTreeSet<NodeId>, stalls: Option<u32>) {
+        let stalls = stalls.and_then(|count| usize::try_from(count).ok());
+        let row = Peer { last_report: Some(boot_now()), queried_by, stalls, ..Peer::default() };
+        self.inner.policy.reports.send_modify(|all| drop(all.insert(from, row)));
+    }
+
+    /// Records that this node has woken up far too late.
+    pub fn record_stall(&self) {
+        self.policy().handle_stall(boot_now());
+    }
+
+    /// How often this node has stalled lately, for its reports.
+    #[must_use]
+    pub fn recent_stalls(&self) -> u32 {
+        u32::try_from(self.policy().recent_stalls(boot_now())).unwrap_or(u32::MAX)
     }
 
     /// Whether this node recently gave up the leadership because members could not reach it.
@@ -178,19 +190,17 @@ impl RaftNode {
         let (Members { voters, learners, voter_sets }, replies) =
             (self.members(), self.last_replies());
         let row = |node: NodeId| {
-            let (last_report, queried_by) = reports.remove(&node).unzip();
             let standing = standings.as_ref().and_then(|all| all.members.get(&node));
             let peer = Peer {
                 failed_at: liveness.failed.get(&node).copied(),
                 is_silent: liveness.silent.contains(&node),
                 last_reply: replies.get(&node).copied(),
                 stored: self.stored_by(node),
-                last_report,
-                queried_by: queried_by.unwrap_or_default(),
                 standing: standing.copied().unwrap_or_default(),
                 is_being_demoted: state.members.get(&node).is_some_and(|member| !member.votes),
                 is_stopping: state.stopped.contains_key(&node),
                 is_last_resort: state.leads_as_last_resort(node),
+                ..reports.remove(&node).unwrap_or_default()
             };
             (node, peer)
         };
@@ -203,6 +213,7 @@ impl RaftNode {
             since: leadership.since,
             is_led: leadership.is_leader || (leadership.leader.is_some() && self.is_led()),
             is_log_stalled: is_stalled && self.since_leader_contact().is_some_and(is_recent),
+            must_lead_without_vote: self.must_lead_without_vote(),
             is_moving: standings.as_ref().map(|all| all.is_moving),
             voter_sets,
             members: voters.into_keys().chain(learners.into_keys()).map(row).collect(),

@@ -106,26 +106,6 @@ fn a_snapshot_from_when_it_had_the_only_vote_makes_no_second_holder() -> Result<
 }
 
 #[test]
-fn the_only_voter_does_not_overwrite_what_the_standby_has() -> Result<()> {
-    let mut cluster = Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?;
-    let (scratch, dir) = (Scratch::new()?, cluster.nodes()[0].data_dir.clone());
-    cluster.cli(0, &["wait"])?;
-    cluster.daemon(0)?.freeze_tree()?;
-    copy(&cluster, &dir, &scratch.join("snapshot"))?;
-    cluster.daemon(0)?.thaw_tree();
-    cluster.cli(0, &["drain", "ds2"])?;
-    cluster.wait_for("ds2 to apply that", |this| {
-        (this.status(1)?["nodes"][1]["drained"] == true).then_some(())
-    })?;
-    cluster.daemon(0)?.kill_tree()?;
-    copy(&cluster, &scratch.join("snapshot"), &dir)?;
-    cluster.run(0)?;
-    cluster.daemon(0)?.wait_for_line("ds2 has entries that it lacks", SOON)?;
-    assert!(cluster.cli(0, &["undrain", "ds2"]).is_err(), "nobody may lead");
-    Ok(())
-}
-
-#[test]
 fn a_clone_refuses_to_start_beside_its_original() -> Result<()> {
     let ((cluster, _), scratch, host) = (serving()?, Scratch::new()?, Host::new("clone")?);
     let holder = &cluster.nodes()[cluster.wait_for_holder(INSTANCE)?];

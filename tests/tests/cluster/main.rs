@@ -18,5 +18,6 @@ mod quorum;
 mod recover;
 mod rejected_callers;
 mod repeatable;
+mod restored;
 mod timing;
 mod witness;

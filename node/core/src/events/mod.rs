@@ -19,7 +19,7 @@ use std::time::Duration;
 pub use lapses::Lapses;
 pub use outbox::Outbox;
 pub use paths::PathWatch;
-pub use quorum::{NoQuorum, QuorumWatch, Voters};
+pub use quorum::{NoQuorum, QuorumWatch, Rollback, Voters};
 pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;
 pub use text::{DescribedEvent, Level, describe_event, time_of_day};

@@ -19,6 +19,20 @@ pub struct Voters {
     /// The name of the only voter, if there is just one.
     #[serde(skip)]
     pub sole_voter: Option<String>,
+    #[serde(skip)]
+    pub rollback: Option<Rollback>,
+    /// Of the directors that respond, that with the newest log.
+    #[serde(skip)]
+    pub survivor: Option<String>,
+}
+
+/// Why a majority of the voters gets no working leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rollback {
+    /// They lack committed entries. The members that do not respond may have them.
+    EntriesMissing { silent: Vec<String> },
+    /// Only a witness has the entries, and the directors can't verify them.
+    EntriesUnsigned { witness: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -105,10 +119,53 @@ impl Voters {
     pub fn reached(&self) -> usize {
         self.voters.saturating_sub(self.silent.len())
     }
+
+    /// What to do. The commands work in this order on the host that is named.
+    #[must_use]
+    pub fn remedy(&self) -> String {
+        let first = match &self.rollback {
+            Some(Rollback::EntriesUnsigned { .. }) => {
+                "start a director that has them. If none is left".to_owned()
+            }
+            Some(Rollback::EntriesMissing { silent }) if !silent.is_empty() => {
+                format!("start or reconnect {}. If that is impossible", silent.join(", "))
+            }
+            None if !self.silent.is_empty() => {
+                "start or reconnect a majority of the voters. If they are lost for good".to_owned()
+            }
+            // `recover` refuses to split a cluster whose voters all run.
+            Some(Rollback::EntriesMissing { .. }) | None => {
+                return "wait for the election, and check the members' firewalls and disks if it \
+                        fails"
+                    .to_owned();
+            }
+        };
+        match &self.survivor {
+            Some(name) => format!(
+                "{first}, run `systemctl stop leasehold`, `leasehold recover` and `systemctl start \
+                 leasehold` on {name}"
+            ),
+            None => format!("{first}, see the status of a director, or restore the whole cluster"),
+        }
+    }
 }
 
 impl fmt::Display for Voters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const CAUSE: &str = "as after a restore from a snapshot";
+        match &self.rollback {
+            Some(Rollback::EntriesMissing { .. }) => {
+                return write!(f, "the reachable voters lack acknowledged changes, {CAUSE}");
+            }
+            Some(Rollback::EntriesUnsigned { witness }) => {
+                return write!(
+                    f,
+                    "only the witness {witness} has the latest changes, {CAUSE}, and no director \
+                     has signed them"
+                );
+            }
+            None => {}
+        }
         if let Some(name) = &self.sole_voter {
             let fault = if self.silent.is_empty() { "lead" } else { "answer" };
             return write!(f, "{name} has the only vote, and does not {fault}");

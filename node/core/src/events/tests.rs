@@ -173,8 +173,11 @@ fn only_a_lease_that_reopens_under_its_epoch_has_lapsed() {
 #[test]
 fn a_lost_quorum_is_reported_once_and_not_for_an_election_or_a_pause() {
     let mut watch = QuorumWatch::new("ds3".to_owned(), &timing(), at(0));
-    let voters =
-        || Voters { voters: 3, silent: vec!["ds1".to_owned(), "ds2".to_owned()], sole_voter: None };
+    let voters = || Voters {
+        voters: 3,
+        silent: vec!["ds1".to_owned(), "ds2".to_owned()],
+        ..Voters::default()
+    };
     for ms in [0, 30_000] {
         assert_eq!(watch.handle_no_leader(Voters::default(), at(ms), ms), None, "it is joining");
     }

@@ -85,6 +85,8 @@ pub struct Cluster {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct NoQuorum {
+    /// The highest log index that this member knows to be committed. 0 from older versions.
+    pub committed: u64,
     pub leases_renewed: bool,
     /// This member is cut off from enough voters for a quorum.
     pub others_may_serve: bool,

@@ -55,8 +55,8 @@ codes! {
     Fork, "fork", Warning,
         "run `leasehold rejoin` on the members of the other side";
     NoQuorum, "no_quorum", Down,
-        "start or reconnect a majority of the voters, or run `leasehold recover` if they are \
-         lost for good";
+        "start or reconnect a majority of the voters. If they are lost for good, run `systemctl stop \
+         leasehold`, `leasehold recover` and `systemctl start leasehold` on one director";
     Removed, "removed", Down,
         "stop the daemon and wipe the data directory, which contains the cluster's keys";
     NotReached, "not_reached", Warning,

@@ -3,8 +3,10 @@
 //! [`Policy`] makes all of these decisions, from the table of [`Peers`]. Other code only gives it a
 //! [`Reason`]. openraft's own election timeout remains as the last resort.
 
+mod logs;
 mod peers;
 mod reachability;
+mod slowness;
 #[cfg(test)]
 mod tests;
 
@@ -14,8 +16,10 @@ use std::time::Duration;
 
 use leasehold_model::{Backoff, BootNanos, NodeId};
 
+pub use logs::{LogEnd, Logs};
 pub use peers::{Limits, Peer, Peers, Standing, Standings};
 use reachability::Reachability;
+use slowness::Slowness;
 
 /// A leader that holds leases still leads for this many election timeouts.
 const BALANCE_AFTER: u32 = 8;
@@ -38,8 +42,10 @@ pub enum Reason {
     Died(NodeId),
     LeaderFailed,
     WitnessLeads,
+    VotersLackEntries,
     Stopping,
     LosesVote,
+    HasNoVote,
     Stalls,
     LogStalled,
     Unreachable,
@@ -70,6 +76,7 @@ pub struct Vote {
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     reachability: Reachability,
+    slowness: Slowness,
     transfer: Option<Transfer>,
     /// The consecutive transfers for members that were cut off.
     transfers: u32,
@@ -105,19 +112,42 @@ impl Policy {
             Reason::Died(_) | Reason::LeaderFailed | Reason::WitnessLeads => {
                 (!peers.leads() && peers.votes(peers.node)).then_some(Decision::Campaign { why })
             }
+            Reason::VotersLackEntries => (!peers.leads()).then_some(Decision::Campaign { why }),
             _ if !peers.leads() || self.transferring(peers).is_some() => None,
-            // A stalled leader may be unable to send the entries that another target lacks.
+            // A stalled leader may be unable to send the entries that another target lacks. A
+            // member whose own disk stalls does not reply, and would do no better.
             Reason::LogStalled => {
                 let running = peers.candidates().filter(|(_, peer)| !peer.is_silent);
                 let longest = running.filter_map(|(_, peer)| peer.stored).max();
-                self.transfer(why, peers, |_, peer| peer.stored >= longest, now)
+                let is_better = |_, peer: &Peer| {
+                    peer.stored >= longest && peers.is_recent(peer.last_reply, now)
+                };
+                self.transfer(why, peers, is_better, now)
             }
-            Reason::Stopping
-            | Reason::LosesVote
-            | Reason::Stalls
-            | Reason::Unreachable
-            | Reason::HoldsLeases => self.transfer(why, peers, |_, _| true, now),
+            Reason::Stalls => {
+                let is_better = |_, peer: &Peer| {
+                    peer.standing.is_ready && self.slowness.runs_smoothly(peer, now)
+                };
+                let to = peers.successor(is_better, now)?;
+                self.slowness.handle_transfer(&peers.members[&to], now);
+                Some(self.transfer_to(to, why, peers, now))
+            }
+            Reason::HasNoVote => self.transfer(why, peers, |_, peer| peer.standing.is_ready, now),
+            Reason::Stopping | Reason::LosesVote | Reason::Unreachable | Reason::HoldsLeases => {
+                self.transfer(why, peers, |_, _| true, now)
+            }
         }
+    }
+
+    /// Notes that this node has woken up far too late, whether it leads or not.
+    pub fn handle_stall(&mut self, now: BootNanos) {
+        self.slowness.handle_stall(now);
+    }
+
+    /// What this node reports as its [`Peer::stalls`].
+    #[must_use]
+    pub fn recent_stalls(&self, now: BootNanos) -> usize {
+        self.slowness.recent_stalls(now)
     }
 
     /// Call this when the table has changed, at [`poll_timeout`](Self::poll_timeout), and several times
@@ -142,6 +172,9 @@ impl Policy {
         if decision.is_some() || is_moving || peers.voter_sets.len() > 1 {
             return decision;
         }
+        if !peers.votes(peers.node) {
+            return self.handle_reason(Reason::HasNoVote, peers, now);
+        }
         self.leave_the_holder(peers, now)
     }
 
@@ -162,7 +195,13 @@ impl Policy {
             self.failed_elections = ELECTION_DOUBLINGS.min(self.failed_elections + 1);
         }
         self.next_pre_vote = now.after(doubled(pause, self.failed_elections) + peers.limits.syncs);
-        (!has_voted && peers.votes(peers.node)).then_some(Decision::PreVote)
+        match (has_voted, peers.votes(peers.node)) {
+            (false, true) => Some(Decision::PreVote),
+            (false, false) if peers.must_lead_without_vote => {
+                self.handle_reason(Reason::VotersLackEntries, peers, now)
+            }
+            _ => None,
+        }
     }
 
     #[must_use]
@@ -244,14 +283,16 @@ impl Policy {
     }
 
     /// Moves the leadership to the director with the fewest leases. A single crash is then unlikely
-    /// to take down both a holder and the leader.
+    /// to take down both a holder and the leader. A slow director would only pass it back.
     fn leave_the_holder(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
         let load = |peer: &Peer| (peer.is_last_resort, peer.standing.leases);
         let own = load(peers.members.get(&peers.node).filter(|_| now >= balance_from(peers))?);
         let is_better = |_, peer: &Peer| {
-            peer.standing.is_connected && peer.standing.is_ready && load(peer) < own
+            let Standing { is_connected, is_ready, .. } = peer.standing;
+            is_connected && is_ready && load(peer) < own && !self.slowness.is_slow(peer, now)
         };
-        self.transfer(Reason::HoldsLeases, peers, is_better, now)
+        let to = peers.successor(is_better, now)?;
+        Some(self.transfer_to(to, Reason::HoldsLeases, peers, now))
     }
 
     fn transfer(
@@ -261,9 +302,12 @@ impl Policy {
         accepts: impl Fn(NodeId, &Peer) -> bool,
         now: BootNanos,
     ) -> Option<Decision> {
-        let to = peers.successor(accepts, now)?;
+        Some(self.transfer_to(peers.successor(accepts, now)?, why, peers, now))
+    }
+
+    fn transfer_to(&mut self, to: NodeId, why: Reason, peers: &Peers, now: BootNanos) -> Decision {
         self.transfer = Some(Transfer { term: peers.term, why, tried: [to].into(), at: now });
-        Some(Decision::Transfer { to, why })
+        Decision::Transfer { to, why }
     }
 }
 
@@ -281,6 +325,10 @@ impl fmt::Display for Reason {
             Self::Died(_) => "the leader's daemon has died",
             Self::LeaderFailed => "the leader's renewals have stopped",
             Self::WitnessLeads => "a witness leads, and can't commit an operator's change",
+            Self::VotersLackEntries => {
+                "the voters were rolled back to snapshots, and this node has the newest log"
+            }
+            Self::HasNoVote => "this node has no vote, and a voter has caught up",
             Self::Stopping => "Raft stops on this node",
             Self::LosesVote => "this node gives up its vote",
             Self::Stalls => "this node has stalled repeatedly",

@@ -18,6 +18,8 @@ pub struct Peers {
     pub is_led: bool,
     /// This node leads and a quorum replies, but an entry has been waiting for too long.
     pub is_log_stalled: bool,
+    /// See [`Logs::needs_leader_without_vote`](super::Logs::needs_leader_without_vote).
+    pub must_lead_without_vote: bool,
     /// Whether a lease is moving. `None` if nothing collects the members' reports on this node.
     pub is_moving: Option<bool>,
     /// A quorum is a majority of each of these sets.
@@ -41,6 +43,8 @@ pub struct Peer {
     pub last_report: Option<BootNanos>,
     /// The members that have recently asked this member who leads.
     pub queried_by: BTreeSet<NodeId>,
+    /// How often the member has stalled lately. `None` if its version does not report that.
+    pub stalls: Option<usize>,
     pub standing: Standing,
     pub is_being_demoted: bool,
     pub is_stopping: bool,

@@ -27,6 +27,7 @@ impl TestCluster {
             since: BootNanos::default(),
             is_led: true,
             is_log_stalled: false,
+            must_lead_without_vote: false,
             is_moving: Some(false),
             voter_sets: vec![(1..=voters).map(NodeId).collect()],
             members: (1..=voters)
@@ -44,6 +45,13 @@ impl TestCluster {
 
     fn now(&self) -> BootNanos {
         BootNanos(self.now_ms * 1_000_000)
+    }
+
+    /// Returns the chosen successor, if any. The leadership comes back afterwards.
+    fn keeps_stalling(&mut self) -> Option<NodeId> {
+        let decision = self.policy.handle_reason(Reason::Stalls, &self.peers, self.now());
+        self.peers.term += 2;
+        if let Decision::Transfer { to, .. } = decision? { Some(to) } else { None }
     }
 
     /// Polls for up to `for_ms`. Returns the chosen successor, if any, and the elapsed
@@ -228,7 +236,50 @@ fn a_stalled_log_goes_to_the_voter_that_has_most_of_it() {
     let mut cluster = TestCluster::of(3);
     (cluster.peer(2).stored, cluster.peer(3).stored) = (Some(7), Some(8));
     cluster.peers.is_log_stalled = true;
+    cluster.answering.clear();
+    assert_eq!(cluster.run(5000), None, "their disks stall too");
+    cluster.answering = [2, 3].into();
     assert_eq!(cluster.run(5000), Some((NodeId(3), STEP)));
+}
+
+#[test]
+fn a_leader_that_stalls_passes_the_leadership_only_to_a_member_that_does_not() {
+    let mut cluster = TestCluster::of(3);
+    (cluster.peer(2).stalls, cluster.peer(3).stalls) = (Some(1), Some(3));
+    assert_eq!(cluster.keeps_stalling(), None);
+    cluster.peer(3).stalls = Some(0);
+    assert_eq!(cluster.keeps_stalling(), Some(NodeId(3)));
+}
+
+#[test]
+fn a_member_that_reports_no_stalls_is_tried_once_in_ten_minutes() {
+    let mut cluster = TestCluster::of(3);
+    assert_eq!(cluster.keeps_stalling(), Some(NodeId(2)));
+    cluster.peer(1).standing.leases = 1;
+    assert_eq!((cluster.run(590_000), cluster.keeps_stalling()), (None, None));
+    cluster.now_ms += 10_000;
+    assert_eq!(cluster.keeps_stalling(), Some(NodeId(2)));
+}
+
+#[test]
+fn a_slow_member_gets_no_leadership_for_its_few_leases_until_its_stalls_are_old() {
+    let (mut cluster, mut slow) = (TestCluster::of(2), Policy::default());
+    cluster.peer(1).standing.leases = 1;
+    (0..9).for_each(|_| slow.handle_stall(cluster.now()));
+    for expected in [None, Some((NodeId(2), STEP))] {
+        cluster.peer(2).stalls = Some(slow.recent_stalls(cluster.now()));
+        assert_eq!(cluster.run(30_000), expected);
+    }
+}
+
+#[test]
+fn a_leader_without_a_vote_passes_the_leadership_on_once_a_voter_has_caught_up() {
+    let mut cluster = TestCluster::of(2);
+    cluster.peers.voter_sets = vec![[NodeId(2)].into()];
+    cluster.peer(2).standing = Standing { is_connected: true, is_ready: false, leases: 1 };
+    assert_eq!(cluster.run(5000), None);
+    cluster.peer(2).standing.is_ready = true;
+    assert_eq!(cluster.run(5000), Some((NodeId(2), STEP)));
 }
 
 #[test]

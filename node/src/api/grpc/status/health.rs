@@ -98,7 +98,8 @@ fn no_quorum(lost: &NoQuorum, presence: &Presence) -> Condition {
         ),
         (false, false) => (Severity::Down, "No VIP is served"),
     };
-    let why = format!("no quorum since {}: {}. {effect}", utc(lost.since_unix_ms), lost.voters);
+    let (since, voters) = (utc(lost.since_unix_ms), &lost.voters);
+    let why = format!("no quorum since {since}: {voters}. {effect}; {}", voters.remedy());
     Condition::new(Code::NoQuorum, why).with_severity(severity)
 }
 

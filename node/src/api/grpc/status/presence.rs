@@ -62,7 +62,7 @@ impl View {
 
     pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
         let lost = self.no_quorum.borrow().clone();
-        lost.filter(|_| !self.raft.has_leader())
+        lost.filter(|_| !self.raft.has_working_leader())
     }
 }
 

@@ -140,6 +140,7 @@ impl View {
             leader_heard_ms_ago: self.raft.since_leader_contact().map(millis),
             moving: outlook.map(|outlook| outlook.moving),
             no_quorum: presence.no_quorum.as_ref().map(|lost| status::NoQuorum {
+                committed: self.raft.known_committed(),
                 leases_renewed: presence.liveness.has_quorum,
                 others_may_serve: presence.others_may_serve(),
                 silent: lost.voters.silent.clone(),
