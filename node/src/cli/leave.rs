@@ -23,6 +23,7 @@ use super::recover::{is_mount_point, path_to_keep};
 use super::{close, show, units};
 use crate::director::leftovers;
 use crate::member::cluster_file::ClusterFile;
+use crate::member::own_address;
 use crate::support::out;
 use crate::support::paths::pin_dir;
 use crate::support::status::decode;
@@ -44,9 +45,8 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let data_dir = target.data_dir();
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let daemon_pid = locking_pid(data_dir);
-    if let Some(path) = cluster_file(data_dir, daemon_pid.as_deref()).filter(|path| path.exists()) {
-        refuse_if_listed(&path, &name, role)?;
-    }
+    let path = cluster_file(data_dir, daemon_pid.as_deref()).filter(|path| path.exists());
+    let next_name = path.map(|path| next_name(&path, &name, role)).transpose()?.flatten();
     let standing = fetch_membership(target, &name)?;
     if daemon_pid.as_deref().is_some_and(runs_in_container) {
         bail!(
@@ -70,10 +70,14 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
     let pins = pin_dir(&directory.identity());
     if standing != Membership::Last {
         directory.wipe()?;
-        if pins.exists() {
+        if next_name.is_none() && pins.exists() {
             out::note(leftovers::FENCE_STAYS);
         }
-        return out::data(&format!("{name} has left cluster {cluster}, and its data is wiped"));
+        let next = next_name.map(|next| format!("; it joins as {next} when its daemon starts"));
+        let next = next.unwrap_or_default();
+        return out::data(&format!(
+            "{name} has left cluster {cluster}, and its data is wiped{next}"
+        ));
     }
     // This was the last director, so no other holder is left and the fence can be removed.
     if let Err(error) = runtime.block_on(leftovers::remove_fence(&pins)) {
@@ -92,9 +96,9 @@ pub(super) fn locking_pid(data_dir: &Path) -> Option<String> {
     Some(pid)
 }
 
-/// An invalid file counts too: the node would join again as soon as somebody corrects it. A host
-/// that is listed with another name or role leaves in order to join as that.
-fn refuse_if_listed(path: &Path, name: &str, role: Role) -> anyhow::Result<()> {
+/// The name under which this host will join, if the file lists it with another name or role. Fails
+/// if it would join unchanged. An invalid file counts too, because somebody may correct it.
+fn next_name(path: &Path, name: &str, role: Role) -> anyhow::Result<Option<String>> {
     let shown = path.display();
     let file = ClusterFile::read(path).with_context(|| {
         format!("{shown} may list {name}, which would join again (delete that file here first)")
@@ -102,7 +106,8 @@ fn refuse_if_listed(path: &Path, name: &str, role: Role) -> anyhow::Result<()> {
     if file.members.iter().any(|member| member.name == name && member.role == role) {
         bail!("{shown} lists {name}, so it would join again; delete that file here first");
     }
-    Ok(())
+    let mut here = file.members.into_iter().filter(|member| own_address::is_here(&member.address));
+    Ok(here.next().map(|member| member.name))
 }
 
 /// The file that the daemon reads when its service manager starts it again.

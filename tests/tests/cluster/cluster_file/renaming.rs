@@ -18,7 +18,8 @@ fn edit_files(site: &Site, old: &str, new: &str) {
 
 fn leave_and_start(site: &mut Site, host: usize) -> Result<()> {
     site.cli(host, &["ok-to-stop", "--wait"])?;
-    site.cli(host, &["leave"])?;
+    let output = site.cli(host, &["leave"])?;
+    assert!(output.contains("joins as") && !output.contains("close --all"), "{output}");
     let daemon = site.daemons[host].take().expect("a daemon");
     assert!(daemon.wait(SOON)?.success());
     let log = daemon.output().join("\n");
@@ -52,6 +53,13 @@ fn a_host_leaves_without_an_error_and_joins_with_its_new_name_or_role() -> Resul
     site.assert_waits(0, "lists ds2 as a witness, but it is a director");
     leave_and_start(&mut site, 1)?;
     assert_eq!(site.cli(0, &["member", "list"])?.matches("witness").count(), 2);
+
+    site.stop_and_wipe(1)?;
+    edit_files(&site, "ds2 =", "w2 =");
+    site.start(1)?;
+    site.assert_waits(1, "run `leasehold member remove ds2` on a director");
+    site.cli(0, &["member", "remove", "ds2"])?;
+    site.wait_until_ready(1)?;
     assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(1)), []);
     Ok(())
 }

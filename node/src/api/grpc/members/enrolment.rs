@@ -7,12 +7,13 @@ use leasehold_node_config::cluster_file::ListedMember;
 use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
 use leasehold_proto::peer::{JoinResponse, Signed};
 use leasehold_raft::identity::{Purpose, SharedSecret, SigningRequest};
-use leasehold_raft::state::Command;
+use leasehold_raft::state::{Command, Member};
 use tonic::Status;
 
 use super::admission::{AdmissionService, refused};
 use crate::api::grpc::config::checks::addresses;
 use crate::member::cluster_file::{ClusterFile, Enrolment, reply_to_inquiry, signer, wrong_secret};
+use crate::member::events;
 
 /// How long the member that is to be replaced has to show that it still runs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -48,9 +49,8 @@ impl AdmissionService {
             return Err(refused(why));
         }
         if !self.raft.has_leader() {
-            return Err(Status::unavailable(
-                "it has no quorum; if the voters are lost for good, run `leasehold recover` there",
-            ));
+            let remedy = events::voters(&self.raft).remedy();
+            return Err(Status::unavailable(format!("it has no quorum; {remedy}")));
         }
         let signing = SigningRequest::parse(&csr).map_err(refused)?;
         let replaces = self.predecessor(&member).await?;
@@ -58,9 +58,17 @@ impl AdmissionService {
         self.commit(Command::Enrol { name, address, role, replaces }, role, &signing).await
     }
 
-    /// The member that has the name of `new`. Fails if it must not be replaced.
+    /// The member that has the name of `new`. Fails if it must not be replaced, or if a member with
+    /// another name has the address.
     async fn predecessor(&self, new: &ListedMember) -> Result<Option<NodeId>, Status> {
         let (state, name) = (self.raft.state().borrow().clone(), &new.name);
+        let has_address = |old: &&Member| old.address == new.address && old.name != *name;
+        if let Some(Member { name: old, address, .. }) = state.members.values().find(has_address) {
+            return Err(refused(format!(
+                "{address} is still the address of {old}; if {name} takes its place, run `leasehold \
+                 member remove {old}` on a director, and {name} joins by itself"
+            )));
+        }
         let Some((node, old)) = state.node_named(name) else { return Ok(None) };
         if old.role != new.role {
             let role = old.role;
