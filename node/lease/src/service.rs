@@ -44,6 +44,24 @@ impl LeaseService {
         }
         Ok(node)
     }
+
+    /// A start ends the member's leases at once, because the new daemon has closed its fence. The fence
+    /// of a clone's original stays open. So the start waits until the holder's renewals have stopped.
+    fn refuse_second_daemon(&self, command: &Command) -> Result<(), Status> {
+        let Command::Started { node, incarnation, .. } = command else { return Ok(()) };
+        let (state, liveness) = (self.raft.state().borrow().clone(), self.raft.liveness());
+        let is_new = state.members.get(node).is_some_and(|known| known.incarnation < *incarnation);
+        let holds = || state.leases.values().any(|lease| lease.holder == Some(*node));
+        let liveness = liveness.borrow().clone();
+        // Without a quorum nobody is found silent, and the quorum may need this start.
+        if is_new && liveness.has_quorum && !liveness.silent.contains(node) && holds() {
+            return Err(Status::failed_precondition(format!(
+                "another daemon still holds VIPs as {}; if a clone of it runs, switch the clone off",
+                state.name_of(*node)
+            )));
+        }
+        Ok(())
+    }
 }
 
 #[tonic::async_trait]
@@ -103,6 +121,7 @@ impl Lease for LeaseService {
         {
             return Err(Status::permission_denied(WITNESS_REFUSAL));
         }
+        self.refuse_second_daemon(&command)?;
         if matches!(&command, Command::Record { news } if !news.iter().all(JournalRecord::is_presence))
             && self.governor.reports().has_full_disk()
         {

@@ -25,7 +25,7 @@ use crate::director::guard::watchdog;
 use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
 use crate::member::dial::Dialer;
-use crate::member::{self, incarnation, listen};
+use crate::member::{self, clones, incarnation, listen};
 use crate::support::paths::{JOURNALS, pin_dir};
 
 pub(crate) struct Settings {
@@ -75,7 +75,7 @@ pub(crate) async fn run(settings: Settings) -> anyhow::Result<()> {
     let timing = member::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
-    incarnation::refuse_copy(directory.settings(), &dialer).await?;
+    clones::refuse(directory.settings(), &dialer).await?;
     let mut watchdog = None;
     if role == Role::Director {
         std::fs::create_dir_all(JOURNALS).with_context(|| format!("creating {JOURNALS}"))?;

@@ -1,21 +1,15 @@
 //! Tells the starts of a member apart, even if its data directory was rolled back or copied.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::bail;
 use leasehold_model::NodeId;
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::identity::{Directory, Settings};
+use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 
-use super::dial::Dialer;
-use super::{address, own_address};
+use super::address;
 use crate::support::thread::die;
-
-/// How long a start looks for another machine that runs as this member.
-const ORIGINAL_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Chooses the incarnation of this start, and saves it.
 ///
@@ -29,23 +23,6 @@ pub(crate) fn begin(directory: &mut Directory) -> anyhow::Result<()> {
         // The saved value matters only if the clock goes back: see `exit_if_superseded`.
         Err(error) if previous > 0 => tracing::warn!("starting anyway, although: {error}"),
         result => result?,
-    }
-    Ok(())
-}
-
-/// Fails if another machine runs as this member. The start of a copy would end the original's leases.
-pub(crate) async fn refuse_copy(settings: &Settings, dialer: &Dialer) -> anyhow::Result<()> {
-    let (name, address) = (&settings.name, settings.address());
-    let known = dialer.identity.host_addresses().get(address);
-    let own = own_address::own_addresses();
-    if known.is_some_and(|all| all.iter().all(|socket| own.contains(&socket.ip()))) {
-        return Ok(());
-    }
-    if dialer.answers(settings.node, address, ORIGINAL_ANSWERS_WITHIN).await {
-        bail!(
-            "{name} already runs at {address}, so this machine is a clone of it; to make this \
-             machine a member too, empty its data directory and join under another name"
-        );
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_model::NodeId;
 use leasehold_raft::identity::Settings;
@@ -14,6 +14,9 @@ use crate::support::thread;
 
 /// The pause between attempts to get a proposal accepted.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// A start that a leader still refuses after this long is logged.
+const LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// Records this start in the log. Until the daemon exits, proposes the same entry again whenever
 /// that is needed.
@@ -50,7 +53,7 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
     }
-    let mut state = raft.state();
+    let (mut state, mut log_at) = (raft.state(), Some(Instant::now() + LOG_AFTER));
     loop {
         let now = state.borrow_and_update().clone();
         if let Some(own) = now.members.get(&settings.node).filter(|own| own.name != settings.name) {
@@ -87,6 +90,9 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
                 }
             }
             Err(error) => {
+                if log_at.take_if(|at| Instant::now() >= *at && raft.has_leader()).is_some() {
+                    tracing::warn!(%error, "cannot record this daemon's start in the log");
+                }
                 tracing::debug!(%error, "cannot record this daemon's start in the log yet");
                 tokio::time::sleep(PAUSE).await;
             }

@@ -4,6 +4,7 @@
 pub(crate) mod address;
 mod certificate;
 pub(crate) mod client_probes;
+pub(crate) mod clones;
 pub(crate) mod cluster_file;
 pub(crate) mod datagrams;
 pub(crate) mod dial;

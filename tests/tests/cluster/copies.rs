@@ -121,6 +121,23 @@ fn a_clone_refuses_to_start_beside_its_original() -> Result<()> {
 }
 
 #[test]
+fn a_clone_with_the_address_of_its_original_refuses_to_start() -> Result<()> {
+    let ((cluster, _), scratch, host) = (serving()?, Scratch::new()?, Host::new("clone")?);
+    let holder = &cluster.nodes()[cluster.settled(INSTANCE)?];
+    let epoch = || cluster.instance(INSTANCE).map(|instance| instance["epoch"].clone());
+    let before = epoch();
+    cluster.lan.attach(&host, "eth0", 9)?;
+    host.ip(&format!("address add {}/32 dev eth0", holder.port.v4.expect("an address")))?;
+    copy(&cluster, &holder.data_dir, &scratch.join("clone"))?;
+    let program = Program::new("clone", find_binary()?).args(["run", "--data-dir"]);
+    let clone = program.arg(scratch.join("clone")).start(&host)?;
+    let line = clone.wait_for_line("one of the two is a clone", SOON)?;
+    assert!(line.contains(&holder.port.mac.to_string()), "{line}");
+    assert_eq!((clone.wait(SOON)?.code(), epoch()), (Some(1), before));
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_from_before_the_others_joined_makes_no_second_holder() -> Result<()> {
     let (vip, scratch) = ("192.168.1.100".parse().expect("an address"), Scratch::new()?);
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;

@@ -1,0 +1,115 @@
+//! Keeps a clone of a member from starting beside its original. Both would have the member's vote,
+//! and the start of one would end the leases of the other.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::bail;
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::frame::{Mac, mark_of};
+use leasehold_dataplane::hello::HelloSocket;
+use leasehold_dataplane::links;
+use leasehold_dataplane::pace::{Pace, Purpose};
+use leasehold_dataplane::probe::{Pacing, who_claims};
+use leasehold_model::Role;
+use leasehold_node_core::timers::HELLO_INTERVAL;
+use leasehold_raft::identity::Settings;
+
+use super::dial::Dialer;
+use super::own_address;
+
+/// How long a start looks for another machine that runs as this member.
+const ORIGINAL_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long every start of a director waits for another machine to claim its address.
+const CLAIMED_WITHIN: Duration = Duration::from_millis(30);
+
+/// If both machines start together, that with the higher MAC address gives the other this long to run.
+const HEAD_START: Duration = Duration::from_secs(4);
+
+const REMEDY: &str = "to make this machine a member too, empty its data directory and join under \
+                      another name and address";
+
+/// Fails if another machine runs as this member.
+pub(crate) async fn refuse(settings: &Settings, dialer: &Dialer) -> anyhow::Result<()> {
+    let (name, address) = (&settings.name, settings.address());
+    let known = dialer.identity.host_addresses().get(address);
+    let known: Option<BTreeSet<_>> = known.map(|all| all.iter().map(|at| at.ip()).collect());
+    if let Some(own) = known.filter(|all| all.is_subset(&own_address::own_addresses())) {
+        return refuse_at_same_address(settings, &own).await;
+    }
+    if dialer.answers(settings.node, address, ORIGINAL_ANSWERS_WITHIN).await {
+        bail!("{name} already runs at {address}, so this machine is a clone of it; {REMEDY}");
+    }
+    Ok(())
+}
+
+/// A connection to the member's address would stay on this machine, so the link is asked instead. The
+/// address alone may be a mere conflict, and hellos alone may come from a copy of the whole cluster.
+async fn refuse_at_same_address(settings: &Settings, own: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    if settings.role == Role::Witness {
+        return Ok(());
+    }
+    // A machine that can't look starts all the same.
+    let Ok(Some(Conflict { address, other, goes_first })) = find_conflict(own).await else {
+        return Ok(());
+    };
+    let name = &settings.name;
+    let limit = ORIGINAL_ANSWERS_WITHIN + if goes_first { Duration::ZERO } else { HEAD_START };
+    if tokio::time::timeout(limit, hears_own_hello(settings)).await == Ok(true) {
+        bail!(
+            "{name} already runs on the machine {other}, which has {address} too, so one of the two \
+             is a clone; switch the clone off, or {REMEDY}"
+        );
+    }
+    tracing::warn!(
+        "the machine {other} has {address} too, the address of {name}; remove the address there, or \
+         switch that machine off if it is a clone"
+    );
+    Ok(())
+}
+
+/// Another machine has an address of this member.
+struct Conflict {
+    address: IpAddr,
+    other: Mac,
+    /// This machine has the lower MAC address.
+    goes_first: bool,
+}
+
+async fn find_conflict(own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<Conflict>> {
+    let addresses = Addresses::open()?;
+    let (all_bound, links) = (addresses.read().await?, links::list(addresses.handle()).await?);
+    for bound in all_bound.iter().filter(|bound| own.contains(&bound.address)) {
+        let (interface, address) = (bound.interface.clone(), bound.address);
+        let Some(link) = links.get(&interface).filter(|link| link.carries_hellos()) else {
+            continue;
+        };
+        let probe = tokio::task::spawn_blocking(move || {
+            let (pace, purpose) = (&Pace::new("", Arc::default), Purpose::ConflictProbe);
+            let pacing = Pacing { pace, purpose, is_cancelled: &|| false };
+            who_claims(&interface, &[address], CLAIMED_WITHIN, pacing)
+        });
+        let mut claims = probe.await??.into_iter().flatten().flat_map(|(_, macs)| macs);
+        // This machine's other interfaces on the same link may answer too.
+        if let Some(other) = claims.find(|mac| links.values().all(|link| link.mac != Some(*mac))) {
+            return Ok(Some(Conflict { address, other, goes_first: link.mac < Some(other) }));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits for a hello in this member's name. This daemon has sent none yet.
+async fn hears_own_hello(settings: &Settings) -> bool {
+    let Ok(socket) = HelloSocket::open() else { return false };
+    let own = (mark_of(&settings.cluster), settings.node);
+    loop {
+        tokio::time::sleep(HELLO_INTERVAL / 4).await;
+        let mut hellos = socket.receive_hellos().into_iter().map(|received| received.hello);
+        if hellos.any(|hello| (hello.cluster, hello.director) == own) {
+            return true;
+        }
+    }
+}
