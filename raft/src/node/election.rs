@@ -116,7 +116,10 @@ impl RaftNode {
         if vote.leader_id.term > term {
             return Ok(());
         }
-        let last = raft.data_metrics().borrow_watched().last_log;
+        // openraft waits until it has flushed `last`, which it can't tell after a start or a vote. A
+        // voter can fall back on pre-votes, but a learner has only this way.
+        let votes = self.members().voters.contains_key(&self.node());
+        let last = raft.data_metrics().borrow_watched().last_log.filter(|_| votes);
         raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.node().0, last))
             .await
             .map_err(|_| ElectionError::Stopped)?
