@@ -135,8 +135,8 @@ impl Voters {
             }
             // `recover` refuses to split a cluster whose voters all run.
             Some(Rollback::EntriesMissing { .. }) | None => {
-                return "wait for the election, and check the members' firewalls and disks if it \
-                        fails"
+                return "wait for the election, and if it fails, check the members' firewalls \
+                        and disks, and upgrade those that run an earlier version"
                     .to_owned();
             }
         };

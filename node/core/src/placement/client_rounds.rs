@@ -15,12 +15,12 @@ use super::{Candidacy, Clients, Director, Slot, cloud, span};
 use crate::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
 
 /// The group's record. While none can be stored, the directors that lost the group make up a single
-/// round, which is forgotten once the check is steady.
+/// round, which is forgotten once the check is steady. They return only if the holder fails.
 fn record_of<'a>(members: &[Director<'a>], slot: &Slot<'a>) -> Cow<'a, ClientRecord> {
     let Some(stored) = slot.client_record else {
         let is_over = Clients::of(members, slot).is_some_and(|clients| clients.was_steady());
         let failed = slot.client_check_failures.iter().copied().filter(|_| !is_over).collect();
-        let delays_return = !is_over && !slot.client_check_failures.is_empty();
+        let delays_return = !slot.client_check_failures.is_empty();
         return Cow::Owned(ClientRecord { failed, delays_return, ..ClientRecord::default() });
     };
     Cow::Borrowed(stored)

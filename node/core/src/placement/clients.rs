@@ -113,8 +113,16 @@ impl<'a, 'b> Clients<'a, 'b> {
         let (members, failures): (Vec<&Director>, Vec<&ClientFailure>) =
             failures.collect::<Option<_>>()?;
         let first = failures.first()?;
+        // A turn must end, even on a director that answers nothing to the only other member.
+        let holder = self.holder.node;
+        let has_turn = self.slot.client_record.is_some_and(|record| {
+            record.last_passed != Some(holder) && record.failed.iter().any(|node| *node != holder)
+        });
         let is_confirmed = members.iter().any(|member| member.role == Role::Director)
-            && (members.len() > 1 || first.is_reachable || full_conntrack(self.holder).is_some());
+            && (has_turn
+                || members.len() > 1
+                || first.is_reachable
+                || full_conntrack(self.holder).is_some());
         let remark = match is_confirmed {
             true => why_it_stays(self.slot).unwrap_or_default(),
             false => ". No other member confirms that, so the instance stays".to_owned(),

@@ -117,11 +117,11 @@ impl Policy {
             // A stalled leader may be unable to send the entries that another target lacks. A
             // member whose own disk stalls does not reply, and would do no better.
             Reason::LogStalled => {
-                let running = peers.candidates().filter(|(_, peer)| !peer.is_silent);
+                let replies = |peer: &Peer| peers.is_recent(peer.last_reply, now);
+                let running =
+                    peers.candidates().filter(|(_, peer)| !peer.is_silent && replies(peer));
                 let longest = running.filter_map(|(_, peer)| peer.stored).max();
-                let is_better = |_, peer: &Peer| {
-                    peer.stored >= longest && peers.is_recent(peer.last_reply, now)
-                };
+                let is_better = |_, peer: &Peer| peer.stored >= longest && replies(peer);
                 self.transfer(why, peers, is_better, now)
             }
             Reason::Stalls => {

@@ -20,12 +20,14 @@ struct Checked {
     /// The directors on which port 80 is closed. No other port is open anywhere.
     closed: Vec<NodeId>,
     can_check: bool,
+    /// A director that drops pings too.
+    unreachable: Option<NodeId>,
 }
 
 impl Checked {
     fn start(instances: usize, format: u8, closed: &[NodeId]) -> Self {
         let (site, probes, closed) = (Site::new(instances), BTreeMap::new(), closed.to_vec());
-        let mut checked = Self { site, probes, closed, can_check: true };
+        let mut checked = Self { site, probes, closed, can_check: true, unreachable: None };
         checked.announce(format);
         checked.edit("V0", |instance| instance.client_check = Some(ClientCheck::Port(80)));
         checked
@@ -97,19 +99,23 @@ impl Checked {
 
     fn probe(&mut self, node: NodeId) {
         let is_open = !self.closed.contains(&self.holder());
+        let is_reachable = self.unreachable != Some(self.holder());
         let probes = self.probes.entry(node).or_default();
         let liveness = Liveness { has_quorum: true, ..Liveness::default() };
         for probe in probes.handle_round(node, &self.site.state, &liveness) {
             let outcome = match probe.check.as_ref().map(|check| check.0.port()) {
                 _ if !self.can_check => Outcome::Impossible,
                 Some(port) if port != 80 || !is_open => {
-                    Outcome::Failed(ClientFailure { why: "refused".to_owned(), is_reachable: true })
+                    Outcome::Failed(ClientFailure { why: "refused".to_owned(), is_reachable })
                 }
                 Some(_) | None => Outcome::Passed,
             };
             probes.handle_outcome(&probe, outcome);
         }
-        self.site.director(node).eligibility.client_view = probes.view();
+        // With `unreachable`, the site is a pair.
+        if self.unreachable.is_none() || node != DS3 {
+            self.site.director(node).eligibility.client_view = probes.view();
+        }
     }
 }
 
@@ -126,6 +132,17 @@ fn the_moves_in_an_hour_of_a_fault_that_follows_the_vip() {
         let waits = rounds.windows(2).map(|pair| pair[1][0].0 - pair[0][directors - 1].0);
         assert_eq!(Vec::from_iter(waits.take(7)), [10, 20, 40, 80, 160, 300, 300]);
     }
+}
+
+#[test]
+fn a_turn_ends_on_a_standby_that_answers_nothing_to_the_only_other_director() {
+    let mut site = Checked::serving();
+    site.drain(DS3);
+    site.site.director(DS3).eligibility.client_view = Default::default();
+    (site.closed, site.unreachable) = (vec![DS1, DS2], Some(DS2));
+    assert_eq!(site.run(6), [DS2]);
+    site.closed = vec![DS2];
+    assert_eq!(site.run(120), [DS1]);
 }
 
 #[test]
