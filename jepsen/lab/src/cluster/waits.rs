@@ -1,7 +1,8 @@
 //! Waits for a state of the cluster. After a timeout, the error has the end of each daemon's log.
 
+use std::cell::Cell;
 use std::fmt::Debug;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -42,13 +43,19 @@ impl Cluster {
 
     fn settled_where(&self, instance: &str, is_wanted: impl Fn(usize) -> bool) -> Result<usize> {
         let what = format!("{instance} to settle");
-        let holder = || self.settled_holder(instance);
+        let due_since = Cell::new(None);
+        let holder = || self.settled_holder(instance, &due_since);
         let found = self.eventually(&what, holder, |found| found.is_ok_and(&is_wanted))?;
         found.map_err(|why| LabError::Argument(why.to_owned()))
     }
 
-    /// The instance's holder, or why the cluster is not at rest.
-    fn settled_holder(&self, instance: &str) -> std::result::Result<usize, &'static str> {
+    /// The instance's holder, or why the cluster is not at rest. `due_since` keeps the term in which a
+    /// transfer of the leadership was first seen to be due, and the time.
+    fn settled_holder(
+        &self,
+        instance: &str,
+        due_since: &Cell<Option<(u64, Instant)>>,
+    ) -> std::result::Result<usize, &'static str> {
         let up = (0..self.nodes.len()).filter(|index| self.is_up(*index));
         let all: Option<Vec<_>> = up.map(|index| Some((index, self.status(index)?))).collect();
         let all = all.ok_or("a member does not answer")?;
@@ -63,7 +70,15 @@ impl Cluster {
             return Err("an instance or a vote is moving");
         }
         if is_transfer_due(leader) {
-            return Err("the leadership is about to move");
+            let term = leader["cluster"]["term"].as_u64().unwrap_or_default();
+            let known = due_since.get().filter(|(of, _)| *of == term);
+            let (_, since) = known.unwrap_or((term, Instant::now()));
+            due_since.set(Some((term, since)));
+            // On a busy machine the leader stays, because the other directors stall too.
+            let ttl = leader["cluster"]["timing"]["ttl_ms"].as_u64().unwrap_or(1000);
+            if since.elapsed() < Duration::from_millis(ttl * 10).min(SOON * 9 / 10) {
+                return Err("the leadership is about to move");
+            }
         }
         let held = all.iter().find_map(|(index, status)| {
             let is_held = |entry: &&Value| entry["name"] == instance && entry["state"] == "held";

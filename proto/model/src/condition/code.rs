@@ -146,7 +146,7 @@ codes! {
     ClientCheckFailed, "client_check_failed", Down,
         "check the service, the holder's firewall and its switch port";
     ClientCheckFailedBefore, "client_check_failed_before", Suspect,
-        "repair that director, and then restart its daemon or move the instance to it";
+        "repair that director, and the condition ends once the check has passed for 60 s";
     PingUnanswered, "ping_unanswered", Warning,
         "check the holder's firewall and switch port, or set `client_ping = false` if pings are \
          blocked on purpose";
