@@ -151,6 +151,17 @@ fn a_fork_stays_known_while_the_log_grows() {
 }
 
 #[test]
+fn a_copy_serves_its_own_vip_and_leaves_the_original_alone() {
+    assert_passes_with(&["--act=copy", "--directors=2"], &["copied"]);
+}
+
+#[test]
+fn clients_are_served_after_failed_client_checks() {
+    assert_passes_with(&["--act=dead-service", "--directors=2"], &["checks_failed"]);
+    assert_passes_with(&["--act=closed-port"], &["checks_failed"]);
+}
+
+#[test]
 fn a_fork_that_lasts_is_found() {
     let run = simulate(&["--members", "--act=recover", "--plant=fork-statements-lost"]);
     assert!(!run.status.success() && text(&run).contains("different histories"), "{}", text(&run));
