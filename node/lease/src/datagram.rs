@@ -30,7 +30,7 @@ const PROMISE: u8 = 2;
 const STATEMENT: u8 = 3;
 const TAG_BYTES: usize = 16;
 
-/// The receive buffer's size. A renewal has about 85 bytes, and up to 20 more for each suspect.
+/// The receive buffer's size. A renewal has about 95 bytes, and up to 20 more for each suspect.
 /// A statement fills it with claims. With its headers, a datagram must fit an MTU of 1,280.
 pub(crate) const DATAGRAM_MAX: usize = 1200;
 

@@ -23,7 +23,7 @@ const NOW: BootNanos = BootNanos(100_000_000_000);
 const VIP: u8 = 100;
 
 fn apply(state: &mut State, command: Command) -> Outcome {
-    state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command })
+    state.apply(state.applied + 1, &Entry { at_unix_ms: 1, command })
 }
 
 /// One instance, whose VIPs end in these bytes.

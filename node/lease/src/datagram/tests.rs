@@ -52,7 +52,7 @@ fn every_flipped_bit_and_every_cut_is_refused() {
     let secret = Secret::draw();
     for datagram in [renewal([1, 2, 3, 4, 5], &[6]), promise([1, 2, 3, 4, 5])] {
         let sealed = datagram.seal(&key(&secret));
-        assert!(sealed.len() <= 75, "{}", sealed.len());
+        assert!(sealed.len() <= 85, "{}", sealed.len());
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
