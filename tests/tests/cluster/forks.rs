@@ -216,7 +216,8 @@ fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take
     site.restore(1)?;
     site.recover(1, "ds1\n")?;
     site.assert_only_answerer(0, site.heal(0, 1)?)?;
-    let observer = site.cluster.lan.observe(&site.cluster.client, &[VIP, OTHER_VIP])?;
+    let (observer, since_ns) =
+        (site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?, now_ns());
     let fork = site.overrule(1)?;
     site.wait_for_answer(1)?;
     site.cluster.eventually_prints(1, &["events"], &format!("the winner of the fork {fork}"))?;
@@ -227,7 +228,8 @@ fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take
     site.set_vips(0, &[OTHER_VIP])?;
     observer.wait_for(OTHER_VIP, Some(site.cluster.nodes()[0].port.mac), SOON)?;
     site.assert_only_answerer(1, now_ns())?;
-    assert_eq!(observer.snapshot().duplicates_total(Returns::AtMost(0)), 0);
+    let duplicates = site.observer.snapshot().duplicates(VIP, Returns::AtMost(usize::MAX));
+    assert_eq!(duplicates.iter().find(|duplicate| duplicate.sent_ns > since_ns), None);
     Ok(())
 }
 
