@@ -94,9 +94,46 @@ impl HelloMonitor {
     }
 }
 
+/// Sorts out the hellos of a copy of this cluster. They have a member's id, but another `start`.
+#[derive(Clone, Debug, Default)]
+pub struct CopyFilter {
+    /// For each director, the starts that were heard and are not in the log, the latest last. Each
+    /// says whether the logged start was heard after it, which a restart would not explain.
+    others: BTreeMap<NodeId, Vec<(u32, bool)>>,
+}
+
+impl CopyFilter {
+    const STARTS_KEPT: usize = 8;
+
+    /// Whether the hello may be from the member, whose latest start in the log is `logged`.
+    pub fn admits(&mut self, from: NodeId, start: u32, logged: u32) -> bool {
+        let others = self.others.entry(from).or_default();
+        if start == logged {
+            others.retain(|(other, _)| *other != logged);
+            others.iter_mut().for_each(|(_, is_copy)| *is_copy = true);
+            return true;
+        }
+        if let Some((_, is_copy)) = others.iter().find(|(other, _)| *other == start) {
+            return !is_copy;
+        }
+        if others.len() == Self::STARTS_KEPT {
+            others.remove(0);
+        }
+        others.push((start, false));
+        true
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_start_that_goes_on_beside_the_logged_start_is_a_copy_and_a_restart_is_not() {
+        let mut filter = CopyFilter::default();
+        let admitted = [1, 7, 1, 7, 2, 7, 2].map(|start| filter.admits(NodeId(1), start, 1));
+        assert_eq!(admitted, [true, true, true, false, true, false, true]);
+    }
 
     const PEERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 

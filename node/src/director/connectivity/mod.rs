@@ -28,7 +28,7 @@ use leasehold_model::{
     OtherClusters, Revision, Role, Severity,
 };
 use leasehold_node_core::gateways::Gateways;
-use leasehold_node_core::hello::HelloMonitor;
+use leasehold_node_core::hello::{CopyFilter, HelloMonitor};
 use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
 use leasehold_node_core::placement::{complaints, interfaces};
 use leasehold_node_core::renewals::{LINKS_MAX, Path, SharedLinks};
@@ -85,7 +85,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let hello = Hello {
         cluster: mark_of(&inputs.cluster),
         director: inputs.node,
-        start: u32::try_from(inputs.incarnation & u64::from(u32::MAX)).unwrap_or_default(),
+        start: start_of(inputs.incarnation),
     };
     let mut thread = ConnectivityThread {
         inputs,
@@ -105,6 +105,7 @@ pub(crate) async fn run(inputs: Inputs) {
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
         monitors: BTreeMap::new(),
+        copies: CopyFilter::default(),
         shared_links: SharedLinks::default(),
         gateways: Gateways::default(),
         awaits_gateways: true,
@@ -142,6 +143,7 @@ struct ConnectivityThread {
     untracked: BTreeSet<String>,
     /// Tracks the hellos of other directors, on each needed interface that has neighbours.
     monitors: BTreeMap<String, HelloMonitor>,
+    copies: CopyFilter,
     shared_links: SharedLinks,
     gateways: Gateways,
     /// When the faults were last checked, a gateway had neither replied nor been found down.
@@ -317,11 +319,16 @@ impl ConnectivityThread {
     }
 
     fn handle_hellos(&mut self, links: &BTreeMap<String, Link>, hellos: &[ReceivedHello]) {
+        let state = self.inputs.state.borrow().clone();
         for ReceivedHello { interface, hello, from } in hellos {
             let is_receiver =
                 |name: &str| links.get(name).is_some_and(|link| link.index == *interface);
             // Ignore our own hellos: a bridge or a bond may loop them back.
             let is_peer = hello.cluster == self.hello.cluster && hello.director != self.inputs.node;
+            let is_peer = is_peer
+                && state.members.get(&hello.director).is_none_or(|member| {
+                    self.copies.admits(hello.director, hello.start, start_of(member.incarnation))
+                });
             if let Some((_, monitor)) =
                 self.monitors.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
             {
@@ -359,6 +366,11 @@ impl ConnectivityThread {
         }
         self.logged = all;
     }
+}
+
+/// What a hello has of an incarnation.
+fn start_of(incarnation: u64) -> u32 {
+    u32::try_from(incarnation & u64::from(u32::MAX)).unwrap_or_default()
 }
 
 /// The link-local address of `interface`, cached in `known` until the interface changes.
