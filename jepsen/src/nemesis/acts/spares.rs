@@ -49,7 +49,11 @@ impl SecondCluster {
             this.cli(member, &recover, "", world)?;
             this.servers.push(Web::start(&world.spares[member].0)?);
         }
-        members.clone().try_for_each(|member| this.start(member, world))?;
+        // The last copy may have entries that the others lack. They would fork if they began without it.
+        for member in members.clone().rev() {
+            this.start(member, world)?;
+            until("a copy to start", SOON, || this.cli(member, &["status"], "", world).ok())?;
+        }
         this.eventually(&["apply", "-"], &instance("staging", 99, &[COPY_VIP]), world)?;
         // A copy that lags would still claim production's VIPs.
         for member in members {

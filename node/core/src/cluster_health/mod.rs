@@ -203,13 +203,20 @@ impl ClusterHealth {
     ) -> Self {
         let mut conditions = own;
         conditions.extend(leader.into_iter().flat_map(|found| found.conditions.iter().cloned()));
-        conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
+        let is_down = |conditions: &[ListedCondition], code| {
+            conditions.iter().any(|found| found.code == code && found.severity == Severity::Down)
+        };
         // The other conditions would blame the side that serves, and advise to stop it.
-        let is_lost = |found: &ListedCondition| found.code == Code::ForkLost;
-        if conditions.iter().any(|found| is_lost(found) && found.severity == Severity::Down) {
+        if is_down(&conditions, Code::ForkLost) {
             conditions
                 .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
         }
+        // If the loss closes only some instances, it is still the cause, and has the way out.
+        if is_down(&conditions, Code::Fork) {
+            let losses = conditions.iter_mut().filter(|found| found.code == Code::ForkLost);
+            losses.for_each(|loss| loss.severity = Severity::Down);
+        }
+        conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
         let worst = conditions.first().map_or(Severity::Notice, |condition| condition.severity);
         let verdict = HealthVerdict::of(worst);
         let has_quorum = conditions.iter().all(|condition| condition.code != Code::NoQuorum);
@@ -269,6 +276,18 @@ mod tests {
         for severity in Severity::ALL {
             assert!(page.contains(&format!("`{}`", severity.name())), "{severity:?}");
         }
+    }
+
+    #[test]
+    fn a_loss_that_closes_only_some_instances_is_listed_before_their_conditions() {
+        let mut found = Collector::default();
+        let [loss, closed] = [Code::ForkLost, Code::Fork].map(|code| Condition::new(code, ""));
+        found.add(Some("ds1"), [], loss.with_severity(Severity::Warning));
+        found.add(Some("ds1"), ["web"], closed.with_severity(Severity::Down));
+        found.add(Some("ds1"), ["mail"], Condition::new(Code::BindFailed, ""));
+        let listed = ClusterHealth::new(found.into_list(), None, 2).conditions;
+        let codes = Vec::from_iter(listed.iter().map(|found| found.code));
+        assert_eq!(codes, [Code::ForkLost, Code::Fork, Code::BindFailed]);
     }
 
     #[test]
