@@ -2,7 +2,7 @@
 //!
 //! Directors send signed [`Statement`]s. A receiver that can't confirm the sender's history replies with
 //! its own, and gets a last reply. Both then have a statement that is certainly fresh, with the other
-//! side's *claims*, and both compute the same [ranks](rank). Two rules follow:
+//! side's *claims*, and both compute the same ranks (`rank.rs`). Two rules follow:
 //!
 //! 1. A side closes the claims that it has lost, at once, and logs that as a verdict. Only a later
 //!    exchange with that side, an operator, or the claim's removal ends a verdict.
