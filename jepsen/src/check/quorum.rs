@@ -160,11 +160,16 @@ fn without_quorum(
     for pair in instants.windows(2) {
         let (from_ns, until_ns) = (pair[0], pair[1]);
         let (mut down, mut cut) = (BTreeSet::new(), BTreeSet::new());
+        let mut only_voter = None;
         for (_, span) in certain().filter(|(at, _)| at.start <= from_ns && until_ns <= at.end) {
             down.extend(span.fault.effect.down.iter().map(String::as_str));
             cut.extend(&span.fault.effect.cut);
+            if span.fault.effect.recovered.iter().any(|node| node == holder) {
+                only_voter = Some(vec![vec![holder.to_owned()]]);
+            }
         }
         let sets = electorates.iter().rev().find(|(at, _)| *at <= from_ns).map(|(_, sets)| sets);
+        let sets = only_voter.as_ref().or(sets);
         let lost = sets
             .is_some_and(|sets| sets.iter().all(|voters| !can_renew(holder, voters, &down, &cut)));
         match found.last_mut() {
@@ -226,6 +231,15 @@ mod tests {
         let record = observed.records.get_mut(&vip()).expect("the fixture has it");
         record.sent_ns = (2_000..5_000).map(|nth| nth * 2 * MS).collect();
         judge(&run(builder.history(), observations))
+    }
+
+    #[test]
+    fn a_recovered_director_is_its_own_quorum() {
+        let mut fault = isolated();
+        fault.effect.recovered = vec!["ds2".to_owned()];
+        assert!(matches!(judged(&fault, HEAL).verdict, Verdict::Invalid(_)));
+        fault.effect.recovered = vec!["ds1".to_owned()];
+        assert!(!matches!(judged(&fault, HEAL).verdict, Verdict::Invalid(_)));
     }
 
     #[test]

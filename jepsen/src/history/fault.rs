@@ -50,6 +50,9 @@ pub struct Effect {
     /// Nodes that run on healthy machines, and reach each other and the clients.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub running: Vec<String>,
+    /// Nodes that `recover` has made the only voter of their cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovered: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Fork>,
 }

@@ -120,6 +120,7 @@ impl Injector for Act {
         }
         injected.effect.down = world.names(&down);
         injected.effect.running = world.names(&running);
+        injected.effect.recovered = world.names(self.recovered.as_slice());
         injected.effect.fork.clone_from(&self.fork);
         // `recover` removes the old fence, and only the daemon attaches a new one.
         injected.effect.unfenced_ns = self.recovered.map_or(0, |_| 1);
