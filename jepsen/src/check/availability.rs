@@ -153,8 +153,11 @@ fn events(run: &Run) -> Vec<Event> {
             is_heal,
             alone: alone(at_ns),
         };
-        let began_ns = span.certain.as_ref().map_or(span.possible.start, |certain| certain.start);
-        events.push(event(began_ns, false));
+        // An act takes seconds to inject, and the outages of that time are its own. A limit counts
+        // only from when the fault is certain.
+        let has_limit = run.setup.limits.after_fault_ns.contains_key(&span.fault.kind);
+        let counted = span.certain.as_ref().filter(|_| has_limit).unwrap_or(&span.possible);
+        events.push(event(counted.start, false));
         events.extend(span.healed_ns.map(|at_ns| event(at_ns, true)));
     }
     events.sort_by_key(|event| event.at_ns);
@@ -221,7 +224,7 @@ mod tests {
     use super::super::fixtures::*;
     use super::*;
     use crate::check::{Doubt, Verdict};
-    use crate::history::{Effect, Fault};
+    use crate::history::{Effect, Fault, Outcome};
 
     /// A run in which ds1 replies until 1,000 ms, and again from `back_ms` to 3,000 ms. The VIP is
     /// probed every 2 ms. A fault lasts from 1,000 to 1,500 ms.
@@ -253,6 +256,17 @@ mod tests {
             judged.notes[0],
             "after heal of kill: 1 sample, longest outage: median 400.5 ms, maximum 400.5 ms"
         );
+    }
+
+    #[test]
+    fn an_outage_during_the_steps_of_an_act_counts_for_that_act() {
+        let (mut builder, act) = (HistoryBuilder::default(), Fault::new(2, "shutdown"));
+        builder.fault(&Fault::new(1, "link-flap"), 200 * MS, 300 * MS);
+        builder.at(900 * MS).invoke_start(&act);
+        builder.at(2_500 * MS).done_start(&act, Outcome::Installed);
+        let run = Run { history: builder.history(), ..run_back_at(2_000) };
+        let longest = outages(&run).into_iter().max_by_key(Outage::length_ns).unwrap();
+        assert_eq!(longest.event.name(), "shutdown");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,11 +18,15 @@ use crate::nemesis::{Active, FaultRecord, Kind};
 /// The shortest gap between replies that counts as an outage.
 const OUTAGE_NS: u64 = 50_000_000;
 
+/// The last reply before each outage in `record`, and the first reply after it.
+fn outage_times(record: &Record) -> impl Iterator<Item = Range<u64>> {
+    let gaps = record.replies.windows(2).map(|pair| pair[0].received_ns..pair[1].received_ns);
+    gaps.filter(|gap| gap.end >= gap.start + OUTAGE_NS)
+}
+
 /// The length of each outage in `record`.
 pub(super) fn outage_lengths(record: &Record) -> Vec<u64> {
-    let gaps = record.replies.windows(2);
-    let gaps = gaps.map(|pair| pair[1].received_ns.saturating_sub(pair[0].received_ns));
-    gaps.filter(|gap| *gap >= OUTAGE_NS).collect()
+    outage_times(record).map(|gap| gap.end - gap.start).collect()
 }
 
 /// The results of a run.
@@ -37,6 +42,8 @@ pub struct Report {
     pub recovery: Result<Duration, String>,
     /// By VIP: the number of outages, the longest in ms, and their total in ms.
     pub outages: BTreeMap<IpAddr, (usize, f64, f64)>,
+    /// When the longest of those outages began and ended.
+    pub longest_outage: Option<Range<u64>>,
     /// The worst wake-up delay of a normal-priority thread, in ms. The test machine may have added
     /// this much to an outage.
     pub late_ms: f64,
@@ -84,6 +91,7 @@ impl Report {
             operations,
             recovery,
             outages: BTreeMap::new(),
+            longest_outage: None,
             late_ms: active.late_ns as f64 / 1e6,
             judged: Vec::new(),
             wanderer: None,
@@ -99,6 +107,20 @@ impl Report {
             let worst = long.iter().copied().max().unwrap_or(0);
             self.outages.insert(*vip, (long.len(), ms(worst), ms(long.iter().sum())));
         }
+        let all = seen.records.values().flat_map(outage_times);
+        self.longest_outage = all.max_by_key(|gap| gap.end - gap.start);
+    }
+
+    /// Lists the faults that were active during the longest outage, with times from its beginning.
+    fn write_longest_outage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(Range { start, end }) = self.longest_outage else { return Ok(()) };
+        let seconds = |ns: u64| (ns as f64 - start as f64) / 1e9;
+        writeln!(f, "\nfaults during the longest outage, from 0 to {:.1} s:", seconds(end))?;
+        let is_active = |record: &&FaultRecord| record.from_ns < end && start < record.until_ns;
+        self.faults.iter().filter(is_active).try_for_each(|record| {
+            let (from, until) = (seconds(record.from_ns), seconds(record.until_ns));
+            writeln!(f, "    {from:.1} to {until:.1} s, {}", line(record))
+        })
     }
 
     /// The worst of all verdicts. A cluster that did not recover counts as broken; a testbed
@@ -223,6 +245,7 @@ impl fmt::Display for Report {
         for (vip, (number, longest, all)) in &self.outages {
             writeln!(f, "| {vip} | {number} | {longest:.0} | {all:.0} |")?;
         }
+        self.write_longest_outage(f)?;
         writeln!(f, "\nscheduling delay on the test machine: up to {:.0} ms", self.late_ms)?;
         match &self.recovery {
             Ok(took) => writeln!(f, "recovered {:.1} s after the last heal", took.as_secs_f64())?,
