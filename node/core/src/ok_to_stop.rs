@@ -99,8 +99,7 @@ impl Status {
         // An outage that only this member causes ends when another director takes over.
         let is_own = |found: &ListedCondition| found.members.iter().eq([node]);
         let outages = conditions.iter().filter(|found| {
-            (found.code == Code::Fork && found.severity > Severity::Notice)
-                || (found.severity == Severity::Down && !is_own(found))
+            found.is_contested_fork() || (found.severity == Severity::Down && !is_own(found))
         });
         let mut all = Vec::from_iter(self.quorum_without(node));
         all.extend(

@@ -53,7 +53,7 @@ fn check_ready(target: &Target) -> anyhow::Result<String> {
         && cluster.timing.as_ref().is_some_and(|timing| timing.renews_with == "leader");
     let is_obstacle = |condition: &&ListedCondition| {
         condition.severity == Severity::Down
-            || (condition.code == Code::Fork && condition.severity > Severity::Notice)
+            || condition.is_contested_fork()
             || NOT_READY.contains(&condition.code)
             || (condition.code == Code::LeaderSilent && !is_upgrading)
     };

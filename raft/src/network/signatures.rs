@@ -23,7 +23,8 @@ use crate::{Entry, LogId, Proposal, TypeConfig};
 
 const FIELD: &str = r#","signature":""#;
 
-/// The end of the message with which a member refuses a witness's data.
+/// The end of the message with which a member refuses a witness's data. Released versions mark that
+/// refusal in no other way, so the text is part of the protocol.
 pub(super) const UNSIGNED: &str = "comes from a witness, and no director has signed it";
 
 /// Takes the place of an entry's position, for a snapshot.

@@ -62,6 +62,12 @@ pub struct ListedCondition {
 }
 
 impl ListedCondition {
+    /// Whether another history shares a claim with this cluster. A separate cluster is only a notice.
+    #[must_use]
+    pub fn is_contested_fork(&self) -> bool {
+        self.code == Code::Fork && self.severity > Severity::Notice
+    }
+
     /// The condition on one line: where, what, and what to do.
     #[must_use]
     pub fn line(&self) -> String {

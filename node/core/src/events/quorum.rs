@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::BootNanos;
 use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::state::{Event, EventKind};
+use leasehold_raft_core::state::{Event, EventKind, RECOVER_COMMANDS};
 use serde::Serialize;
 
 use super::ms;
@@ -141,10 +141,7 @@ impl Voters {
             }
         };
         match &self.survivor {
-            Some(name) => format!(
-                "{first}, run `systemctl stop leasehold`, `leasehold recover` and `systemctl start \
-                 leasehold` on {name}"
-            ),
+            Some(name) => format!("{first}, run {RECOVER_COMMANDS} on {name}"),
             None => format!("{first}, see the status of a director, or restore the whole cluster"),
         }
     }

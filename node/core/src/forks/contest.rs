@@ -107,20 +107,24 @@ impl Rival {
     /// Ranks the two sides, which both have a quorum, and brings `forks` up to date.
     pub(super) fn contest(&mut self, own: &Own<'_>, forks: &mut Forks) {
         let (ours, theirs) = self.standings(own.state, forks);
-        let outranks = |own_is_late: bool, is_late: bool| {
-            self.side().rank(own.side, Standing { is_late: is_late && !own_is_late, ..theirs })
-                > own.side.rank(self.side(), Standing { is_late: own_is_late && !is_late, ..ours })
+        let outranks = |own_is_late, is_late| {
+            self.side().rank(own.side, Standing { is_late, ..theirs })
+                > own.side.rank(self.side(), Standing { is_late: own_is_late, ..ours })
         };
+        let [loses, loses_if_later, loses_if_first] =
+            [outranks(false, false), outranks(true, false), outranks(false, true)];
         // Without the rival's list, everything is contested.
         let list = self.claims.list();
-        let is_lost = |own: &Listed| match list {
-            Some(list) => {
-                list.find(own.claim).is_some_and(|its| outranks(own.is_late, its.is_late))
-            }
-            None => outranks(false, false),
+        let is_lost = |own: &Listed| {
+            let Some(list) = list else { return loses };
+            list.find(own.claim).is_some_and(|its| match (own.is_late, its.is_late) {
+                (true, false) => loses_if_later,
+                (false, true) => loses_if_first,
+                (true, true) | (false, false) => loses,
+            })
         };
         let lost: Claims = own.claims.iter().filter(is_lost).map(|item| item.claim).collect();
-        let has_lost = !lost.is_empty() || (list.is_none() && outranks(false, false));
+        let has_lost = !lost.is_empty() || (list.is_none() && loses);
         let is_separate = self.is_separate(own.claims, &forks.foreign);
         if self.statement.contest.is_some() && list.is_none() {
             // A long list is still on its way. If that takes too long, all claims close meanwhile.

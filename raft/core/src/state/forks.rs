@@ -71,6 +71,15 @@ impl ForkId {
     pub fn parse(text: &str) -> Option<Self> {
         u32::from_str_radix(text, 16).ok().map(Self)
     }
+
+    /// What to tell an operator whose `text` names no verdict of this side.
+    #[must_use]
+    pub fn describe_unknown(text: &str) -> String {
+        format!(
+            "this side has lost no fork {text:?}, so nothing was changed; `leasehold status` on the \
+             side that has lost gives the command"
+        )
+    }
 }
 
 impl fmt::Display for ForkId {
@@ -140,7 +149,10 @@ impl State {
     /// The claims that the log leaves to other histories.
     #[must_use]
     pub fn closed_claims(&self) -> Claims {
-        self.known_forks().closed_claims(self)
+        if self.yielded_to.is_some() {
+            return Claim::of_config(&self.config);
+        }
+        self.forks.as_ref().map(|forks| forks.closed_claims(self)).unwrap_or_default()
     }
 
     /// Applies `command`. After a lost fork, an operator's change would be discarded with this history,
@@ -185,10 +197,7 @@ impl State {
         let mut forks = self.known_forks();
         let Some(verdict) = forks.verdicts.iter_mut().find(|verdict| verdict.id() == Some(fork))
         else {
-            return Outcome::Refused(format!(
-                "this side has not lost the fork {fork}; `leasehold status` on the side that has \
-                 lost gives the command"
-            ));
+            return Outcome::Refused(ForkId::describe_unknown(&fork.to_string()));
         };
         if verdict.kind == VerdictKind::Overruled {
             return Outcome::Done;

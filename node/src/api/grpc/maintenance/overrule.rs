@@ -15,10 +15,7 @@ impl ControlService {
         let (id, forks) = (ForkId::parse(fork), self.state().known_forks());
         let verdict = forks.verdicts.iter().find(|verdict| verdict.id() == id);
         let Some((fork, verdict)) = id.zip(verdict) else {
-            return Err(Status::failed_precondition(format!(
-                "this side has lost no fork {fork:?}, so nothing was changed; `leasehold status` \
-                 on the side that has lost gives the command"
-            )));
+            return Err(Status::failed_precondition(ForkId::describe_unknown(fork)));
         };
         let is_new = verdict.kind != VerdictKind::Overruled;
         if is_new {
