@@ -138,7 +138,8 @@ impl Rival {
             forks.foreign.extend(theirs.filter(|claim| own.claims.find(*claim).is_none()));
         }
         self.lost = lost;
-        if !self.has_answered(forks) {
+        // A side that has lost twice is overruled in two steps. The first must last until the second.
+        if !self.has_answered(forks) || (ours.has_lost_elsewhere && ours.overrules > 0) {
             return;
         }
         if has_lost {

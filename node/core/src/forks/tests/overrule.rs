@@ -91,3 +91,17 @@ fn the_choice_between_two_clusters_moves_only_what_was_contested() {
     assert_eq!([production.serves(102), copy.serves(102)], [false, true]);
     assert_eq!(production.forks.loss(), None, "production must not be told to rejoin its copy");
 }
+
+#[test]
+fn a_side_that_has_lost_twice_serves_after_both_printed_commands() {
+    let (mut winner, mut loser) =
+        (director(revised(cluster(2)), DS1, &[]), director(cluster(2), DS2, &[]));
+    assert_eq!(meet(&mut winner, &mut loser), [true, false]);
+    let mut successor = director(recovered(&winner.view.state, DS1), DS1, &[]);
+    let mut loser = loser.restarted();
+    for _ in 0..2 {
+        assert_eq!(meet(&mut successor, &mut loser), [true, false]);
+        overrule(&mut loser);
+    }
+    assert_eq!(meet(&mut successor, &mut loser), [false, true]);
+}

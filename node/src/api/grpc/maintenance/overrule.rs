@@ -1,7 +1,7 @@
 //! Handles `leasehold overrule`.
 
 use leasehold_proto::control::Done;
-use leasehold_raft::state::{Command, ForkId, VerdictKind};
+use leasehold_raft::state::{Command, ForkId, Verdict, VerdictKind};
 use tonic::{Response, Status};
 
 use crate::api::grpc::control::{ControlService, done_if};
@@ -21,12 +21,15 @@ impl ControlService {
         if is_new {
             self.propose_for(author, Command::Overrule { fork }).await?;
         }
-        let other = &verdict.winner.director;
-        Ok(done_if(
-            is_new,
-            format!(
-                "this side wins the fork {fork}, and the side of {other} yields when it hears of that"
-            ),
-        ))
+        let losses = forks.verdicts.iter().filter(|other| other.kind == VerdictKind::Lost);
+        let outcome = match losses.filter_map(Verdict::id).find(|other| *other != fork) {
+            Some(other) => {
+                format!("but has lost another too; to serve, run `leasehold overrule {other}`")
+            }
+            None => {
+                format!("and the side of {} yields when it hears of that", verdict.winner.director)
+            }
+        };
+        Ok(done_if(is_new, format!("this side wins the fork {fork}, {outcome}")))
     }
 }
