@@ -136,6 +136,7 @@ impl Rival {
         if is_separate {
             let theirs = list.into_iter().flat_map(ClaimList::iter).map(|item| item.claim);
             forks.foreign.extend(theirs.filter(|claim| own.claims.find(*claim).is_none()));
+            forks.foreign.extend(&lost);
         }
         self.lost = lost;
         // A side that has lost twice is overruled in two steps. The first must last until the second.
@@ -178,7 +179,7 @@ impl Rival {
             |asked: Question| Some((asked, *contest?.answers.get(&ForkId::of(asked.position))?));
         let ours = forks.verdicts.iter().filter_map(Question::of).filter_map(answered);
         let theirs = contest.iter().flat_map(|contest| &contest.questions);
-        let theirs = theirs.map(|asked| (*asked, own.has_passed(asked.position)));
+        let theirs = theirs.map(|asked| (*asked, own.was_at(asked.position)));
         (
             standing(self.statement.disowns, ours.collect()),
             standing(self.is_disowned, theirs.collect()),

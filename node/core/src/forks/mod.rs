@@ -271,8 +271,7 @@ impl ForkResolver {
         now: BootNanos,
     ) -> Statement {
         let state = &self.view.state;
-        let answer =
-            |asked: &Question| (ForkId::of(asked.position), state.has_passed(asked.position));
+        let answer = |asked: &Question| (ForkId::of(asked.position), state.was_at(asked.position));
         let contest = state.forks.as_ref().map(|_| Contest {
             claims: self
                 .listed

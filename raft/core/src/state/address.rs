@@ -35,7 +35,11 @@ impl State {
         let Some(member) = self.members.get_mut(&node) else {
             return Outcome::Refused(format!("node {node} is not a member"));
         };
-        address.clone_into(&mut member.address);
+        if member.address != address {
+            address.clone_into(&mut member.address);
+            self.record_new_address(node);
+            self.drop_inherited_overrules();
+        }
         Outcome::Done
     }
 }

@@ -410,6 +410,7 @@ impl State {
             return Outcome::Done;
         }
         member.incarnation = incarnation;
+        self.record_start(index, node);
         self.stopped.remove(&node);
         self.client_check_failures.retain(|(_, failed)| *failed != node);
         for lease in self.leases.values_mut().filter(|lease| lease.holder == Some(node)) {

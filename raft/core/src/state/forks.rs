@@ -14,8 +14,8 @@ pub struct Forks {
     pub changed_at: u64,
     /// At most one for each other side, the oldest first.
     pub verdicts: Vec<Verdict>,
-    /// The claims that a separate cluster had while this history lacked them. They close nothing, but
-    /// that cluster keeps such a claim if both come to have it.
+    /// The claims that a separate cluster had while this history lacked them, or has won from it. They
+    /// close nothing, but that cluster keeps such a claim if both come to have it.
     pub foreign: Claims,
 }
 
@@ -31,6 +31,9 @@ pub struct Verdict {
     pub claims: Claims,
     /// How often operators have reversed this verdict, on either side.
     pub overrules: u32,
+    /// The index of the entry by which an operator has made this side the winner.
+    #[serde(default)]
+    pub overruled_at: u64,
     /// The other side has disowned this side. Its proof may have been in one daemon's memory only.
     pub is_disowned: bool,
 }
@@ -205,10 +208,21 @@ impl State {
         if verdict.kind == VerdictKind::AddedLater {
             forks.foreign.retain(|claim| !verdict.claims.contains(claim));
         }
-        verdict.kind = VerdictKind::Overruled;
+        (verdict.kind, verdict.overruled_at) = (VerdictKind::Overruled, index);
         verdict.overrules = verdict.overrules.saturating_add(1);
         verdict.claims.clear();
         self.set_forks(index, &forks)
+    }
+
+    /// An operator has chosen a side, and not the copies that are made of it later.
+    pub(super) fn drop_inherited_overrules(&mut self) {
+        let mut forks = self.known_forks();
+        let is_inherited = |verdict: &mut Verdict| {
+            verdict.kind == VerdictKind::Overruled && self.is_renumbered_since(verdict.overruled_at)
+        };
+        if forks.verdicts.extract_if(.., is_inherited).count() > 0 {
+            self.set_forks(self.applied, &forks);
+        }
     }
 
     /// Ends the verdicts whose claims have all left the configuration.

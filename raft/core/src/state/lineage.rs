@@ -43,6 +43,17 @@ pub struct Lineage {
     /// The members that have caught up with the log at least once, with each director's public key.
     pub caught_up: BTreeMap<NodeId, Option<String>>,
     removed: BTreeSet<NodeId>,
+    /// Since format 10.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    starts: BTreeMap<NodeId, Starts>,
+}
+
+/// The log indexes of a member's starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Starts {
+    latest: u64,
+    /// The start of the latest daemon that has changed the member's address.
+    at_new_address: u64,
 }
 
 /// How far a member has applied the log, and which entries those were.
@@ -126,14 +137,40 @@ impl State {
         }
     }
 
-    /// Whether this history has passed through `position`, which may be of any cluster.
+    /// Whether this is the side that was at `position`, which may be of any cluster, and no later copy.
     #[must_use]
-    pub fn has_passed(&self, position: Position) -> bool {
-        match self.compare(NodeId(0), position) {
+    pub fn was_at(&self, position: Position) -> bool {
+        let has_passed = match self.compare(NodeId(0), position) {
             Comparison::Same => true,
             Comparison::Unknown => self.checkpoint_at(position.applied).is_some(),
             Comparison::Forked | Comparison::Ahead => false,
+        };
+        has_passed && !self.is_renumbered_since(position.applied)
+    }
+
+    /// Whether most members have started at new addresses after `index`. A copy must do that to run
+    /// beside its original, and nothing else on its disks tells the two apart.
+    pub(super) fn is_renumbered_since(&self, index: u64) -> bool {
+        let starts = self.lineage.iter().flat_map(|lineage| lineage.starts.values());
+        starts.filter(|starts| starts.at_new_address > index).count() > self.members.len() / 2
+    }
+
+    pub(super) fn record_start(&mut self, index: u64, node: NodeId) {
+        if let Some(starts) = self.starts_of(node) {
+            starts.latest = index;
         }
+    }
+
+    /// The address counts from the daemon's start, since another side may have met it in between.
+    pub(super) fn record_new_address(&mut self, node: NodeId) {
+        if let Some(starts) = self.starts_of(node) {
+            starts.at_new_address = starts.latest;
+        }
+    }
+
+    fn starts_of(&mut self, node: NodeId) -> Option<&mut Starts> {
+        let lineage = self.lineage.as_mut().filter(|_| self.forks.is_some())?;
+        Some(Arc::make_mut(lineage).starts.entry(node).or_default())
     }
 
     fn checkpoint_at(&self, index: u64) -> Option<u64> {
@@ -168,6 +205,7 @@ impl State {
     pub(super) fn record_removal(&mut self, node: NodeId) {
         if let Some(lineage) = self.lineage.as_mut().map(Arc::make_mut) {
             lineage.caught_up.remove(&node);
+            lineage.starts.remove(&node);
             lineage.removed.insert(node);
         }
     }

@@ -105,3 +105,64 @@ fn a_side_that_has_lost_twice_serves_after_both_printed_commands() {
     }
     assert_eq!(meet(&mut successor, &mut loser), [false, true]);
 }
+
+/// Logs that ds1 and ds2 have new addresses.
+fn renumber(side: &mut ForkResolver) {
+    for node in [DS1, DS2] {
+        let address = format!("copy{node}:1");
+        assert_eq!(side.commit(Command::Address { node, address }), Outcome::Done);
+    }
+}
+
+/// The disks of `side`, on which ds2 and ds1 have started again.
+fn booted(side: &ForkResolver) -> ForkResolver {
+    let second = director(State::clone(&side.view.state), DS2, &[]);
+    director(State::clone(&second.view.state), DS1, &[DS2])
+}
+
+fn copy_of(side: &ForkResolver) -> ForkResolver {
+    let mut copy = booted(side);
+    renumber(&mut copy);
+    copy
+}
+
+#[test]
+fn a_copy_of_the_chosen_side_does_not_beat_the_overruled_side() {
+    let (mut winner, mut chosen) =
+        (director(cluster(3), DS1, &[DS2, DS3]), director(cluster(3), DS3, &[]));
+    assert_eq!(meet(&mut winner, &mut chosen), [true, false]);
+    overrule(&mut chosen);
+    assert_eq!(meet(&mut winner, &mut copy_of(&chosen)), [true, false]);
+    assert_eq!(meet(&mut winner, &mut booted(&chosen)), [false, true]);
+}
+
+#[test]
+fn only_the_winner_gives_a_vip_back_and_not_its_copy() {
+    let (mut winner, mut loser) =
+        (booted(&director(cluster(3), DS1, &[])), director(cluster(3), DS3, &[]));
+    assert_eq!(meet(&mut winner, &mut loser), [true, false]);
+    let (mut loser, mut copy) = (loser.restarted(), copy_of(&winner));
+    copy.commit(serve(&[101]));
+    assert_eq!(meet(&mut loser, &mut copy), [false, false]);
+    // These are the daemons that the loser has met.
+    renumber(&mut winner);
+    winner.commit(serve(&[102]));
+    assert_eq!(meet(&mut loser, &mut winner), [true, false]);
+}
+
+#[test]
+fn a_chosen_side_that_is_renumbered_keeps_what_the_other_side_has_given_up() {
+    for is_separate in [false, true] {
+        let (mut other, mut chosen) =
+            (director(cluster(3), DS1, &[DS2, DS3]), director(cluster(3), DS3, &[]));
+        if is_separate {
+            chosen.commit(serve(&[101]));
+            meet(&mut other, &mut chosen);
+            chosen.commit(serve(&[VIP, 101]));
+        }
+        assert_eq!(meet(&mut other, &mut chosen), [true, false]);
+        overrule(&mut chosen);
+        assert_eq!(meet(&mut other, &mut chosen), [false, true]);
+        assert_eq!(meet(&mut other.restarted(), &mut copy_of(&chosen)), [false, true]);
+    }
+}

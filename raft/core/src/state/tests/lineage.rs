@@ -87,7 +87,7 @@ fn checkpoints_find_every_position_after_a_fork_and_none_before_it() {
     assert_eq!(restored.format(), VERDICTS);
     for position in common {
         assert_eq!(restored.compare(b, position), Comparison::Unknown);
-        assert!(restored.has_passed(position));
+        assert!(restored.was_at(position));
     }
     // The original goes on in its term, or has an election at the same index.
     for has_election in [false, true] {
@@ -99,7 +99,7 @@ fn checkpoints_find_every_position_after_a_fork_and_none_before_it() {
             original.apply_at(30, Command::Discard);
             let position = original.state.position(b);
             assert_eq!(restored.compare(b, position), Comparison::Forked);
-            assert!(!restored.has_passed(position));
+            assert!(!restored.was_at(position));
         }
     }
 }
