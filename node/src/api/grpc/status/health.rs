@@ -19,9 +19,14 @@ impl View {
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
         let findings = findings.map(|found| with_addresses(found, presence));
-        let own = findings.is_none().then(|| self.eligibility.borrow().conditions.clone());
-        let mut found = Collector::default();
-        for (instance, condition) in own.iter().flat_map(|own| own.iter()) {
+        // A new leader may lack this member's report, and the way out of a fork must stay in view.
+        let is_missing = |code| {
+            findings.as_ref().is_none_or(|findings| {
+                code == Code::ForkLost && findings.conditions.iter().all(|found| found.code != code)
+            })
+        };
+        let (own, mut found) = (self.eligibility.borrow().conditions.clone(), Collector::default());
+        for (instance, condition) in own.iter().filter(|(_, own)| is_missing(own.code)) {
             found.add(Some(&self.name), instance, condition.clone());
         }
         if let Some(condition) = self.isolation(presence, findings.is_some()) {
