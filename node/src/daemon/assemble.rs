@@ -44,7 +44,7 @@ use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
-use crate::member::{address, client_probes, disk_space, introduction, timing};
+use crate::member::{address, client_probes, clones, disk_space, introduction, timing};
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};
@@ -74,9 +74,7 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
     let Parts { dialer, directory, timing, raft, .. } = parts;
     let settings = directory.settings().clone();
-    tokio::spawn(membership::reconcile(raft.clone()));
-    tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
-    tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
+    start_membership(&raft, &settings, &dialer, operators);
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
@@ -143,6 +141,24 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         http,
         recorder,
     })
+}
+
+/// Starts the tasks that make this daemon a member.
+fn start_membership(
+    raft: &RaftNode,
+    settings: &Settings,
+    dialer: &Arc<Dialer>,
+    operators: &Handle,
+) {
+    tokio::spawn(membership::reconcile(raft.clone()));
+    tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
+    tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
+    // Closing a packet socket blocks, so this stays off Raft's runtime.
+    operators.spawn(clones::exit_if_original_appears(
+        settings.clone(),
+        dialer.clone(),
+        raft.state(),
+    ));
 }
 
 fn pace(settings: &Settings, state: watch::Receiver<Arc<State>>) -> Pace {

@@ -138,6 +138,31 @@ fn a_clone_with_the_address_of_its_original_refuses_to_start() -> Result<()> {
 }
 
 #[test]
+fn a_clone_that_is_connected_after_its_start_exits_and_names_its_original() -> Result<()> {
+    let (vip, scratch) = ("192.168.1.100".parse().expect("an address"), Scratch::new()?);
+    let (cluster, host) = (Cluster::start(&Plan::as_shipped(find_binary()?))?, Host::new("clone")?);
+    cluster.apply("toml", &instance(INSTANCE, 88, &[vip]))?;
+    let holder = &cluster.nodes()[cluster.settled(INSTANCE)?];
+    cluster.lan.attach(&host, "eth0", 9)?;
+    cluster.lan.isolate(&host)?;
+    host.ip(&format!("address add {}/32 dev eth0", holder.port.v4.expect("an address")))?;
+    copy(&cluster, &holder.data_dir, &scratch.join("clone"))?;
+    // On a shared BPF file system, the clone would take its original's fence.
+    let with_own_pins = r#"mount -t bpf bpf /sys/fs/bpf && exec "$0" run --data-dir "$1""#;
+    let program = Program::new("clone", "unshare").args(["--mount", "sh", "-c", with_own_pins]);
+    let clone = program.arg(find_binary()?).arg(scratch.join("clone")).start(&host)?;
+    clone.wait_for_line("1 of 3 voters", SOON)?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    cluster.lan.heal_all()?;
+    let line = clone.wait_for_line("one of the two is a clone", SOON)?;
+    assert!(line.contains(&holder.port.mac.to_string()), "{line}");
+    assert_eq!(clone.wait(SOON)?.code(), Some(1));
+    observer.wait_for(vip, Some(holder.port.mac), SOON)?;
+    assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_from_before_the_others_joined_makes_no_second_holder() -> Result<()> {
     let (vip, scratch) = ("192.168.1.100".parse().expect("an address"), Scratch::new()?);
     let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;

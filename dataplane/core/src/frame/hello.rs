@@ -37,6 +37,12 @@ pub fn mark_of(cluster: &str) -> u32 {
 }
 
 impl Hello {
+    /// What a hello has of an incarnation.
+    #[must_use]
+    pub fn start_of(incarnation: u64) -> u32 {
+        u32::try_from(incarnation & u64::from(u32::MAX)).unwrap_or_default()
+    }
+
     #[must_use]
     pub fn frame(&self, from: Mac) -> Vec<u8> {
         let nobody = Ipv4Addr::UNSPECIFIED;

@@ -85,7 +85,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let hello = Hello {
         cluster: mark_of(&inputs.cluster),
         director: inputs.node,
-        start: start_of(inputs.incarnation),
+        start: Hello::start_of(inputs.incarnation),
     };
     let mut thread = ConnectivityThread {
         inputs,
@@ -327,7 +327,11 @@ impl ConnectivityThread {
             let is_peer = hello.cluster == self.hello.cluster && hello.director != self.inputs.node;
             let is_peer = is_peer
                 && state.members.get(&hello.director).is_none_or(|member| {
-                    self.copies.admits(hello.director, hello.start, start_of(member.incarnation))
+                    self.copies.admits(
+                        hello.director,
+                        hello.start,
+                        Hello::start_of(member.incarnation),
+                    )
                 });
             if let Some((_, monitor)) =
                 self.monitors.iter_mut().find(|(name, _)| is_peer && is_receiver(name))
@@ -366,11 +370,6 @@ impl ConnectivityThread {
         }
         self.logged = all;
     }
-}
-
-/// What a hello has of an incarnation.
-fn start_of(incarnation: u64) -> u32 {
-    u32::try_from(incarnation & u64::from(u32::MAX)).unwrap_or_default()
 }
 
 /// The link-local address of `interface`, cached in `known` until the interface changes.
