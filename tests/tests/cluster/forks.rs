@@ -258,6 +258,26 @@ fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() 
 }
 
 #[test]
+fn a_copy_with_another_vip_but_the_same_virtual_mac_serves_once_it_has_its_own() -> Result<()> {
+    let mut site = Site::start(2, false)?;
+    site.cluster.cli(0, &["instance", "set", INSTANCE, "use_vmac=true"])?;
+    site.back_up_last()?;
+    site.restore(1)?;
+    site.recover(1, "ds1\n")?;
+    site.cluster.cli(1, &["wait"])?;
+    site.set_vips(1, &[OTHER_VIP])?;
+    let observer = site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?;
+    let contested = observer.wait_for(OTHER_VIP, None, SOON)?.mac;
+    site.cluster.lan.heal_all()?;
+    site.cluster.eventually_prints(1, &["status", "--json"], r#""fork_lost":true"#)?;
+    observer.wait_for_outage(OTHER_VIP, CLOSED_WITHIN, SOON)?;
+    site.observer.wait_for(VIP, Some(contested), SOON)?;
+    site.cluster.cli(1, &["instance", "set", INSTANCE, "virtual_router_id=89"])?;
+    assert_ne!(observer.wait_for(OTHER_VIP, None, SOON)?.mac, contested);
+    site.observer.wait_for(VIP, Some(contested), SOON).map(drop)
+}
+
+#[test]
 fn recover_takes_a_newer_configuration_from_the_witness() -> Result<()> {
     let mut site = Site::start(2, true)?;
     site.cluster.cli(0, &["quorum", "dynamic"])?;
