@@ -11,7 +11,7 @@ use leasehold_model::{
 };
 
 use super::client_rounds::why_it_stays;
-use super::{Candidacy, Director, Slot, cloud, networks};
+use super::{Candidacy, Director, Lag, Slot, cloud, networks};
 
 /// A failure of the holder that the members agree on.
 #[derive(Clone, Debug)]
@@ -104,6 +104,10 @@ impl<'a, 'b> Clients<'a, 'b> {
         self.views()
             .filter(move |(_, view)| has_history || view.revision.is_none_or(|at| at >= *revision))
             .filter_map(move |(member, view)| Some((member, view.checks.get(&vip)?)))
+            // A member that lags may never learn of this lease, so nobody waits for its result.
+            .filter(|(member, result)| {
+                result.epoch == self.slot.epoch || matches!(member.lag, Lag::None | Lag::Probation)
+            })
     }
 
     fn failed_check(&self, instance: &'a str, vip: IpAddr) -> Option<AgreedFailure<'a>> {
@@ -115,9 +119,10 @@ impl<'a, 'b> Clients<'a, 'b> {
         let first = failures.first()?;
         // A turn must end, even on a director that answers nothing to the only other member.
         let holder = self.holder.node;
-        let has_turn = self.slot.client_record.is_some_and(|record| {
-            record.last_passed != Some(holder) && record.failed.iter().any(|node| *node != holder)
-        });
+        let has_turn = self
+            .slot
+            .client_record
+            .is_some_and(|record| record.last_passed != Some(holder) && !record.failed.is_empty());
         let is_confirmed = members.iter().any(|member| member.role == Role::Director)
             && (has_turn
                 || members.len() > 1

@@ -136,13 +136,18 @@ fn the_moves_in_an_hour_of_a_fault_that_follows_the_vip() {
 
 #[test]
 fn a_turn_ends_on_a_standby_that_answers_nothing_to_the_only_other_director() {
-    let mut site = Checked::serving();
-    site.drain(DS3);
-    site.site.director(DS3).eligibility.client_view = Default::default();
-    (site.closed, site.unreachable) = (vec![DS1, DS2], Some(DS2));
-    assert_eq!(site.run(6), [DS2]);
-    site.closed = vec![DS2];
-    assert_eq!(site.run(120), [DS1]);
+    for repair_seconds in [0, 30] {
+        let mut site = Checked::serving();
+        site.drain(DS3);
+        site.site.director(DS3).eligibility.client_view = Default::default();
+        (site.closed, site.unreachable) = (vec![DS1, DS2], Some(DS2));
+        assert_eq!(site.run(6), [DS2]);
+        site.drain(DS1);
+        assert_eq!(site.run(repair_seconds), []);
+        site.site.commit(Command::Drain { node: DS1, drained: false });
+        site.closed = vec![DS2];
+        assert_eq!(site.run(120), [DS1], "after a repair of {repair_seconds} s");
+    }
 }
 
 #[test]

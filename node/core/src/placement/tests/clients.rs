@@ -49,6 +49,16 @@ fn a_check_moves_the_group_if_all_members_see_it_fail_under_this_lease() {
 }
 
 #[test]
+fn a_member_that_gets_no_log_does_not_keep_the_group_on_a_failing_holder() {
+    let mut world = serving();
+    fails(&mut world, 2, true);
+    passes(&mut world, 3).epoch = Epoch(7);
+    assert_eq!(world.decisions(), []);
+    world.lags.insert(NodeId(3), Lag::Stuck);
+    assert_eq!(world.decisions(), handover(2, Cause::ClientCheckFailed));
+}
+
+#[test]
 fn a_witness_alone_moves_nothing_and_neither_does_a_director_that_may_be_cut_off() {
     let mut world = serving();
     world.members[2].2 = Role::Witness;

@@ -16,6 +16,7 @@ pub(super) const LEADER: NodeId = NodeId(1);
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) members: Vec<(NodeId, String, Role, bool, Option<Eligibility>)>,
+    pub(super) lags: BTreeMap<NodeId, Lag>,
     pub(super) groups: Vec<Group>,
     pub(super) placer: Placer,
     pub(super) now: BootNanos,
@@ -63,6 +64,7 @@ impl World {
         };
         Self {
             members: (0..directors).map(member).collect(),
+            lags: BTreeMap::new(),
             groups: Vec::new(),
             placer: Placer::new(),
             now: BootNanos(1_000_000_000_000),
@@ -136,7 +138,7 @@ impl World {
                 drained: *drained,
                 votes: true,
                 report: report.as_ref(),
-                lag: Lag::None,
+                lag: self.lags.get(node).copied().unwrap_or(Lag::None),
             })
             .collect();
         let slots: Vec<Slot<'_>> = self
