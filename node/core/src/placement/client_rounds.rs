@@ -96,9 +96,13 @@ impl Board<'_> {
         Clients::of(self.directors, slot).filter(Clients::calls_for_move)?;
         let record = record_of(self.directors, slot);
         self.next_in_round(index, &record).or_else(|| {
+            let target = match record.last_passed {
+                Some(last) => record.is_between_rounds.then_some(last),
+                // The check may be mistyped, and clients may have been served before it moved them.
+                None => record.began_on,
+            }?;
             // The check has failed everywhere, so it does not overrule health and tracking.
-            let last = record.last_passed.filter(|_| record.is_between_rounds)?;
-            self.best_helper(index, |node, rival| node == last && !own.is_favoured_over(rival))
+            self.best_helper(index, |node, rival| node == target && !own.is_favoured_over(rival))
         })
     }
 
@@ -146,10 +150,15 @@ impl Board<'_> {
             record.last_passed = clients.was_steady().then_some(holder).or(record.last_passed);
         }
         record.delays_return = return_wait(&record).is_some_and(|wait| age < wait);
+        // It returns only once, so that an operator's `move` lasts.
+        record.began_on.take_if(|first| *first == holder && record.failed.len() > 1);
         if clients.calls_for_move() {
             if round_wait(&record).is_some_and(|wait| age >= wait) {
                 record.failed.clear();
                 record.is_between_rounds = false;
+            }
+            if record.failed.is_empty() && record.last_passed.is_none() {
+                record.began_on = Some(holder);
             }
             record.failed.insert(holder);
             self.end_turn(index, holder, &mut record);

@@ -18,6 +18,8 @@ pub type ClientRecords = BTreeMap<GroupId, ClientRecord>;
 pub struct ClientRecord {
     /// The last holder on which the check passed.
     pub last_passed: Option<NodeId>,
+    /// If it has never passed: the holder on which its round began, until the group is back there.
+    pub began_on: Option<NodeId>,
     /// The directors on which it has failed in the latest round.
     pub failed: BTreeSet<NodeId>,
     /// The number of consecutive rounds in which it has failed on all directors.

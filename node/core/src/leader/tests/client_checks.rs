@@ -228,9 +228,11 @@ fn a_check_that_has_never_passed_gets_one_round_and_leaves_tracking_on() {
     let mut site = Checked::serving();
     site.run(70);
     site.edit("V0", |instance| instance.client_check = Some(ClientCheck::Port(88)));
-    assert_eq!((site.run(900), site.verdict()), (vec![DS2, DS3], HealthVerdict::Down));
-    site.track(DS3, -20);
-    assert_eq!(site.run(900), [DS1]);
+    assert_eq!((site.run(900), site.verdict()), (vec![DS2, DS3, DS1], HealthVerdict::Down));
+    site.track(DS1, -20);
+    assert_eq!(site.run(900), [DS2]);
+    site.track(DS1, 0);
+    assert_eq!(site.run(900), [], "it returns only once");
     site.edit("V0", |instance| instance.client_check = Some(ClientCheck::Port(80)));
     assert_eq!((site.run(10), site.verdict()), (vec![], HealthVerdict::Ok));
 }
@@ -239,7 +241,7 @@ fn a_check_that_has_never_passed_gets_one_round_and_leaves_tracking_on() {
 fn a_first_start_behind_a_closed_port_becomes_healthy_by_itself() {
     for can_check in [true, false] {
         let mut site = Checked::start(1, CLIENT_RECORDS, &ALL);
-        assert_eq!(site.run(30), [DS2, DS3]);
+        assert_eq!(site.run(30), [DS2, DS3, DS1]);
         (site.closed, site.can_check) = (vec![], can_check);
         assert_eq!((site.run(55), site.verdict()), (vec![], HealthVerdict::Degraded));
         let seconds = if can_check { 10 } else { 540 };
