@@ -134,16 +134,18 @@ impl Rival {
             return;
         }
         if is_separate {
-            let theirs = list.into_iter().flat_map(ClaimList::iter).map(|item| item.claim);
-            forks.foreign.extend(theirs.filter(|claim| own.claims.find(*claim).is_none()));
-            forks.foreign.extend(&lost);
+            let listed = list.into_iter().flat_map(ClaimList::iter).map(|item| item.claim);
+            forks.foreign.extend(listed.filter(|claim| own.claims.find(*claim).is_none()));
+            if theirs.overrules > 0 && !ours.has_lost_elsewhere {
+                forks.foreign.extend(&lost);
+            }
         }
         self.lost = lost;
-        // A side that has lost twice is overruled in two steps. The first must last until the second.
-        if !self.has_answered(forks) || (ours.has_lost_elsewhere && ours.overrules > 0) {
+        if !self.has_answered(forks) {
             return;
         }
-        if has_lost {
+        // A side that has lost twice is overruled in two steps. The first must last until the second.
+        if has_lost && !(ours.has_lost_elsewhere && ours.overrules > 0) {
             let kind = if is_separate { VerdictKind::AddedLater } else { VerdictKind::Lost };
             let (overrules, is_disowned) = (theirs.overrules, ours.is_disowned);
             self.record(Verdict { kind, overrules, is_disowned, ..Verdict::default() }, forks);
@@ -151,6 +153,9 @@ impl Rival {
             forks
                 .verdicts
                 .retain(|old| old.kind == VerdictKind::Overruled || !self.is_meant_by(old));
+            for overruled in forks.verdicts.iter_mut().filter(|old| self.is_meant_by(old)) {
+                overruled.claims.clone_from(&self.lost);
+            }
         }
     }
 

@@ -14,8 +14,8 @@ pub struct Forks {
     pub changed_at: u64,
     /// At most one for each other side, the oldest first.
     pub verdicts: Vec<Verdict>,
-    /// The claims that a separate cluster had while this history lacked them, or has won from it. They
-    /// close nothing, but that cluster keeps such a claim if both come to have it.
+    /// The claims that a separate cluster had while this history lacked them, or was given by an operator.
+    /// They close nothing, but that cluster keeps such a claim if both come to have it.
     pub foreign: Claims,
 }
 
@@ -99,6 +99,12 @@ impl Verdict {
     #[must_use]
     pub fn id(&self) -> Option<ForkId> {
         self.position.map(ForkId::of)
+    }
+
+    /// Whether an operator has chosen this side, and a loss elsewhere has closed nothing since.
+    #[must_use]
+    pub fn is_won(&self) -> bool {
+        self.kind == VerdictKind::Overruled && self.claims.is_empty()
     }
 
     /// What to tell the operator of the side that lost.
@@ -202,7 +208,7 @@ impl State {
         else {
             return Outcome::Refused(ForkId::describe_unknown(&fork.to_string()));
         };
-        if verdict.kind == VerdictKind::Overruled {
+        if verdict.is_won() {
             return Outcome::Done;
         }
         if verdict.kind == VerdictKind::AddedLater {
@@ -218,7 +224,7 @@ impl State {
     pub(super) fn drop_inherited_overrules(&mut self) {
         let mut forks = self.known_forks();
         let is_inherited = |verdict: &mut Verdict| {
-            verdict.kind == VerdictKind::Overruled && self.is_renumbered_since(verdict.overruled_at)
+            verdict.is_won() && self.is_renumbered_since(verdict.overruled_at)
         };
         if forks.verdicts.extract_if(.., is_inherited).count() > 0 {
             self.set_forks(self.applied, &forks);

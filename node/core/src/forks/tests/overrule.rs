@@ -166,3 +166,18 @@ fn a_chosen_side_that_is_renumbered_keeps_what_the_other_side_has_given_up() {
         assert_eq!(meet(&mut other.restarted(), &mut copy_of(&chosen)), [false, true]);
     }
 }
+
+#[test]
+fn a_chosen_side_that_loses_elsewhere_logs_what_it_gives_back() {
+    let (mut other, mut chosen) =
+        (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
+    chosen.commit(serve(&[VIP, 101]));
+    meet(&mut other, &mut chosen);
+    overrule(&mut chosen);
+    assert_eq!(meet(&mut other, &mut chosen), [false, true]);
+    let mut third = director(cluster(3), DS2, &[DS1]);
+    third.commit(serve(&[101]));
+    meet(&mut third, &mut chosen);
+    assert_eq!(meet(&mut other, &mut chosen), [true, false]);
+    assert!(!chosen.restarted().serves(VIP), "silence ends no verdict");
+}

@@ -17,11 +17,15 @@ impl ControlService {
         let Some((fork, verdict)) = id.zip(verdict) else {
             return Err(Status::failed_precondition(ForkId::describe_unknown(fork)));
         };
-        let is_new = verdict.kind != VerdictKind::Overruled;
+        let is_new = !verdict.is_won();
         if is_new {
             self.propose_for(author, Command::Overrule { fork }).await?;
         }
-        let losses = forks.verdicts.iter().filter(|other| other.kind == VerdictKind::Lost);
+        let losses = forks.verdicts.iter().filter(|other| match other.kind {
+            VerdictKind::Lost => true,
+            VerdictKind::AddedLater => !other.claims.is_disjoint(&verdict.claims),
+            VerdictKind::Overruled => false,
+        });
         let outcome = match losses.filter_map(Verdict::id).find(|other| *other != fork) {
             Some(other) => {
                 format!("but has lost another too; to serve, run `leasehold overrule {other}`")
