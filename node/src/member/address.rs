@@ -338,13 +338,14 @@ impl Reconciler {
     /// it tries each peer in turn; followers refuse.
     async fn propose_address(&self, peers: &[(NodeId, String)]) -> anyhow::Result<()> {
         let command = Command::Address { node: self.node, address: self.listens.clone() };
-        if self.raft.leadership().borrow().is_leader {
-            return accepted(self.raft.propose_local(command).await?.outcome);
-        }
-        // Propose `Started` first, to update this node's log format version. If the recorded
-        // version were too old, `command` would be refused.
+        // Propose `Started` first. The log dates the address by that entry, and would refuse `command`
+        // if this node's recorded log format version were too old.
         let started =
             Command::Started { node: self.node, incarnation: self.incarnation, format: FORMAT };
+        if self.raft.leadership().borrow().is_leader {
+            self.raft.propose_local(started).await?;
+            return accepted(self.raft.propose_local(command).await?.outcome);
+        }
         let history = Some(self.raft.histories().own_position());
         let requests = [
             ProposeRequest { command: serde_json::to_vec(&started)?, history },

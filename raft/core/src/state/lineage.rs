@@ -18,6 +18,7 @@ use leasehold_model::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, State};
+use crate::lease::reached_by_quorum;
 
 /// How many of the latest entries have their digest kept.
 pub const DIGESTS_KEPT: usize = 1000;
@@ -46,6 +47,9 @@ pub struct Lineage {
     /// Since format 10.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     starts: BTreeMap<NodeId, Starts>,
+    /// The latest index from which on a quorum has started at new addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    renumbered_at: Option<u64>,
 }
 
 /// The log indexes of a member's starts.
@@ -148,11 +152,10 @@ impl State {
         has_passed && !self.is_renumbered_since(position.applied)
     }
 
-    /// Whether most members have started at new addresses after `index`. A copy must do that to run
+    /// Whether a quorum has started at new addresses after `index`. A copy must do that to run
     /// beside its original, and nothing else on its disks tells the two apart.
     pub(super) fn is_renumbered_since(&self, index: u64) -> bool {
-        let starts = self.lineage.iter().flat_map(|lineage| lineage.starts.values());
-        starts.filter(|starts| starts.at_new_address > index).count() > self.members.len() / 2
+        self.lineage.as_ref().is_some_and(|lineage| lineage.renumbered_at > Some(index))
     }
 
     pub(super) fn record_start(&mut self, index: u64, node: NodeId) {
@@ -165,6 +168,11 @@ impl State {
     pub(super) fn record_new_address(&mut self, node: NodeId) {
         if let Some(starts) = self.starts_of(node) {
             starts.at_new_address = starts.latest;
+        }
+        if let Some(lineage) = self.lineage.as_mut().map(Arc::make_mut) {
+            let moved_at = |voter| Some(lineage.starts.get(&voter)?.at_new_address);
+            lineage.renumbered_at =
+                reached_by_quorum(&self.voters, moved_at).max(lineage.renumbered_at);
         }
     }
 

@@ -106,18 +106,15 @@ fn a_side_that_has_lost_twice_serves_after_both_printed_commands() {
     assert_eq!(meet(&mut successor, &mut loser), [false, true]);
 }
 
-/// Logs that ds1 and ds2 have new addresses.
+/// Logs that ds1, the only voter, has a new address.
 fn renumber(side: &mut ForkResolver) {
-    for node in [DS1, DS2] {
-        let address = format!("copy{node}:1");
-        assert_eq!(side.commit(Command::Address { node, address }), Outcome::Done);
-    }
+    let address = "copy:1".to_owned();
+    assert_eq!(side.commit(Command::Address { node: DS1, address }), Outcome::Done);
 }
 
-/// The disks of `side`, on which ds2 and ds1 have started again.
+/// The disks of `side`, on which ds1 has started again.
 fn booted(side: &ForkResolver) -> ForkResolver {
-    let second = director(State::clone(&side.view.state), DS2, &[]);
-    director(State::clone(&second.view.state), DS1, &[DS2])
+    director(State::clone(&side.view.state), DS1, &[DS2])
 }
 
 fn copy_of(side: &ForkResolver) -> ForkResolver {
@@ -139,12 +136,12 @@ fn a_copy_of_the_chosen_side_does_not_beat_the_overruled_side() {
 #[test]
 fn only_the_winner_gives_a_vip_back_and_not_its_copy() {
     let (mut winner, mut loser) =
-        (booted(&director(cluster(3), DS1, &[])), director(cluster(3), DS3, &[]));
+        (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
     assert_eq!(meet(&mut winner, &mut loser), [true, false]);
     let (mut loser, mut copy) = (loser.restarted(), copy_of(&winner));
     copy.commit(serve(&[101]));
     assert_eq!(meet(&mut loser, &mut copy), [false, false]);
-    // These are the daemons that the loser has met.
+    // This is the daemon that the loser has met.
     renumber(&mut winner);
     winner.commit(serve(&[102]));
     assert_eq!(meet(&mut loser, &mut winner), [true, false]);
