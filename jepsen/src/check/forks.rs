@@ -58,7 +58,7 @@ pub fn without_losers(run: &Run) -> Cow<'_, Run> {
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::*;
-    use super::super::{Judged, Verdict, all};
+    use super::super::{AVAILABILITY, Judged, Verdict, all};
     use crate::history::{LeaseEvent, Nanos};
 
     /// ds1 answers until `winner_ms`. ds2 answers in the given time, under a grant of its own history.
@@ -77,6 +77,17 @@ mod tests {
         assert_eq!(judged(9_000, 1_000, 5_000).verdict, Verdict::Valid);
         violations(&judged(9_000, 1_000, 5_010));
         violations(&judged(9_000, 990, 5_000));
+    }
+
+    #[test]
+    fn the_time_in_which_only_the_loser_answers_is_no_outage() {
+        let notes = |director| {
+            let middle = reign(director, 1_100 * MS, 3_000 * MS);
+            let replies = [reign(1, 0, 1_100 * MS), middle, reign(1, 3_000 * MS, 9_000 * MS)];
+            let mut judged = all(&run(fork_of_ds2(), seen(&replies.concat()))).into_iter();
+            judged.find(|(checker, _)| checker.name == AVAILABILITY).unwrap().1.notes
+        };
+        assert_eq!(notes(2), notes(1));
     }
 
     #[test]

@@ -91,6 +91,8 @@ pub struct Checker {
     pub judge: fn(&Run) -> Judged,
 }
 
+const AVAILABILITY: &str = "availability";
+
 /// Every checker.
 pub const CHECKERS: [Checker; 12] = [
     Checker {
@@ -104,7 +106,7 @@ pub const CHECKERS: [Checker; 12] = [
         judge: quorum::judge,
     },
     Checker {
-        name: "availability",
+        name: AVAILABILITY,
         guarantee: "every VIP replies in time after each heal, and while the leader is behind a \
              firewall",
         judge: availability::judge,
@@ -174,8 +176,10 @@ impl Run {
 /// Runs every checker on `run`.
 #[must_use]
 pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
-    let run = without_losers(run);
-    CHECKERS.iter().map(|checker| (*checker, run_checker(checker, &run))).collect()
+    let winners = without_losers(run);
+    // A client has no outage while the later loser of a fork answers it.
+    let input = |checker: &Checker| if checker.name == AVAILABILITY { run } else { &*winners };
+    CHECKERS.iter().map(|checker| (*checker, run_checker(checker, input(checker)))).collect()
 }
 
 fn run_checker(checker: &Checker, run: &Run) -> Judged {
