@@ -37,15 +37,10 @@ pub(super) fn lengthen_log(member: usize, count: u64, world: &World) -> Result<(
         }
         Some(())
     };
-    // A busy machine may take minutes, so only a log that stands still is a failure.
-    let mut reached = applied()?;
-    let wanted = reached + count;
-    while reached < wanted {
-        reached = until("the log to grow", SOON, || {
-            // After a failure the next poll goes on.
-            runtime.block_on(write_some());
-            applied().ok().filter(|index| *index > reached)
-        })?;
-    }
-    Ok(())
+    let wanted = applied()? + count;
+    until("the log to grow", SOON * 6, || {
+        // After a failure the next poll goes on.
+        runtime.block_on(write_some());
+        (applied().ok()? >= wanted).then_some(())
+    })
 }

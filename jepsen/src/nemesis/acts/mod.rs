@@ -151,7 +151,9 @@ pub(super) fn long_fork(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     steps.extend(restored.iter().copied().map(Step::Restore));
     steps.extend(restored.iter().copied().map(Step::Boot));
     steps.push(Step::Change);
-    let work = vec![Step::Entries(restored[0], LONG_FORK_ENTRIES)];
+    // A witness refuses an operator's changes.
+    let director = (loser + 1) % site.directors;
+    let work = vec![Step::Entries(director, LONG_FORK_ENTRIES)];
     let contact = vec![Step::Connect, Step::Contact, Step::Pause(YIELDS_WITHIN)];
     steps.extend(if random.chance(50) { [contact, work] } else { [work, contact] }.concat());
     steps.push(Step::Pause(YIELDS_WITHIN * 2));
