@@ -232,7 +232,9 @@ fn a_check_that_has_never_passed_gets_one_round_and_leaves_tracking_on() {
     site.track(DS1, -20);
     assert_eq!(site.run(900), [DS2]);
     site.track(DS1, 0);
-    assert_eq!(site.run(900), [], "it returns only once");
+    assert_eq!(site.run(30), [DS1]);
+    site.site.commit(Command::Pin { group: GROUP, node: DS2 });
+    assert_eq!(site.run(900), [DS2], "an operator's move lasts");
     site.edit("V0", |instance| instance.client_check = Some(ClientCheck::Port(80)));
     assert_eq!((site.run(10), site.verdict()), (vec![], HealthVerdict::Ok));
 }
