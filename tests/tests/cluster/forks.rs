@@ -34,6 +34,16 @@ impl Site {
         Ok(Self { observer, cluster, backups: Scratch::new()? })
     }
 
+    /// A pair whose ds2 was recovered from an old backup, and has yielded to ds1.
+    fn with_a_lost_drill() -> Result<Self> {
+        let mut site = Self::start(2, false)?;
+        site.back_up_last()?;
+        site.restore(1)?;
+        site.recover(1, "ds1\n")?;
+        site.assert_only_answerer(0, site.heal(0, 1)?)?;
+        Ok(site)
+    }
+
     /// Shuts the site down host by host, copies the last host's data, and starts all again.
     fn back_up_last(&mut self) -> Result<()> {
         let count = self.cluster.nodes().len();
@@ -104,11 +114,16 @@ impl Site {
         self.cluster.cli(member, &["instance", "set", INSTANCE, &setting])
     }
 
-    /// Runs `overrule` as the member's status prints it. Returns the fork's id.
-    fn overrule(&self, member: usize) -> Result<String> {
+    /// The id in the `overrule` command that the member's status prints.
+    fn lost_fork(&self, member: usize) -> Result<String> {
         let status = self.cluster.eventually_prints(member, &["status"], "leasehold overrule")?;
         let command = status.split('`').find_map(|part| part.strip_prefix("leasehold overrule "));
-        let fork = command.expect("a command").to_owned();
+        Ok(command.expect("a command").to_owned())
+    }
+
+    /// Runs that command. Returns the fork's id.
+    fn overrule(&self, member: usize) -> Result<String> {
+        let fork = self.lost_fork(member)?;
         self.cluster.cli(member, &["overrule", &fork]).map(|_| fork)
     }
 
@@ -197,11 +212,7 @@ fn the_old_voter_yields_to_the_recovered_cluster_for_good() -> Result<()> {
 
 #[test]
 fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
-    let mut site = Site::start(2, false)?;
-    site.back_up_last()?;
-    site.restore(1)?;
-    site.recover(1, "ds1\n")?;
-    site.assert_only_answerer(0, site.heal(0, 1)?)?;
+    let mut site = Site::with_a_lost_drill()?;
     assert!(!site.cluster.cli(0, &["events"])?.contains("this side has yielded"));
     // The drill can be repeated on the same host.
     site.restore(1)?;
@@ -211,11 +222,7 @@ fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
 #[test]
 fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take_another_vip()
 -> Result<()> {
-    let mut site = Site::start(2, false)?;
-    site.back_up_last()?;
-    site.restore(1)?;
-    site.recover(1, "ds1\n")?;
-    site.assert_only_answerer(0, site.heal(0, 1)?)?;
+    let site = Site::with_a_lost_drill()?;
     let (observer, since_ns) =
         (site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?, now_ns());
     let fork = site.overrule(1)?;
@@ -230,6 +237,58 @@ fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take
     site.assert_only_answerer(1, now_ns())?;
     let duplicates = site.observer.snapshot().duplicates(VIP, Returns::AtMost(usize::MAX));
     assert_eq!(duplicates.iter().find(|duplicate| duplicate.sent_ns > since_ns), None);
+    Ok(())
+}
+
+#[test]
+fn a_side_that_has_lost_twice_is_told_of_the_second_command_and_then_serves() -> Result<()> {
+    let mut site = Site::with_a_lost_drill()?;
+    let first = site.lost_fork(1)?;
+    site.cluster.stop(0)?;
+    site.recover(0, "ds2\n")?;
+    site.wait_for_answer(0)?;
+    let second = site
+        .cluster
+        .wait_for("a second loss", |_| site.lost_fork(1).ok().filter(|fork| *fork != first))?;
+    site.assert_only_answerer(0, now_ns())?;
+    let reply = site.cluster.cli(1, &["overrule", &second])?;
+    site.assert_only_answerer(0, now_ns())?;
+    assert_eq!(site.overrule(1)?, first);
+    assert!(reply.contains(&format!("`leasehold overrule {first}`")), "{reply}");
+    site.wait_for_answer(1)?;
+    site.assert_only_answerer(1, now_ns())
+}
+
+#[test]
+fn a_renumbered_copy_of_the_winner_gives_the_loser_nothing_back() -> Result<()> {
+    let mut site = Site::with_a_lost_drill()?;
+    // The winner's host plays the copy. The loser can't know whether the winner runs elsewhere.
+    site.cluster.stop(0)?;
+    site.cut_off(0)?;
+    site.cluster.cli(0, &["recover", "--address", "ds1=192.168.1.1:7401"])?;
+    site.cluster.run(0)?;
+    site.cluster.eventually_prints(0, &["member", "list"], "192.168.1.1:7401")?;
+    site.set_vips(0, &[OTHER_VIP])?;
+    site.cluster.lan.heal_all()?;
+    site.cluster.eventually_prints(0, &["status"], "has made two clusters")?;
+    site.observer.wait_for_outage(VIP, CLOSED_WITHIN * 3, SOON)?;
+    site.overrule(1)?;
+    site.wait_for_answer(1)
+}
+
+#[test]
+fn a_restarted_loser_shows_the_way_out_from_its_first_status_on() -> Result<()> {
+    let mut site = Site::with_a_lost_drill()?;
+    for _ in 0..5 {
+        site.cluster.stop(1)?;
+        site.cluster.launch_again(1)?;
+        // Without a pause, so that the daemon's first moments are seen.
+        let until_ns = now_ns() + nanos(SOON);
+        let replies = std::iter::repeat_with(|| site.cluster.cli(1, &["status"]));
+        let mut replies = replies.take_while(|_| now_ns() < until_ns).flatten();
+        let first = replies.find(|status| status.contains("has lost a fork")).expect("a status");
+        assert!(first.contains("leasehold overrule"), "{first}");
+    }
     Ok(())
 }
 
@@ -264,7 +323,7 @@ fn a_copy_with_another_vip_but_the_same_virtual_mac_serves_once_it_has_its_own()
     site.back_up_last()?;
     site.restore(1)?;
     site.recover(1, "ds1\n")?;
-    site.cluster.cli(1, &["wait"])?;
+    site.cluster.eventually_prints(1, &["status", "--json"], r#""has_quorum":true"#)?;
     site.set_vips(1, &[OTHER_VIP])?;
     let observer = site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?;
     let contested = observer.wait_for(OTHER_VIP, None, SOON)?.mac;

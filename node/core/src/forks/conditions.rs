@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{Code, Condition, Severity};
-use leasehold_raft_core::state::{Claim, RECOVER_COMMANDS, Verdict};
+use leasehold_raft_core::state::{Claim, Forks, RECOVER_COMMANDS, State, Verdict};
 
 use super::contest::Rival;
 use super::{ForkResolver, Side};
@@ -13,18 +13,25 @@ const FORKED: &str = "the history has forked after a restore or a recovery";
 /// Each with the instance that it concerns, or `None` for the whole member.
 pub type ForkConditions = Vec<(Option<String>, Condition)>;
 
+/// The condition of a member whose side has lost a fork. It is a warning while some group stays open.
+#[must_use]
+pub fn loss_condition(forks: &Forks, state: &State) -> Option<Condition> {
+    let loss = Condition::new(Code::ForkLost, forks.loss()?.describe_loss());
+    let closed = state.groups_closed_by(&forks.closed_claims(state));
+    let closes_all = state.units().all(|(_, group, _)| closed.contains(&group));
+    Some(if closes_all { loss } else { loss.with_severity(Severity::Warning) })
+}
+
 impl ForkResolver {
     #[must_use]
     pub fn conditions(&self) -> ForkConditions {
         let state = &self.view.state;
+        let loss = match loss_condition(&self.forks, state) {
+            Some(loss) if loss.severity == Severity::Down => return vec![(None, loss)],
+            partial => partial,
+        };
         let closed = state.groups_closed_by(&self.forks.closed_claims(state));
-        let loss =
-            self.forks.loss().map(|loss| Condition::new(Code::ForkLost, loss.describe_loss()));
-        if loss.is_some() && state.units().all(|(_, group, _)| closed.contains(&group)) {
-            return Vec::from_iter(loss.map(|loss| (None, loss)));
-        }
-        let of_member = loss.map(|loss| loss.with_severity(Severity::Warning));
-        let of_member = of_member.or_else(|| self.without_quorum()).or_else(|| self.other_sides());
+        let of_member = loss.or_else(|| self.without_quorum()).or_else(|| self.other_sides());
         let mut all = Vec::from_iter(of_member.map(|condition| (None, condition)));
         for verdict in self.forks.verdicts.iter().filter(|verdict| !verdict.claims.is_empty()) {
             for (name, group, instance, _) in state.instances().chain(state.shared()) {

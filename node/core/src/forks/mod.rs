@@ -33,7 +33,7 @@ use claims::ClaimList;
 use contest::{Own, Rival};
 
 pub use claims::{ClaimPage, Receipt};
-pub use conditions::ForkConditions;
+pub use conditions::{ForkConditions, loss_condition};
 pub use contacts::Contacts;
 pub use contest::{Contest, Question, VERDICTS_MAX};
 pub use rank::Side;

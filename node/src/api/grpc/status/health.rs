@@ -3,6 +3,7 @@
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
 use leasehold_node_core::cluster_health::{ClusterHealth, Collector, LeaderFindings, flapping};
 use leasehold_node_core::events::NoQuorum;
+use leasehold_node_core::forks::loss_condition;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::votes;
 use leasehold_raft::clock::unix_ms;
@@ -19,15 +20,18 @@ impl View {
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
         let findings = findings.map(|found| with_addresses(found, presence));
-        // A new leader may lack this member's report, and the way out of a fork must stay in view.
-        let is_missing = |code| {
-            findings.as_ref().is_none_or(|findings| {
-                code == Code::ForkLost && findings.conditions.iter().all(|found| found.code != code)
-            })
-        };
-        let (own, mut found) = (self.eligibility.borrow().conditions.clone(), Collector::default());
-        for (instance, condition) in own.iter().filter(|(_, own)| is_missing(own.code)) {
+        let own = findings.is_none().then(|| self.eligibility.borrow().conditions.clone());
+        let mut found = Collector::default();
+        for (instance, condition) in own.iter().flat_map(|own| own.iter()) {
             found.add(Some(&self.name), instance, condition.clone());
+        }
+        // Just after a start or an election, no report has the loss that the log has.
+        let reported = own.iter().flat_map(|own| own.iter()).map(|(_, own)| own.code);
+        let listed = findings.iter().flat_map(|all| &all.conditions).map(|listed| listed.code);
+        if reported.chain(listed).all(|code| code != Code::ForkLost)
+            && let Some(loss) = loss_condition(&presence.state.known_forks(), &presence.state)
+        {
+            found.add(Some(&self.name), [], loss);
         }
         if let Some(condition) = self.isolation(presence, findings.is_some()) {
             let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
