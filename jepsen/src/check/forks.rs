@@ -82,8 +82,8 @@ mod tests {
     #[test]
     fn the_time_in_which_only_the_loser_answers_is_no_outage() {
         let notes = |director| {
-            let middle = reign(director, 1_100 * MS, 3_000 * MS);
-            let replies = [reign(1, 0, 1_100 * MS), middle, reign(1, 3_000 * MS, 9_000 * MS)];
+            let middle = reign(director, 3_100 * MS, 4_900 * MS);
+            let replies = [reign(1, 0, 3_100 * MS), middle, reign(1, 4_900 * MS, 9_000 * MS)];
             let mut judged = all(&run(fork_of_ds2(), seen(&replies.concat()))).into_iter();
             judged.find(|(checker, _)| checker.name == AVAILABILITY).unwrap().1.notes
         };

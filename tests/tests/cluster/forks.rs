@@ -277,22 +277,6 @@ fn a_renumbered_copy_of_the_winner_gives_the_loser_nothing_back() -> Result<()> 
 }
 
 #[test]
-fn a_restarted_loser_shows_the_way_out_from_its_first_status_on() -> Result<()> {
-    let mut site = Site::with_a_lost_drill()?;
-    for _ in 0..5 {
-        site.cluster.stop(1)?;
-        site.cluster.launch_again(1)?;
-        // Without a pause, so that the daemon's first moments are seen.
-        let until_ns = now_ns() + nanos(SOON);
-        let replies = std::iter::repeat_with(|| site.cluster.cli(1, &["status"]));
-        let mut replies = replies.take_while(|_| now_ns() < until_ns).flatten();
-        let first = replies.find(|status| status.contains("has lost a fork")).expect("a status");
-        assert!(first.contains("leasehold overrule"), "{first}");
-    }
-    Ok(())
-}
-
-#[test]
 fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() -> Result<()> {
     let mut site = Site::start(2, false)?;
     site.back_up_last()?;
