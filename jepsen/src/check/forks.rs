@@ -58,7 +58,7 @@ pub fn without_losers(run: &Run) -> Cow<'_, Run> {
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::*;
-    use super::super::{AVAILABILITY, Judged, Verdict, all};
+    use super::super::{Judged, Verdict, all};
     use crate::history::{LeaseEvent, Nanos};
 
     /// ds1 answers until `winner_ms`. ds2 answers in the given time, under a grant of its own history.
@@ -85,7 +85,7 @@ mod tests {
             let middle = reign(director, 3_100 * MS, 4_900 * MS);
             let replies = [reign(1, 0, 3_100 * MS), middle, reign(1, 4_900 * MS, 9_000 * MS)];
             let mut judged = all(&run(fork_of_ds2(), seen(&replies.concat()))).into_iter();
-            judged.find(|(checker, _)| checker.name == AVAILABILITY).unwrap().1.notes
+            judged.find(|(checker, _)| checker.name == "availability").unwrap().1.notes
         };
         assert_eq!(notes(2), notes(1));
     }

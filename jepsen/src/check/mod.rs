@@ -89,9 +89,9 @@ pub struct Checker {
     /// The guarantee that it checks.
     pub guarantee: &'static str,
     pub judge: fn(&Run) -> Judged,
+    /// Whether the replies of a side that later loses a fork count, as they do for a client.
+    pub sees_losers: bool,
 }
-
-const AVAILABILITY: &str = "availability";
 
 /// Every checker.
 pub const CHECKERS: [Checker; 12] = [
@@ -99,62 +99,74 @@ pub const CHECKERS: [Checker; 12] = [
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
         judge: one_answerer::judge,
+        sees_losers: false,
     },
     Checker {
         name: "quorum",
         guarantee: "a director without a quorum stops replying when its leases expire",
         judge: quorum::judge,
+        sees_losers: false,
     },
     Checker {
-        name: AVAILABILITY,
+        name: "availability",
         guarantee: "every VIP replies in time after each heal, and while the leader is behind a \
              firewall",
         judge: availability::judge,
+        sees_losers: true,
     },
     Checker {
         name: "majority",
         guarantee: "any majority of the machines serves every VIP",
         judge: majority::judge,
+        sees_losers: false,
     },
     Checker {
         name: "way-out",
         guarantee: "every VIP returns in time, by itself or by the commands that `status` prints",
         judge: way_out::judge,
+        sees_losers: false,
     },
     Checker {
         name: "one-history",
         guarantee: "the same applied index means the same state, and the loser of a fork says so",
         judge: one_history::judge,
+        sees_losers: false,
     },
     Checker {
         name: "versions",
         guarantee: "the configuration is linearizable, checked by the order of revisions",
         judge: versions::judge,
+        sees_losers: false,
     },
     Checker {
         name: "linearizable",
         guarantee: "the configuration is linearizable, checked in small windows by stateright",
         judge: linearizable::judge,
+        sees_losers: false,
     },
     Checker {
         name: "durability",
         guarantee: "every acknowledged change is in every member's history",
         judge: durability::judge,
+        sees_losers: false,
     },
     Checker {
         name: "confirmation",
         guarantee: "a change that waits for confirmation is rolled back unless it is confirmed",
         judge: confirmation::judge,
+        sees_losers: false,
     },
     Checker {
         name: "epochs",
         guarantee: "a group's epochs strictly increase, and each epoch has one holder",
         judge: epochs::judge,
+        sees_losers: false,
     },
     Checker {
         name: "convergence",
         guarantee: "each kernel ends with the expected addresses, fence and IPVS table",
         judge: convergence::judge,
+        sees_losers: false,
     },
 ];
 
@@ -177,8 +189,7 @@ impl Run {
 #[must_use]
 pub fn all(run: &Run) -> Vec<(Checker, Judged)> {
     let winners = without_losers(run);
-    // A client has no outage while the later loser of a fork answers it.
-    let input = |checker: &Checker| if checker.name == AVAILABILITY { run } else { &*winners };
+    let input = |checker: &Checker| if checker.sees_losers { run } else { &*winners };
     CHECKERS.iter().map(|checker| (*checker, run_checker(checker, input(checker)))).collect()
 }
 

@@ -15,6 +15,9 @@ use crate::check::{self, Checker, Judged, OverallVerdict, Verdict, plural};
 use crate::history::{F, Kind as Done, Op, Outcome};
 use crate::nemesis::{Active, FaultRecord, Kind};
 
+/// A fault that has ended may still cause an outage for this long, while a lease runs out.
+const AFTERMATH_NS: u64 = 2_000_000_000;
+
 /// The shortest gap between replies that counts as an outage.
 const OUTAGE_NS: u64 = 50_000_000;
 
@@ -116,7 +119,11 @@ impl Report {
         let Some(Range { start, end }) = self.longest_outage else { return Ok(()) };
         let seconds = |ns: u64| (ns as f64 - start as f64) / 1e9;
         writeln!(f, "\nfaults during the longest outage, from 0 to {:.1} s:", seconds(end))?;
-        let is_active = |record: &&FaultRecord| record.from_ns < end && start < record.until_ns;
+        let is_active = |record: &&FaultRecord| {
+            !matches!(record.outcome, Outcome::Skipped { .. })
+                && record.from_ns < end
+                && start < record.until_ns + AFTERMATH_NS
+        };
         self.faults.iter().filter(is_active).try_for_each(|record| {
             let (from, until) = (seconds(record.from_ns), seconds(record.until_ns));
             writeln!(f, "    {from:.1} to {until:.1} s, {}", line(record))

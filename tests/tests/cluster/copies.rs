@@ -147,13 +147,9 @@ fn a_clone_that_is_connected_after_its_start_exits_and_names_its_original() -> R
     cluster.lan.isolate(&host)?;
     host.ip(&format!("address add {}/32 dev eth0", holder.port.v4.expect("an address")))?;
     copy(&cluster, &holder.data_dir, &scratch.join("clone"))?;
-    // On a shared BPF file system, the clone would take its original's fence.
-    let mut mount = std::process::Command::new("mount");
-    let mounted = mount.args(["--mkdir", "-t", "bpf", "bpf"]).arg(host.file("/run/bpf")).status();
-    assert!(mounted.is_ok_and(|status| status.success()));
-    let with_own_pins = r#"mount --bind /run/bpf /sys/fs/bpf && exec "$0" run --data-dir "$1""#;
-    let program = Program::new("clone", "unshare").args(["--mount", "sh", "-c", with_own_pins]);
-    let clone = program.arg(find_binary()?).arg(scratch.join("clone")).start(&host)?;
+    host.mount_pins()?;
+    let program = Program::new("clone", "unshare").args(Host::WITH_OWN_PINS).arg(find_binary()?);
+    let clone = program.args(["run", "--data-dir"]).arg(scratch.join("clone")).start(&host)?;
     clone.wait_for_line("1 of 3 voters", SOON)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;
     cluster.lan.heal_all()?;

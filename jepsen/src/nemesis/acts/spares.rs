@@ -4,7 +4,6 @@
 use std::iter::once;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::process::Command;
 
 use leasehold_lab::cluster::{SOON, instance};
 use leasehold_lab::peers::web::Web;
@@ -21,10 +20,6 @@ const COPY_VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 110));
 
 /// The number of the first spare host in the clients' network.
 const FIRST_HOST: u16 = 21;
-
-/// A copy has its original's ids, so on a shared BPF file system it would take its original's fence.
-const WITH_OWN_PINS: [&str; 5] =
-    ["--mount", "sh", "-c", "mount --bind /run/bpf /sys/fs/bpf && exec \"$@\"", "sh"];
 
 #[derive(Debug)]
 pub(super) struct SecondCluster {
@@ -102,7 +97,7 @@ impl SecondCluster {
             // The first instance needs this interface.
             host.ip("link add eth1 up type veth peer name unused")?;
             host.ip("link set unused up")?;
-            mount_pins(&host)?;
+            host.mount_pins()?;
             world.spares.push((host, port));
         }
         disconnect(world)?;
@@ -149,7 +144,7 @@ impl SecondCluster {
     /// The arguments of `unshare` that run a command on a spare host.
     fn arguments(&self, nth: usize, words: &[&str], world: &World) -> Vec<String> {
         let paths = [&world.binary, &self.data_dir(nth)].map(|path| path.display().to_string());
-        let all = [&WITH_OWN_PINS[..], &[&paths[0], "--data-dir", &paths[1]], words].concat();
+        let all = [&Host::WITH_OWN_PINS[..], &[&paths[0], "--data-dir", &paths[1]], words].concat();
         all.into_iter().map(str::to_owned).collect()
     }
 
@@ -179,14 +174,6 @@ impl SecondCluster {
         self.daemons.push(program.log_to(log).start(host)?);
         Ok(())
     }
-}
-
-/// Gives a host a BPF file system that outlives its programs, and ends with its `/run`.
-fn mount_pins(host: &Host) -> Done {
-    let mut mount = Command::new("mount");
-    let status = mount.args(["--mkdir", "-t", "bpf", "bpf"]).arg(host.file("/run/bpf")).status();
-    let failed = || LabError::Argument(format!("cannot mount /run/bpf on {}", host.label()));
-    status.is_ok_and(|status| status.success()).then_some(()).ok_or_else(failed)
 }
 
 fn hosts(world: &World) -> Vec<&Host> {
