@@ -1,6 +1,8 @@
 //! The examples in `--help` and in the manual pages. Each example is a paragraph of `examples.txt`:
 //! a caption and a command line.
 
+use std::sync::LazyLock;
+
 use clap::Command;
 
 #[derive(Clone, Copy, Debug)]
@@ -9,11 +11,15 @@ pub(super) struct Example {
     pub(super) line: &'static str,
 }
 
-/// The examples of the command with this path, such as `leasehold member list`.
-pub(super) fn of(path: &str) -> impl Iterator<Item = Example> {
+static EXAMPLES: LazyLock<Vec<Example>> = LazyLock::new(|| {
     let paragraphs = include_str!("examples.txt").trim_end().split("\n\n");
     let all = paragraphs.filter_map(|paragraph| paragraph.split_once('\n'));
-    all.map(|(caption, line)| Example { caption, line }).filter(move |example| {
+    all.map(|(caption, line)| Example { caption, line }).collect()
+});
+
+/// The examples of the command with this path, such as `leasehold member list`.
+pub(super) fn of(path: &str) -> impl Iterator<Item = Example> {
+    EXAMPLES.iter().copied().filter(move |example| {
         example.line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     })
 }

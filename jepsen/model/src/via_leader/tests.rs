@@ -19,14 +19,8 @@ fn every_scope_passes_at_a_small_horizon() {
         };
         let report = check(scope, horizon);
         assert!(report.counterexample().is_none(), "{report}");
-    }
-}
-
-#[test]
-fn the_sometimes_properties_are_reached() {
-    for scope in [Scope::Moves, Scope::Returns] {
-        let report = check(scope, 2);
-        assert!(report.is_good(), "{report}");
+        // The other scopes need a longer horizon to reach their "sometimes" properties.
+        assert!(report.is_good() || !matches!(scope, Scope::Moves | Scope::Returns), "{report}");
     }
 }
 

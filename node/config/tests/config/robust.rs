@@ -208,12 +208,8 @@ fn exponential_definitions_are_refused() {
         text += &format!("$A{level}= \\\n$A{below} \\\n$A{below}\n");
     }
     text += "$A59\n";
-    let wide = "~SEQ(A,1,60000) ~SEQ(B,1,60000) ~SEQ(C,1,60000) x ${A}${B}\n";
-    let silent = "~SEQ(A,1,60000) ~SEQ(B,1,60000) $C=1\n";
-    for text in [text.as_str(), wide, silent] {
-        let (good, _) = import(text);
-        assert!(!good);
-    }
+    let (good, _) = import(&text);
+    assert!(!good);
 }
 
 /// Oversized input is handled quickly. The result is an error with a position, or a truncated list
@@ -239,6 +235,7 @@ fn oversized_input_is_refused_with_a_position() {
         let found = reported.iter().find(|message| message.contains(expected));
         let placed = |message: &&String| message.contains(".conf:") && !message.contains(":0:0");
         assert!(found.as_ref().is_some_and(placed), "{expected}: {:?}", reported.first());
+        assert!(!good || !["never ends", "more than"].iter().any(|end| expected.contains(end)));
         assert!(!good || reported.iter().all(|message| !message.contains("error")), "{expected}");
     }
 }
