@@ -54,6 +54,10 @@ impl Simulation {
 
     /// Call this when `host` has applied more: the same applied index means the same state.
     pub(super) fn compare_states(&mut self, host: usize) {
+        if let Err(invariant) = self.hosts[host].applied.validate() {
+            let why = format!("the state of host {host} breaks an invariant: {invariant}");
+            self.site.world.lock().report_violation(why);
+        }
         self.compare_logs();
         let differs =
             |other: &usize| !self.are_forked(host, *other) && self.states_differ(host, *other);

@@ -30,6 +30,7 @@ mod revocations;
 mod shares;
 mod timing;
 mod unconfirmed;
+mod validate;
 mod view;
 mod witness;
 

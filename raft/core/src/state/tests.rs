@@ -38,7 +38,9 @@ struct Log {
 impl Log {
     fn apply_at(&mut self, at_unix_ms: u64, command: Command) -> Outcome {
         self.index += 1;
-        self.state.apply(self.index, &Entry { at_unix_ms, command })
+        let outcome = self.state.apply(self.index, &Entry { at_unix_ms, command });
+        assert_eq!(self.state.validate(), Ok(()));
+        outcome
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
@@ -403,6 +405,21 @@ fn an_entry_is_applied_once() {
     log.state.skip(1);
 }
 
+#[test]
+fn a_damaged_state_is_invalid() {
+    let damages: [fn(&mut State); 4] = [
+        |state| state.next_group = 0,
+        |state| state.leases.retain(|group, _| *group != WEB),
+        |state| state.pins.extend([(WEB, NodeId(99))]),
+        |state| state.leases.get_mut(&WEB).unwrap().handover = Some(A),
+    ];
+    for (nth, damage) in damages.into_iter().enumerate() {
+        let mut state = log().0.state;
+        damage(&mut state);
+        assert!(state.validate().is_err(), "damage {nth}");
+    }
+}
+
 /// An arbitrary command, which may be invalid.
 fn command() -> impl Strategy<Value = Command> {
     let group = || (0..4u32).prop_map(GroupId);
@@ -438,11 +455,19 @@ fn command() -> impl Strategy<Value = Command> {
             format: FIRST
         }),
         node().prop_map(|node| Command::Remove { node }),
+        (group(), node()).prop_map(|(group, node)| Command::Pin { group, node }),
+        (node(), any::<bool>()).prop_map(|(node, drained)| Command::Drain { node, drained }),
+        (group(), epoch(), node()).prop_map(move |(group, epoch, to)| Command::Handover {
+            group,
+            epoch,
+            to,
+            cause
+        }),
     ]
 }
 
 proptest! {
-    /// Invariants: each group has one lease, no address is on two nodes, and epochs only grow.
+    /// Beyond what `Log::apply` validates: no address is on two nodes, and epochs only grow.
     #[test]
     fn the_invariants_always_hold(commands in proptest::collection::vec(command(), 1..60)) {
         let (mut log, b) = log();
@@ -452,10 +477,7 @@ proptest! {
             let before = log.state.clone();
             log.apply(command);
             let state = &log.state;
-            let groups: Vec<_> = state.groups.values().collect();
-            prop_assert_eq!(groups.len(), state.leases.len());
-            for group in groups {
-                let lease = &state.leases[group];
+            for (group, lease) in state.leases.iter() {
                 if let Some(old) = before.leases.get(group) {
                     prop_assert!(lease.epoch >= old.epoch);
                     prop_assert!(lease.epoch > old.epoch || lease.holder == old.holder);
