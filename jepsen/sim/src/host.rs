@@ -245,7 +245,7 @@ impl Host {
     /// The arguments of `command`, if this host says that it has lost a fork, and prints that command.
     pub(crate) fn advises(&self, command: &str) -> Option<String> {
         let shown = self.shown_fork().filter(|shown| shown.code == Code::ForkLost)?;
-        let (_, rest) = shown.reason.split_once(&format!("`leasehold {command}"))?;
+        let (_, rest) = shown.remedy.as_ref()?.split_once(&format!("`leasehold {command}"))?;
         Some(rest.split_once('`')?.0.trim().to_owned())
     }
 

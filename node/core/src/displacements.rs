@@ -36,7 +36,7 @@ impl Displacements {
                 format!(
                     "the fence can't stay first on the {place}: the BPF program {program} keeps \
                      attaching ahead of it, so two directors may serve a VIP if the daemon is \
-                     killed; configure that program to attach last"
+                     killed"
                 )
             });
             self.contest = Some((message, until));

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_model::{Config, ConnectivityFault, Instance};
+use leasehold_model::{Config, ConnectivityFault, Instance, Problem};
 
 use crate::hello::Debounced;
 use crate::placement::networks;
@@ -84,14 +84,9 @@ impl Gateways {
             };
             let here = networks(instance, director).filter(|(name, ..)| *name == interface);
             for (_, network, _) in here {
-                let fault = ConnectivityFault::new(
-                    interface,
-                    network,
-                    true,
-                    format!(
-                        "{names} {answer} on {interface}; check the cable, switch port and VLAN"
-                    ),
-                );
+                let why = format!("{names} {answer} on {interface}");
+                let problem = Problem::new(why, "check the cable, switch port and VLAN");
+                let fault = ConnectivityFault::new(interface, network, true, problem);
                 if !lacks.contains(&fault) {
                     lacks.push(fault);
                 }
@@ -132,7 +127,11 @@ mod tests {
                     Some(if first_is(gateway) { first } else { second })
                 });
             }
-            gateways.faults(&config, "ds2").into_iter().map(|fault| fault.why).collect::<Vec<_>>()
+            gateways
+                .faults(&config, "ds2")
+                .into_iter()
+                .map(|fault| fault.condition().text())
+                .collect::<Vec<_>>()
         };
         assert_eq!(rounds(HELLO_ROUNDS, true, false), [""; 0], "one of them is enough");
         assert_eq!(rounds(HELLO_ROUNDS - 1, false, false), [""; 0]);

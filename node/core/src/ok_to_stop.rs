@@ -3,36 +3,11 @@
 //! The input is the status document, because every version writes it. So the answer is available in
 //! the middle of an upgrade, whichever version leads.
 
-use leasehold_model::{Code, Role, Severity};
+use leasehold_model::{Code, Role, Severity, Tag};
 
-use crate::cluster_health::{CONDITIONS_MAX, ListedCondition, PENDING};
+use crate::cluster_health::{CONDITIONS_MAX, ListedCondition};
 use crate::placement::QUORUM_NEEDS;
 use crate::status::{Instance, Member, Priority, Status};
-
-/// A member with one of these conditions can't be counted on to vote.
-const NOT_VOTING: [Code; 4] =
-    [Code::MemberUnreachable, Code::Stopping, Code::Lagging, Code::ForkLost];
-
-/// If the member that was asked has one of these conditions, its status may be out of date.
-const UNINFORMED: [Code; 6] = [
-    Code::NoQuorum,
-    Code::NotReached,
-    Code::LeaderSilent,
-    Code::Lagging,
-    Code::Removed,
-    Code::ForkLost,
-];
-
-/// A director with one of these conditions may refuse clients, even if placement accepts it.
-const DOUBTFUL: [Code; 7] = [
-    Code::CloudAttachFailed,
-    Code::TrackingWarning,
-    Code::TooFewRealServers,
-    Code::HookFailed,
-    Code::ScriptFailed,
-    Code::RoleStandby,
-    Code::Lagging,
-];
 
 impl Instance {
     /// What tracking is known to subtract from the director's priority.
@@ -81,7 +56,7 @@ impl Status {
     #[must_use]
     pub fn uncertainty(&self) -> Option<Objection> {
         let name = self.own_name();
-        let reason = match self.member_fault(name, &UNINFORMED) {
+        let reason = match self.member_fault(name, Tag::Uninformed) {
             Some(condition) => condition.line(),
             None if self.node.started && self.health.is_some() => return None,
             None => format!("{name} has not caught up with the log yet"),
@@ -117,7 +92,7 @@ impl Status {
 
     fn quorum_without(&self, node: &str) -> Option<Objection> {
         let others = || self.nodes.iter().filter(|member| member.voter && member.name != node);
-        let fault = |member: &Member| self.member_fault(&member.name, &NOT_VOTING);
+        let fault = |member: &Member| self.member_fault(&member.name, Tag::NotVoting);
         let working: Vec<_> = others().filter(|member| fault(member).is_none()).collect();
         let votes = self.nodes.iter().filter(|member| member.has_vote == Some(true)).count();
         let left = || working.iter().filter(|member| member.has_vote == Some(true));
@@ -148,12 +123,15 @@ impl Status {
     }
 
     fn instance_without(&self, instance: &Instance, node: &str) -> Option<Objection> {
-        let Instance { name, holder, holders, next, no_next, .. } = instance;
+        let Instance { name, holder, holders, no_next, .. } = instance;
         if holders.iter().flatten().chain(holder).all(|holder| holder != node) {
             return None;
         }
-        // The status then does not name the successor, so it can be any eligible director.
-        let lacks_only_vote = no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
+        let next = instance.next.as_ref().or(instance.next_if_stopped.as_ref());
+        // An earlier version does not name the successor of a needed voter, so it can be any
+        // eligible director.
+        let lacks_only_vote =
+            next.is_none() && no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
         let is_barred = |member: &str| {
             self.conditions_for(member, name).any(|found| found.severity >= Severity::Ineligible)
         };
@@ -161,7 +139,7 @@ impl Status {
             _ if member.name == node || member.role != Some(Role::Director) => false,
             Some(holders) => holders.contains(&member.name),
             None if lacks_only_vote => !is_barred(&member.name),
-            None => next.as_ref() == Some(&member.name),
+            None => next == Some(&member.name),
         });
         let faults: Vec<_> =
             successors.map(|member| self.successor_fault(member, instance, node)).collect();
@@ -193,7 +171,7 @@ impl Status {
             let is_over =
                 (found.code, found.severity) == (Code::CloudAttachFailed, Severity::Notice);
             let is_doubtful =
-                found.severity >= Severity::Suspect || (DOUBTFUL.contains(&found.code) && !is_over);
+                found.severity >= Severity::Suspect || (found.code.has(Tag::Doubtful) && !is_over);
             found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
         };
         let name = &successor.name;
@@ -206,14 +184,14 @@ impl Status {
             return Some(Objection::firm(format!("a tracked item lowers the priority of {name}")));
         }
         let is_checking = successor.checking == Some(true)
-            || conditions().any(|found| PENDING.contains(&found.code));
+            || conditions().any(|found| found.code.has(Tag::Pending));
         is_checking.then(|| Objection::transient(format!("{name} has not finished its checks")))
     }
 
-    /// The member's first condition among `codes`. A member on probation has caught up again.
-    fn member_fault(&self, member: &str, codes: &[Code]) -> Option<&ListedCondition> {
+    /// The member's first condition with `tag`. A member on probation has caught up again.
+    fn member_fault(&self, member: &str, tag: Tag) -> Option<&ListedCondition> {
         self.conditions_of(member)
-            .find(|found| codes.contains(&found.code) && found.severity != Severity::Probation)
+            .find(|found| found.code.has(tag) && found.severity != Severity::Probation)
     }
 
     fn conditions_for(

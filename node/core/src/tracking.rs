@@ -29,7 +29,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, Config, Eligibility, Instance, OWNER, Revision, Severity, Tracking, Weight,
+    Code, Condition, ConditionCause, Config, Eligibility, Instance, OWNER, Revision, Severity,
+    Tracking, Weight,
 };
 
 pub use debounce::{Quorum, Streak};
@@ -103,6 +104,8 @@ pub struct Verdict {
     /// The instance follows a role, and this director has it.
     pub claims_role: bool,
     pub links: Links,
+    /// By the code of `fault` or `remark`: the interface, if nothing else contributes to it.
+    pub causes: BTreeMap<Code, ConditionCause>,
 }
 
 impl Verdict {
@@ -113,13 +116,16 @@ impl Verdict {
     }
 
     pub fn conditions(&self) -> impl Iterator<Item = Condition> {
-        let fault = self.fault.iter().map(|(code, why)| Condition::new(*code, why));
-        let remark = self.remark.iter().map(|why| Condition::new(Code::TrackingWarning, why));
-        let subject = |links| if self.links == links { LINK } else { "" };
-        let fault = fault.map(move |fault| fault.about(subject(Links::Fault)));
-        let remark = remark.map(move |remark| remark.about(subject(Links::Weighted)));
+        let condition = |code, why, links| {
+            let subject = if self.links == links { LINK } else { "" };
+            let cause = self.causes.get(&code).cloned();
+            Condition { cause, ..Condition::new(code, why).about(subject) }
+        };
+        let fault = self.fault.as_ref().map(|(code, why)| condition(*code, why, Links::Fault));
+        let remark =
+            self.remark.as_ref().map(|why| condition(Code::TrackingWarning, why, Links::Weighted));
         let claim = self.claims_role.then(|| Condition::new(Code::RoleClaimed, "has the role"));
-        fault.chain(claim).chain(remark).chain(self.unusable.iter().cloned())
+        fault.into_iter().chain(claim).chain(remark).chain(self.unusable.iter().cloned())
     }
 }
 
@@ -324,10 +330,12 @@ impl Evaluator<'_> {
         });
         let mut role_checks = items.iter().filter(|item| self.checks_role(item)).peekable();
         let bounded = sum.clamp(i64::from(i16::MIN), i64::from(i16::MAX));
+        let remarks = self.remarks(&items, tracking);
         Verdict {
+            causes: links::causes(&items, reasons.len(), remarks.len()),
             priority_delta: i16::try_from(bounded).unwrap_or(0),
             fault: code.map(|code| (code, reasons.join("; "))),
-            remark: self.remark(&items, tracking),
+            remark: (!remarks.is_empty()).then(|| remarks.join("; ")),
             unusable: unusable.collect(),
             links: self.links(&items),
             claims_role: role_checks.peek().is_some()
@@ -376,7 +384,7 @@ impl Evaluator<'_> {
         interfaces.chain(scripts).chain(endpoints).chain(processes).collect()
     }
 
-    fn remark(&self, items: &[Item<'_>], tracking: &Tracking) -> Option<String> {
+    fn remarks(&self, items: &[Item<'_>], tracking: &Tracking) -> Vec<String> {
         let failed = items.iter().filter_map(|Item { kind, name, state, weight, reverse }| {
             let ItemState::Failed(why) = state else { return None };
             (*weight != 0 && !reverse).then(|| format!("{kind} {name} {why}"))
@@ -389,7 +397,7 @@ impl Evaluator<'_> {
             let more = all.drain(REMARKS_MAX..).count();
             all.push(format!("and {more} more in the log"));
         }
-        (!all.is_empty()).then(|| all.join("; "))
+        all
     }
 
     fn effect(&self, item: &Item<'_>) -> Effect {

@@ -111,10 +111,10 @@ pub fn risk(state: &State) -> Option<Condition> {
             (Code::DynamicQuorum, PRICE_OF_DYNAMIC)
         }
         2.. if state.sole_voter().is_some() => {
-            let text = format!(
-                "the cluster does not survive the death of its voter{now}; start a third member"
+            let text = format!("the cluster does not survive the death of its voter{now}");
+            return Some(
+                Condition::new(Code::NeedsWitness, text).with_remedy("start a third member"),
             );
-            return Some(Condition::new(Code::NeedsWitness, text));
         }
         _ => return None,
     };

@@ -246,9 +246,9 @@ impl Task {
         if conditions != self.conditions {
             match conditions.first() {
                 Some((_, fork)) if fork.severity == Severity::Notice => {
-                    tracing::info!("{}", fork.reason)
+                    tracing::info!("{}", fork.text())
                 }
-                Some((_, fork)) => tracing::error!("{}", fork.reason),
+                Some((_, fork)) => tracing::error!("{}", fork.text()),
                 None => {}
             }
             self.conditions.clone_from(&conditions);

@@ -231,7 +231,7 @@ impl Governor {
             LeaderCommand::StepDown => change_leader(raft, Reason::Stalls),
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),
             LeaderCommand::Log(Notice::Lags { name, lag }) => {
-                lag.condition().inspect(|lag| tracing::warn!("{name}: {}", lag.reason));
+                lag.condition().inspect(|lag| tracing::warn!("{name}: {}", lag.text()));
             }
             LeaderCommand::Log(Notice::Stalled { late }) => {
                 raft.record_stall();

@@ -12,7 +12,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::{Sources, sysctl};
-use leasehold_model::{Code, Config, Eligibility, Revision};
+use leasehold_model::{Code, Config, Eligibility, Problem, Revision};
 use leasehold_node_core::plan::Findings;
 use leasehold_node_core::report::{Fact, Machine, ReportWriter, obstacles};
 use leasehold_node_core::tracking::{Facts, evaluate};
@@ -82,7 +82,7 @@ fn bind_failures(
     config: &Config,
     name: &str,
     links: &BTreeMap<String, Link>,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<String, Problem> {
     let foreign = links.iter().filter(|(_, link)| !link.ours);
     let machine = Machine {
         name,
@@ -96,7 +96,7 @@ fn bind_failures(
     for (key, instance) in config.instances_at(name).filter(|(_, own)| own.dont_track_primary) {
         let mut interfaces = instance.vips().map(|vip| instance.interface_of(vip, name));
         if let Some(missing) = interfaces.find(|interface| !links.contains_key(*interface)) {
-            failures.insert(key.clone(), format!("interface {missing} is missing"));
+            failures.insert(key.clone(), format!("interface {missing} is missing").into());
         }
     }
     failures

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
-use leasehold_model::{Instance, NodeId};
+use leasehold_model::{Instance, NodeId, Problem};
 use leasehold_node_core::listen_address::{Step, next};
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -227,7 +227,8 @@ struct Reconciler {
 impl Reconciler {
     async fn run(mut self, mut orders: mpsc::Receiver<ListenRequest>) {
         loop {
-            let notice = self.reconcile().await.unwrap_or_else(|error| Some(format!("{error:#}")));
+            let notice =
+                self.reconcile().await.unwrap_or_else(|error| Some(format!("{error:#}").into()));
             if self.report.send(Fact::AddressLost(notice.clone()))
                 && let Some(why) = notice
             {
@@ -245,7 +246,7 @@ impl Reconciler {
     }
 
     /// Reconciles the listen address with the log. Returns a notice if an operator has to act.
-    async fn reconcile(&mut self) -> anyhow::Result<Option<String>> {
+    async fn reconcile(&mut self) -> anyhow::Result<Option<Problem>> {
         let state = self.raft.state().borrow().clone();
         let peers = self.peers(&state);
         let notice = self.notice(&state, &peers).await?;
@@ -280,7 +281,7 @@ impl Reconciler {
         &self,
         state: &State,
         peers: &[(NodeId, String)],
-    ) -> anyhow::Result<Option<String>> {
+    ) -> anyhow::Result<Option<Problem>> {
         let all = state.config.instances.values().flat_map(Instance::vips);
         let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
         let (name, listens) =

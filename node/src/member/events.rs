@@ -160,7 +160,7 @@ async fn watch_rollbacks(raft: &RaftNode, reporter: &Reporter) {
 async fn watch_forks(raft: &RaftNode, reporter: &Reporter, report: &ReportSender) {
     let (mut reports, mut known) = (report.subscribe(), None);
     while reports.changed().await.is_ok() {
-        let fork = reports.borrow_and_update().conditions.fork().map(|fork| fork.reason.clone());
+        let fork = reports.borrow_and_update().conditions.fork().map(|fork| fork.text());
         let is_news = std::mem::replace(&mut known, fork.clone()) != fork;
         let is_read = raft.state().borrow().common_format() >= LINEAGE;
         if let Some(finding) = fork.filter(|_| is_news && is_read) {
@@ -175,7 +175,7 @@ async fn watch_address_conflicts(raft: &RaftNode, reporter: &Reporter, report: &
         let mut conflicts: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (instance, found) in reports.borrow_and_update().conditions.iter() {
             if found.code == Code::AddressConflict {
-                let instances = conflicts.entry(found.reason.clone()).or_default();
+                let instances = conflicts.entry(found.text()).or_default();
                 instances.extend(instance.map(str::to_owned));
             }
         }

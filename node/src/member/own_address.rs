@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Context, bail};
+use leasehold_model::Problem;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 
@@ -73,7 +74,7 @@ pub(crate) fn notice<'a>(
     listen: &str,
     peers: impl IntoIterator<Item = &'a str>,
     vips: &BTreeSet<IpAddr>,
-) -> Option<String> {
+) -> Option<Problem> {
     let gone = missing_ip(listen)?;
     let port = listen.rsplit_once(':').map_or("PORT", |(_, port)| port);
     let known = peers.into_iter().find_map(source_address_for).filter(|ip| !vips.contains(ip));
@@ -84,9 +85,9 @@ pub(crate) fn notice<'a>(
             IpAddr::V6(ip) => format!("[{ip}]:{port}"),
         },
     );
-    Some(format!(
-        "this machine no longer has {gone}, the address of member {name}; restore the address, \
-         or run `leasehold member address {name} {new}` here"
+    Some(Problem::new(
+        format!("this machine no longer has {gone}, the address of member {name}"),
+        format!("restore the address, or run `leasehold member address {name} {new}` here"),
     ))
 }
 
@@ -120,7 +121,7 @@ mod tests {
         assert_eq!(missing_ip("localhost:7400"), None);
         assert_eq!(notice("ds3", "127.0.0.1:7400", [], &BTreeSet::new()), None);
         assert_eq!(
-            notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap(),
+            notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap().to_string(),
             "this machine no longer has 192.0.2.77, the address of member ds3; restore the \
              address, or run `leasehold member address ds3 HOST:7400` here"
         );

@@ -21,7 +21,7 @@ pub(crate) async fn watch(cluster_file: PathBuf, settings: Settings, report: Rep
         if report.send(Fact::Secret { fingerprint, fault: fault.clone() })
             && let Some(fault) = fault
         {
-            tracing::warn!("{}", fault.reason);
+            tracing::warn!("{}", fault.text());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -34,11 +34,11 @@ fn examine(cluster_file: &Path, cluster: &str, role: Role) -> (Option<u64>, Opti
         (Ok(secret), _) => (Some(secret.fingerprint(cluster)), role_fault(&secret, role)),
         // A director reports this with its cluster file. A witness may have joined with a token.
         (Err(_), Role::Director) | (Err(Error::NoSecret { .. }), Role::Witness) => (None, None),
-        (Err(error), Role::Witness) => {
-            let text = error.to_string();
-            let why = text.split_once("; ").map_or(&*text, |(why, _)| why);
-            (None, Some(with_remedy(Code::WitnessSecret, why)))
+        // The advice in this error is meant for a director.
+        (Err(Error::ShortSecret { .. }), Role::Witness) => {
+            (None, Some(witness_fault("its secret is too short")))
         }
+        (Err(error), Role::Witness) => (None, Some(witness_fault(&error.to_string()))),
     }
 }
 
@@ -46,18 +46,17 @@ fn examine(cluster_file: &Path, cluster: &str, role: Role) -> (Option<u64>, Opti
 pub(crate) fn role_fault(secret: &SharedSecret, role: Role) -> Option<Condition> {
     match (role, secret.has_key(Role::Director)) {
         (Role::Director, true) | (Role::Witness, false) => None,
-        (Role::Director, false) => Some(Condition::new(
-            Code::SecretsDiffer,
-            "this director has a witness's secret; copy the secret from another director",
-        )),
-        (Role::Witness, true) => Some(with_remedy(
-            Code::WitnessSecret,
+        (Role::Director, false) => Some(
+            Condition::new(Code::SecretsDiffer, "this director has a witness's secret")
+                .with_remedy("copy the secret from another director"),
+        ),
+        (Role::Witness, true) => Some(witness_fault(
             "this witness has the directors' secret, so it could join as a director",
         )),
     }
 }
 
-/// The text includes the remedy, because a leader of an earlier version does not know the code.
-fn with_remedy(code: Code, why: &str) -> Condition {
-    Condition::new(code, format!("{why}; {}", code.remedy()))
+/// It has its own remedy, because a leader of an earlier version does not know the code.
+fn witness_fault(why: &str) -> Condition {
+    Condition::new(Code::WitnessSecret, why).with_remedy(Code::WitnessSecret.remedy())
 }

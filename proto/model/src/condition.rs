@@ -1,6 +1,7 @@
 //! Conditions: what is wrong with a member or an instance. Placement and every view use these.
 
 mod code;
+mod problem;
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 
-pub use code::Code;
+pub use code::{Code, Tag};
+pub use problem::Problem;
 
-/// How much a condition matters, from best to worst. From `Suspect` on, it ranks a director below
-/// all directors whose worst condition is milder.
+/// How much a condition matters, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -68,10 +69,24 @@ pub struct Condition {
     /// The script, interface or path concerned, if a scope can have this code more than once.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub subject: String,
-    /// What is wrong, for the operator. A remedy may follow after a semicolon.
+    /// What is wrong, for the operator.
     pub reason: String,
+    /// `None` if the remedy of the code applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ConditionCause>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Since>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ConditionCause {
+    /// If this interface is down, that explains the condition.
+    Interface(String),
+    /// What keeps a script from starting, in words that follow the script's name.
+    ScriptError(String),
 }
 
 /// When a member first saw a condition: by its wall clock, and under which configuration.
@@ -84,9 +99,20 @@ pub struct Since {
 impl Condition {
     /// A condition with the usual severity of its code.
     #[must_use]
-    pub fn new(code: Code, reason: impl Into<String>) -> Self {
-        let (severity, reason) = (code.severity(), reason.into());
-        Self { severity, code, subject: String::new(), reason, since: None }
+    pub fn new(code: Code, problem: impl Into<Problem>) -> Self {
+        let (severity, Problem { reason, remedy }) = (code.severity(), problem.into());
+        Self { severity, code, subject: String::new(), reason, remedy, cause: None, since: None }
+    }
+
+    /// The reason, followed by the remedy if the condition has its own.
+    #[must_use]
+    pub fn text(&self) -> String {
+        Problem { reason: self.reason.clone(), remedy: self.remedy.clone() }.to_string()
+    }
+
+    #[must_use]
+    pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
     }
 
     #[must_use]
@@ -108,15 +134,17 @@ impl Condition {
     /// The condition of a tracked script that can't be started. `why` follows the script's name.
     #[must_use]
     pub fn script_cannot_start(script: &str, why: &str) -> Self {
-        Self::new(Code::ScriptCannotStart, format!("script {script} {why}")).about(script)
+        let condition = Self::new(Code::ScriptCannotStart, format!("script {script} {why}"));
+        Self { cause: Some(ConditionCause::ScriptError(why.to_owned())), ..condition.about(script) }
     }
 
     /// Turns [`script_cannot_start`](Self::script_cannot_start) into a warning that the script is
     /// ignored.
     pub fn ignore_script(&mut self) {
-        let script = format!("script {} ", self.subject);
-        self.reason = self.reason.replacen(&script, &format!("{script}is ignored: it "), 1);
-        self.severity = Severity::Warning;
+        if let Some(ConditionCause::ScriptError(why)) = &self.cause {
+            self.reason = format!("script {} is ignored: it {why}", self.subject);
+            self.severity = Severity::Warning;
+        }
     }
 
     fn key(&self) -> (Code, &str) {
@@ -145,8 +173,8 @@ impl Conditions {
     }
 
     /// Adds a condition of `instance`, with the usual severity of its code.
-    pub fn add(&mut self, instance: &str, code: Code, reason: impl Into<String>) {
-        self.insert(Some(instance), Condition::new(code, reason));
+    pub fn add(&mut self, instance: &str, code: Code, problem: impl Into<Problem>) {
+        self.insert(Some(instance), Condition::new(code, problem));
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(Option<&str>, &Condition) -> bool) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Network, NodeId, Revision};
+use crate::{Code, Condition, ConditionCause, Network, NodeId, Problem, Revision};
 
 /// One director's connectivity. The leader compares the reports: a problem counts against a
 /// director only if other directors do not have it too.
@@ -48,12 +48,15 @@ pub struct ConnectivityFault {
     pub is_hidden: bool,
     /// A description of the problem, for the operator.
     pub why: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<String>,
 }
 
 impl ConnectivityFault {
     /// A fault that is caused by a missing address or route, not by the firewall.
     #[must_use]
-    pub fn new(interface: &str, network: Network, cut_off: bool, why: String) -> Self {
+    pub fn new(interface: &str, network: Network, cut_off: bool, why: impl Into<Problem>) -> Self {
+        let Problem { reason: why, remedy } = why.into();
         let (interface, since) = (interface.to_owned(), Revision::default());
         Self {
             interface,
@@ -64,7 +67,15 @@ impl ConnectivityFault {
             is_longstanding: false,
             is_hidden: false,
             why,
+            remedy,
         }
+    }
+
+    #[must_use]
+    pub fn condition(&self) -> Condition {
+        let cause = Some(ConditionCause::Interface(self.interface.clone()));
+        let remedy = self.remedy.clone();
+        Condition { cause, remedy, ..Condition::new(Code::ClientNetwork, &self.why) }
     }
 
     /// Whether both describe the same problem. Interface names may differ between directors.

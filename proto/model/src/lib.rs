@@ -47,7 +47,7 @@ pub use client_check::{
     CLIENT_TIMEOUT_MS, ClientCheck, ClientCheckResult, ClientFailure, ClientView, UnansweredPings,
 };
 pub use cloud::{AttachmentStatus, AwsSettings, Cloud, CloudCommands, CloudUrls, HetznerSettings};
-pub use condition::{Code, Condition, Conditions, Severity, Since};
+pub use condition::{Code, Condition, ConditionCause, Conditions, Problem, Severity, Since, Tag};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
 pub use endpoint::TrackEndpoint;

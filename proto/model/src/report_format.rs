@@ -2,6 +2,8 @@
 //!
 //! Earlier releases have a field for each kind of condition. A report fills these fields too, so
 //! that an older leader understands it. A report without `conditions` is read from these fields.
+//!
+//! They also keep a condition's remedy and cause inside its reason. Those are joined and split here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,8 +11,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AttachmentStatus, ClientView, Code, Condition, Conditions, Connectivity, Down, Eligibility,
-    ForeignRouter, NodeId, Revision, ScriptResult, Severity,
+    AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
+    Eligibility, ForeignRouter, NodeId, Revision, ScriptResult, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -21,6 +23,8 @@ type Reasons = BTreeMap<String, String>;
 pub(crate) struct EncodedReport {
     /// Each condition, with its instances. A condition without instances concerns the member.
     conditions: Option<Vec<(Condition, Vec<String>)>>,
+    /// The sender fills the fields `remedy` and `cause`.
+    has_remedies: bool,
     interfaces_up: BTreeSet<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     without_neighbours: BTreeSet<String>,
@@ -100,20 +104,22 @@ impl From<Eligibility> for EncodedReport {
             match instance {
                 Some(name) => encoded.write_old_field(name, condition.clone()),
                 None if condition.code == Code::DiskFull => {
-                    encoded.full = Some(condition.reason.clone());
+                    encoded.full = Some(condition.text());
                 }
                 None => {}
             }
         }
-        let grouped = grouped.into_iter().map(|(condition, names)| (condition.clone(), names));
-        Self { conditions: Some(grouped.collect()), ..encoded }
+        let grouped = grouped.into_iter().map(|(condition, names)| {
+            (Condition { reason: condition.text(), ..condition.clone() }, names)
+        });
+        Self { conditions: Some(grouped.collect()), has_remedies: true, ..encoded }
     }
 }
 
 impl From<EncodedReport> for Eligibility {
     fn from(mut encoded: EncodedReport) -> Self {
         let conditions = match encoded.conditions.take() {
-            Some(grouped) => ungroup(grouped),
+            Some(grouped) => ungroup(grouped, encoded.has_remedies),
             None => encoded.read_old_fields(),
         };
         Self {
@@ -142,9 +148,16 @@ impl From<EncodedReport> for Eligibility {
     }
 }
 
-fn ungroup(grouped: Vec<(Condition, Vec<String>)>) -> Conditions {
+fn ungroup(grouped: Vec<(Condition, Vec<String>)>, has_remedies: bool) -> Conditions {
     let mut conditions = Conditions::default();
-    for (condition, instances) in grouped {
+    for (mut condition, instances) in grouped {
+        if !has_remedies {
+            read_old_reason(&mut condition);
+        }
+        let suffix = condition.remedy.as_ref().map(|remedy| format!("; {remedy}"));
+        if let Some(reason) = suffix.and_then(|suffix| condition.reason.strip_suffix(&suffix)) {
+            condition.reason = reason.to_owned();
+        }
         instances.iter().for_each(|name| conditions.insert(Some(name), condition.clone()));
         if instances.is_empty() {
             conditions.insert(None, condition);
@@ -153,23 +166,34 @@ fn ungroup(grouped: Vec<(Condition, Vec<String>)>) -> Conditions {
     conditions
 }
 
+/// Finds the remedy or the cause. The reasons of tracking are lists, and may quote a script.
+fn read_old_reason(Condition { code, subject, reason, remedy, cause, .. }: &mut Condition) {
+    if !code.has(Tag::Tracking) {
+        *remedy = reason.split_once("; ").map(|(_, remedy)| remedy.to_owned());
+    } else if *code == Code::ScriptCannotStart {
+        let why = reason.strip_prefix(&format!("script {subject} ")).unwrap_or(reason);
+        *cause = Some(ConditionCause::ScriptError(why.to_owned()));
+    } else if let Some(rest) = reason.strip_prefix("tracked interface ") {
+        let interface = rest.strip_suffix(" is down or missing").map(str::to_owned);
+        *cause = interface.map(ConditionCause::Interface);
+    }
+}
+
 impl EncodedReport {
     fn write_old_field(&mut self, instance: &str, mut condition: Condition) {
-        if condition.code == Code::ScriptCannotStart {
-            // An older leader can't compare the directors, and always ignores such a script.
-            condition.ignore_script();
-        }
+        // An older leader can't compare the directors, and always ignores a script that can't start.
+        condition.ignore_script();
         let field = match (condition.code, condition.severity) {
             (Code::BindUntested, _) => return self.untried.extend([instance.to_owned()]),
             (Code::BalancingFailed | Code::BalancingLate, _) => &mut self.impaired,
             (Code::BindFailed | Code::OtherCluster, Severity::Ineligible) => &mut self.unable,
-            (code, Severity::Ineligible) if code.is_tracking() => &mut self.faults,
-            (code, _) if code.is_tracking() => &mut self.remarks,
+            (code, Severity::Ineligible) if code.has(Tag::Tracking) => &mut self.faults,
+            (code, _) if code.has(Tag::Tracking) => &mut self.remarks,
             _ => return,
         };
         let reasons = field.entry(instance.to_owned()).or_default();
         reasons.push_str(if reasons.is_empty() { "" } else { "; " });
-        reasons.push_str(&condition.reason);
+        reasons.push_str(&condition.text());
     }
 
     fn read_old_fields(&self) -> Conditions {

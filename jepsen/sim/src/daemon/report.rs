@@ -126,7 +126,7 @@ impl Checks {
             let outcome = if fails { Err(why.to_owned()) } else { Ok(()) };
             self.probes.handle_probe(&name, config, outcome, now);
         }
-        let failures = self.probes.list().map(|(name, why)| (name.clone(), why.clone())).collect();
+        let failures = self.probes.list().map(|(name, why)| (name.clone(), why.into())).collect();
         let (untested, own_addresses) = (self.probes.unprobed(), BTreeSet::new());
         self.report.send(Fact::Binding { failures, untested, own_addresses });
         held.values().filter(|_| fails).for_each(|group| self.surrender(**group));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use leasehold_model::{Cause, Code, Condition, Epoch, Instance};
+use leasehold_model::{Cause, Code, Condition, Epoch, Instance, Problem};
 use leasehold_raft_core::state::{Event, EventKind, Move, State};
 
 use crate::placement::span;
@@ -93,7 +93,7 @@ fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<
     stalls
 }
 
-fn by_stalls(history: &[DatedMove<'_>], stalls: &BTreeMap<Epoch, u64>) -> Option<String> {
+fn by_stalls(history: &[DatedMove<'_>], stalls: &BTreeMap<Epoch, u64>) -> Option<Problem> {
     let mut avoidable = Avoidable::default();
     for (index, (_, lost)) in history.iter().enumerate() {
         let Some(ms) = stalls.get(&lost.epoch) else { continue };
@@ -102,13 +102,13 @@ fn by_stalls(history: &[DatedMove<'_>], stalls: &BTreeMap<Epoch, u64>) -> Option
         avoidable.add(back.into_iter().chain([*lost]), *ms);
     }
     let ((count, seconds), longest) = (avoidable.advice()?, avoidable.longest_ms);
-    Some(format!(
-        "it moved {count} times because its holder was silent for up to {longest} ms; a ttl of \
-         {seconds} s would have avoided that: set `timing = \"{seconds}s\"`"
+    Some(Problem::new(
+        format!("it moved {count} times because its holder was silent for up to {longest} ms"),
+        format!("a ttl of {seconds} s would have avoided that: set `timing = \"{seconds}s\"`"),
     ))
 }
 
-fn by_early_returns(history: &[DatedMove<'_>], instance: &Instance) -> Option<String> {
+fn by_early_returns(history: &[DatedMove<'_>], instance: &Instance) -> Option<Problem> {
     let delay_ms = u64::from(instance.preempt_delay_ms);
     let priority = |name: &Option<String>| name.as_ref().map(|name| instance.priority_of(name));
     let mut avoidable = Avoidable::default();
@@ -125,10 +125,10 @@ fn by_early_returns(history: &[DatedMove<'_>], instance: &Instance) -> Option<St
         }
     }
     let ((count, seconds), longest) = (avoidable.advice()?, span(avoidable.longest_ms));
-    Some(format!(
-        "it moved {count} times to and from a director that stayed healthy for about {longest} at \
-         most; `preempt_delay_ms = {seconds}000` would have avoided that"
-    ))
+    let why = format!(
+        "it moved {count} times to and from a director that stayed healthy for about {longest} at most"
+    );
+    Some(Problem::new(why, format!("`preempt_delay_ms = {seconds}000` would have avoided that")))
 }
 
 /// Whether `preempt_delay_ms` applies to the move.
@@ -170,7 +170,7 @@ mod tests {
     }
 
     fn advice(state: &State, unix_ms: u64) -> String {
-        flapping(state, TTL, unix_ms).into_iter().map(|(_, found)| found.reason).collect()
+        flapping(state, TTL, unix_ms).into_iter().map(|(_, found)| found.text()).collect()
     }
 
     #[test]

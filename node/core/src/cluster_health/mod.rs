@@ -13,7 +13,7 @@ use leasehold_model::{Code, Condition, Severity};
 use serde::{Deserialize, Serialize};
 
 pub use flapping::flapping;
-pub(crate) use survey::{PENDING, survey};
+pub(crate) use survey::survey;
 
 /// The maximum number of conditions in a list, apart from the first of each code.
 pub(crate) const CONDITIONS_MAX: usize = 100;
@@ -99,7 +99,8 @@ pub struct Collector<'a> {
 
 type Extent<'a> = (BTreeSet<&'a str>, Option<u64>);
 
-type Kind = (Reverse<Severity>, Code, String);
+/// The last two are the reason and the remedy.
+type Kind = (Reverse<Severity>, Code, String, Option<String>);
 
 impl<'a> Collector<'a> {
     pub fn add(
@@ -116,10 +117,11 @@ impl<'a> Collector<'a> {
         &mut self,
         member: Option<&'a str>,
         instances: impl IntoIterator<Item = &'a str>,
-        Condition { severity, code, reason, .. }: Condition,
+        Condition { severity, code, reason, remedy, .. }: Condition,
         since_unix_ms: Option<u64>,
     ) {
-        let entry = self.found.entry(((Reverse(severity), code, reason), member)).or_default();
+        let entry =
+            self.found.entry(((Reverse(severity), code, reason, remedy), member)).or_default();
         entry.0.extend(instances);
         entry.1 = earlier(entry.1, since_unix_ms);
     }
@@ -135,15 +137,14 @@ impl<'a> Collector<'a> {
         }
         let mut codes = BTreeSet::new();
         let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, (members, since)))| {
-            let ((Reverse(severity), code, text), instances) = key;
-            let (reason, remedy) = split_remedy(code, &text);
+            let ((Reverse(severity), code, reason, remedy), instances) = key;
             (codes.insert(code) || nth < CONDITIONS_MAX).then(|| ListedCondition {
                 code,
                 severity,
                 members,
                 instances: instances.into_iter().map(str::to_owned).collect(),
-                reason: reason.to_owned(),
-                remedy: remedy.to_owned(),
+                reason,
+                remedy: remedy.unwrap_or_else(|| code.remedy().to_owned()),
                 since_unix_ms: since,
             })
         });
@@ -153,16 +154,6 @@ impl<'a> Collector<'a> {
 
 fn earlier(first: Option<u64>, second: Option<u64>) -> Option<u64> {
     first.into_iter().chain(second).min()
-}
-
-/// Splits a text at its first semicolon, unless the text may be a list or quote another program.
-fn split_remedy(code: Code, text: &str) -> (&str, &str) {
-    let quotes = code.is_tracking()
-        || matches!(
-            code,
-            Code::InstanceUnserved | Code::RealServerDown | Code::AlertsSilenced | Code::Paused
-        );
-    text.split_once("; ").filter(|_| !quotes).unwrap_or((text, code.remedy()))
 }
 
 /// What only the leader can know, because it has every member's report.
@@ -302,7 +293,11 @@ mod tests {
         for nth in 0..CONDITIONS_MAX * 2 {
             collector.add(Some("ds1"), [], Condition::new(Code::BindFailed, nth.to_string()));
         }
-        collector.add(Some("ds1"), [], Condition::new(Code::DiskFull, "full; free 3 MiB"));
+        collector.add(
+            Some("ds1"),
+            [],
+            Condition::new(Code::DiskFull, "a; b").with_remedy("free 3 MiB"),
+        );
         let list = collector.into_list();
         assert_eq!(list.len(), CONDITIONS_MAX + 1);
         assert_eq!(list[CONDITIONS_MAX].remedy, "free 3 MiB");

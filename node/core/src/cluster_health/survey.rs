@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity,
+    Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity, Tag,
     VirtualServer,
 };
 use leasehold_raft_core::state::State;
@@ -12,22 +12,6 @@ use leasehold_raft_core::state::State;
 use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
 use crate::placement::{Candidacy, Clients, Director, Lag, Slot, member_conditions};
-
-/// The codes that concern a whole member. They are listed once, and not for each instance.
-const OF_MEMBER: [Code; 8] = [
-    Code::ForkLost,
-    Code::Witness,
-    Code::MemberUnreachable,
-    Code::Drained,
-    Code::Stopping,
-    Code::Lagging,
-    Code::FenceDisplaced,
-    Code::HolderProbeDown,
-];
-
-/// Checks that end by themselves, within seconds.
-pub(crate) const PENDING: [Code; 4] =
-    [Code::TrackingPending, Code::BindUntested, Code::RoutesUnchecked, Code::CloudUntested];
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
 pub(crate) fn survey<'a>(
@@ -134,7 +118,7 @@ fn of_group(
     all: &[(&Director<'_>, &Candidacy)],
 ) -> Vec<Condition> {
     let holds = slot.holder == Some(director.node);
-    let own = candidacy.conditions.iter().filter(|condition| !OF_MEMBER.contains(&condition.code));
+    let own = candidacy.conditions.iter().filter(|condition| !condition.code.has(Tag::OfMember));
     let is_broken = || {
         let holder = all.iter().find(|(other, _)| slot.holder == Some(other.node));
         holder.is_some_and(|(holder, _)| lacks_common_result(state, slot, holder, director))
@@ -142,14 +126,14 @@ fn of_group(
     // Without a pause, the failed check would move the VIP to such a director.
     let has_sound_rival = || {
         let mut sound = all.iter().filter(|(_, rival)| !rival.has(Code::TrackingWarning));
-        sound.any(|(_, rival)| rival.fitness() > candidacy.fitness())
+        sound.any(|(_, rival)| rival.rank.fitness() > candidacy.rank.fitness())
     };
     let judge = |condition: &Condition| {
         let severity = match condition.code {
             _ if holds && refuses_clients(condition) => Severity::Down,
             Code::TrackingFault | Code::ScriptFailed if holds && slot.paused => Severity::Down,
             Code::TrackingWarning if holds && slot.paused && has_sound_rival() => Severity::Down,
-            code if PENDING.contains(&code) => Severity::Notice,
+            code if code.has(Tag::Pending) => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
             Code::RoleStandby | Code::CloudRecovered => Severity::Notice,
             Code::RoleClaimed => {
@@ -195,7 +179,7 @@ fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> 
             (false, _) if is_up(lack) => Severity::Notice,
             (true, false) | (false, _) => Severity::Warning,
         };
-        conditions.push(Condition::new(Code::ClientNetwork, &lack.why).with_severity(severity));
+        conditions.push(lack.condition().with_severity(severity));
     }
     let masters = slot.members.iter().filter_map(|(name, _)| report.foreigners.get(*name)?.master);
     conditions.extend(masters.map(|(address, priority)| {
@@ -209,15 +193,7 @@ fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> 
 /// Whether some clients get no reply if the holder has this condition.
 fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
     let is_certain = *severity == Severity::Ineligible;
-    matches!(code, Code::BalancingFailed | Code::BalancingLate | Code::TooFewRealServers)
-        || matches!(
-            code,
-            Code::InterfaceDown
-                | Code::BindFailed
-                | Code::SharedOnLink
-                | Code::HookFailed
-                | Code::CloudUnattached
-        )
+    code.has(Tag::RefusesClients)
         || (is_certain && matches!(code, Code::ClientNetwork | Code::OtherCluster))
 }
 

@@ -16,7 +16,7 @@ use leasehold_raft_core::state::{
 
 use super::{ms, time_of_day};
 use crate::leader::{PlacementInput, Reports};
-use crate::placement::{Candidacy, Comparison, Director, describe_bar};
+use crate::placement::{Candidacy, Comparison, Director, Rank, describe_bar};
 use crate::renewals::Liveness;
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
@@ -366,8 +366,9 @@ fn move_reason(
         let index = directors.iter().position(|director| Some(director.name) == name.as_deref())?;
         Some((directors[index].name, &candidacies[index]))
     };
-    let (from, own @ Candidacy { effective, delta, .. }) = of(&moved.from)?;
-    let impaired = || own.impairment().map(|condition| condition.reason.clone());
+    let (from, own) = of(&moved.from)?;
+    let Rank { priority: effective, delta, .. } = &own.rank;
+    let impaired = || own.impairment().map(|condition| condition.text());
     if let Some(why) = own.bars().next().map(describe_bar).or_else(impaired) {
         return Some(format!("{from}: {why}"));
     }
@@ -378,5 +379,5 @@ fn move_reason(
         (_, None) => format!(" ({delta:+} by tracking)"),
         (_, Some(remark)) => format!(" ({delta:+}: {remark})"),
     };
-    Some(format!("{from} has priority {effective}{tracked}, {to} has {}", rival.effective))
+    Some(format!("{from} has priority {effective}{tracked}, {to} has {}", rival.rank.priority))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Code, Condition, Severity};
+use leasehold_model::{Code, Condition, GroupId, Severity};
 use leasehold_raft_core::state::{Claim, Forks, RECOVER_COMMANDS, State, Verdict};
 
 use super::contest::Rival;
@@ -15,9 +15,12 @@ pub type ForkConditions = Vec<(Option<String>, Condition)>;
 
 /// The condition of a member whose side has lost a fork. It is a warning while some group stays open.
 #[must_use]
-pub fn loss_condition(forks: &Forks, state: &State) -> Option<Condition> {
+pub fn loss_condition(
+    forks: &Forks,
+    state: &State,
+    closed: &BTreeSet<GroupId>,
+) -> Option<Condition> {
     let loss = Condition::new(Code::ForkLost, forks.loss()?.describe_loss());
-    let closed = state.groups_closed_by(&forks.closed_claims(state));
     let closes_all = state.units().all(|(_, group, _)| closed.contains(&group));
     Some(if closes_all { loss } else { loss.with_severity(Severity::Warning) })
 }
@@ -26,11 +29,11 @@ impl ForkResolver {
     #[must_use]
     pub fn conditions(&self) -> ForkConditions {
         let state = &self.view.state;
-        let loss = match loss_condition(&self.forks, state) {
+        let closed = state.groups_closed_by(&self.forks.closed_claims(state));
+        let loss = match loss_condition(&self.forks, state, &closed) {
             Some(loss) if loss.severity == Severity::Down => return vec![(None, loss)],
             partial => partial,
         };
-        let closed = state.groups_closed_by(&self.forks.closed_claims(state));
         let of_member = loss.or_else(|| self.without_quorum()).or_else(|| self.other_sides());
         let mut all = Vec::from_iter(of_member.map(|condition| (None, condition)));
         for verdict in self.forks.verdicts.iter().filter(|verdict| !verdict.claims.is_empty()) {
@@ -64,11 +67,12 @@ impl ForkResolver {
             false => "",
         };
         let reason = format!(
-            "{FORKED}, and the side of {name} serves because this side has no quorum{loss}; run \
-             `leasehold rejoin` here, or, to keep this history, start its other members, or run \
-             {RECOVER_COMMANDS} on one of its directors"
+            "{FORKED}, and the side of {name} serves because this side has no quorum{loss}"
         );
-        Some(Condition::new(Code::ForkLost, reason))
+        Some(Condition::new(Code::ForkLost, reason).with_remedy(format!(
+            "run `leasehold rejoin` here, or, to keep this history, start its other members, or \
+             run {RECOVER_COMMANDS} on one of its directors"
+        )))
     }
 
     /// The other histories, unless this side has lost.
@@ -94,30 +98,29 @@ impl ForkResolver {
             };
             let reason = format!(
                 "a copy or a recovery has made two clusters of one, and the other, with {names}, \
-                 {outcome}; nothing to do, or wipe the hosts of the cluster that you do not want"
+                 {outcome}"
             );
-            return Some(Condition::new(Code::Fork, reason).with_severity(Severity::Notice));
+            let remedy = "nothing to do, or wipe the hosts of the cluster that you do not want";
+            let condition = Condition::new(Code::Fork, reason).with_remedy(remedy);
+            return Some(condition.with_severity(Severity::Notice));
         }
         let outcome = if sides().any(|side| side.has_yielded) { ", which has yielded" } else { "" };
         let loss = match sides().any(|side| side.revisions > self.view.revisions()) {
             true => ", with changes of the configuration that this side lacks",
             false => "",
         };
-        let reason = format!(
-            "{FORKED}, and the other side is {names}{outcome}{loss}; run `leasehold rejoin` there, \
-             which saves its configuration"
-        );
-        (!names.is_empty()).then(|| Condition::new(Code::Fork, reason))
+        let reason = format!("{FORKED}, and the other side is {names}{outcome}{loss}");
+        let remedy = "run `leasehold rejoin` there, which saves its configuration";
+        (!names.is_empty()).then(|| Condition::new(Code::Fork, reason).with_remedy(remedy))
     }
 }
 
 /// The condition of an instance whose `item` is left to another side.
 fn left_to(verdict: &Verdict, item: &str) -> Condition {
     let id = verdict.id().map(|id| id.to_string()).unwrap_or_default();
-    let reason = format!(
-        "{item} is left to the other cluster of {}; remove it from this \
-         configuration, or, to serve it here instead, run `leasehold overrule {id}`",
-        verdict.winner.director
-    );
-    Condition::new(Code::Fork, reason).about(id)
+    let reason = format!("{item} is left to the other cluster of {}", verdict.winner.director);
+    Condition::new(Code::Fork, reason).about(&id).with_remedy(format!(
+        "remove it from this configuration, or, to serve it here instead, run `leasehold overrule \
+         {id}`"
+    ))
 }

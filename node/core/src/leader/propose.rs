@@ -133,8 +133,11 @@ impl Leader {
             let units = leases.iter().filter(|lease| held(lease)).filter_map(|(group, _)| {
                 Some((self.index.unit(*group)?, *group, state.leases.get(group)?))
             });
+            // In the order of a placement round, so that a stop and a failure give the same result.
+            let mut units = Vec::from_iter(units);
+            units.sort_by_key(|(unit, ..)| (unit.sync_group.is_none(), unit.name));
             let input = PlacementInput::new(&state, &self.reports, |_, _| false);
-            let (directors, slots) = (input.directors(), input.slots_of(units));
+            let (directors, slots) = (input.directors(), input.slots_of(units.into_iter()));
             placement::successors(&directors, &slots, self.node, input.load(), from)
         };
         let change = |lease: &(GroupId, Epoch)| {

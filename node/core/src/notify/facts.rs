@@ -9,7 +9,7 @@ use leasehold_model::{
 };
 
 use super::Kind;
-use crate::placement::{Director, Lag, Slot, candidacy, describe_bar};
+use crate::placement::{Comparison, Director, Lag, Slot, describe_bar};
 
 /// A snapshot of all instances and sync groups at this director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl MemberFacts {
 
 fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberFacts> {
     let facts = |(name, instance): &(&str, &Instance)| {
-        let candidacy = candidacy(
+        let candidacy = Comparison::of(&[], &[]).candidacy(
             &Director {
                 node: NodeId(0),
                 name: director,
@@ -142,7 +142,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
         );
         MemberFacts {
             name: (*name).to_owned(),
-            priority: candidacy.effective,
+            priority: candidacy.rank.priority,
             fault: candidacy.bars().find(|bar| is_fault(bar.code, instance)).map(describe_bar),
             ..MemberFacts::default().with_settings(&instance.notify_at(director))
         }

@@ -135,6 +135,17 @@ fn a_priority_that_tracking_has_lowered_is_a_fault_of_the_successor() {
 }
 
 #[test]
+fn only_the_named_successor_of_a_needed_voter_counts() {
+    for (successor, stoppable) in [("ds2", "ds2 w"), ("w", "ds1 ds2 w")] {
+        let mut status = healthy().without_next("in any words");
+        status.instances[0].next_if_stopped = Some(successor.to_owned());
+        status.nodes[2].role = Some(Role::Director);
+        let status = status.with("ds2", Some("web"), Code::TrackingWarning, Severity::Warning);
+        assert_eq!(status.stoppable(), stoppable);
+    }
+}
+
+#[test]
 fn an_unnamed_successor_can_be_any_eligible_director() {
     let stoppable = |instance, code: Code| {
         let mut status = healthy().without_next("the quorum needs ds1");

@@ -224,10 +224,7 @@ impl ConflictDetector {
                 .is_some_and(|instance| instance.vips().count() == vips.len());
             let list = if is_whole { &mut report.blocked } else { &mut report.partly_blocked };
             let ((interface, address), mac) = vips[0];
-            let message = format!(
-                "another cluster serves {address} on {interface}, from {mac}; join that cluster \
-                 instead, or remove the VIP from one of the two configurations"
-            );
+            let message = format!("another cluster serves {address} on {interface}, from {mac}");
             list.insert(name.to_owned(), message);
         }
         Some(report)

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Code, Condition, Eligibility, ForeignMaster, Instance, OWNER, Role, Severity,
+    Code, Condition, ConditionCause, Eligibility, ForeignMaster, Instance, OWNER, Problem, Role,
+    Severity, Tag,
 };
 
+use super::rank::{Health, Rank};
 use super::{Director, Slot};
-use crate::tracking::{LINK, is_service_check};
 
 /// The reason of [`Code::MemberUnreachable`].
 const UNHEARD: &str = "the leader has not heard from it for a whole ttl";
@@ -39,82 +40,68 @@ impl Lag {
             Self::None => return None,
             Self::Probation => (
                 Severity::Probation,
-                "it was recently too slow to take a lease; check its load and disk",
+                Problem::new("it was recently too slow to take a lease", "check its load and disk"),
             ),
             Self::Starting => {
-                (Severity::Ineligible, "it has not caught up with the log since it started")
+                (Severity::Ineligible, "it has not caught up with the log since it started".into())
             }
-            Self::Behind => (Severity::Behind, "it is more than a ttl behind the log"),
+            Self::Behind => (Severity::Behind, "it is more than a ttl behind the log".into()),
             Self::Stuck => (
                 Severity::Ineligible,
-                "it has stopped applying the log; check its disk and the MTU on the path to it",
+                Problem::new(
+                    "it has stopped applying the log",
+                    "check its disk and the MTU on the path to it",
+                ),
             ),
             Self::Unreached => (
                 Severity::Ineligible,
-                "the leader can't reach it; check that its firewall admits the other members",
+                Problem::new(
+                    "the leader can't reach it",
+                    "check that its firewall admits the other members",
+                ),
             ),
         };
         Some(Condition::new(Code::Lagging, reason).with_severity(severity))
     }
 }
 
-/// The key by which eligible directors rank: the milder worst condition, then the higher priority.
-pub type Fitness = (Reverse<Severity>, u8);
-
+/// A director's rank for a group, and what views show of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidacy {
+    pub(crate) rank: Rank,
     /// The director's conditions that concern the group.
     pub conditions: Vec<Condition>,
     /// The configured priority; 0 for a spare.
     pub configured: u8,
-    /// What tracking adds to the priority, or subtracts.
-    pub delta: i16,
-    /// The priority that placement uses.
-    pub effective: u8,
+
     /// A router outside the cluster, if this director receives its adverts for the instance.
     pub foreign: Option<String>,
 }
 
 impl Candidacy {
-    /// The worst severity. Everything up to a warning ranks the same. An earlier failure of the
-    /// client check is left out, so that it never outweighs tracking.
-    #[must_use]
-    pub fn severity(&self) -> Severity {
-        let all =
-            self.conditions.iter().filter(|found| found.code != Code::ClientCheckFailedBefore);
-        all.map(|condition| condition.severity).fold(Severity::Warning, Ord::max)
+    /// A candidacy without conditions.
+    pub(super) fn new(director: &Director<'_>, slot: &Slot<'_>) -> Self {
+        let (priority, configured, delta) = priority(director, slot);
+        let foreign = slot.members.iter().find_map(|(name, _)| {
+            let (address, priority) = slot.report_of(director)?.foreigners.get(*name)?.master?;
+            Some(format!("{address} advertises priority {priority}"))
+        });
+        let rank = Rank { priority, delta, ..Rank::default() };
+        Self { rank, conditions: Vec::new(), configured, foreign }
     }
 
-    #[must_use]
-    pub fn eligible(&self) -> bool {
-        self.severity() < Severity::Ineligible
-    }
-
-    #[must_use]
-    pub fn fitness(&self) -> Fitness {
-        // A failure that was measured ranks below other suspicions.
-        let has_failed = self.has(Code::CloudRecovered)
-            || self.conditions.iter().any(super::cloud::is_repeated_failure);
-        let priority = if has_failed { 0 } else { self.effective };
-        (Reverse(self.severity()), priority)
+    /// Adds a condition that leaves the director at best with `health`, and shows it as such.
+    pub(super) fn add(&mut self, mut condition: Condition, health: Health) {
+        self.rank.count(&condition, health);
+        if health != Health::of(&condition) {
+            condition.severity = health.severity();
+        }
+        self.conditions.push(condition);
     }
 
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
         self.conditions.iter().any(|condition| condition.code == code)
-    }
-
-    /// Whether health or tracking speaks for this director rather than for `other`.
-    pub(super) fn is_favoured_over(&self, other: &Self) -> bool {
-        self.severity() < other.severity()
-            || (self.fitness() > other.fitness() && self.delta > other.delta)
-    }
-
-    /// Whether a tracked link that has a weight is down.
-    pub(super) fn has_lost_link(&self) -> bool {
-        self.conditions
-            .iter()
-            .any(|found| found.code == Code::TrackingWarning && found.subject == LINK)
     }
 
     /// The conditions that make the director ineligible.
@@ -124,13 +111,11 @@ impl Candidacy {
 
     /// Whether `condition` only follows from an interface that is down. Views leave it out.
     #[must_use]
-    pub fn is_consequence(&self, Condition { code, reason, .. }: &Condition) -> bool {
-        let mut causes = self.conditions.iter().filter(|cause| cause.code == Code::InterfaceDown);
-        causes.any(|cause| {
-            let names_it = reason.split([' ', ',', ';', ':']).any(|word| word == cause.subject);
-            *code == Code::BindUntested
-                || (names_it && matches!(code, Code::BindFailed | Code::ClientNetwork))
-                || reason.strip_prefix("tracked ") == Some(&cause.reason)
+    pub fn is_consequence(&self, Condition { code, cause, remedy, .. }: &Condition) -> bool {
+        self.conditions.iter().filter(|found| found.code == Code::InterfaceDown).any(|down| {
+            // A failure with a remedy of its own would outlast the repair of the interface.
+            (code.has(Tag::NeedsInterfaces) && remedy.is_none())
+                || matches!(cause, Some(ConditionCause::Interface(name)) if *name == down.subject)
         })
     }
 
@@ -143,28 +128,19 @@ impl Candidacy {
         self.conditions.iter().filter(lowers).min_by_key(|condition| Reverse(condition.severity))
     }
 
-    /// Whether the director ranks lower for a fault that is no mere guess.
-    pub(super) fn is_impaired(&self) -> bool {
-        let lacks_access = |found: &Condition| {
-            found.code == Code::CloudFailed && found.severity == Severity::Suspect
-        };
-        self.impairment().is_some_and(|found| found.severity >= Severity::Impaired)
-            || self.conditions.iter().any(lacks_access)
-    }
-
     /// The warnings, on one line.
     #[must_use]
     pub fn remark(&self) -> Option<String> {
         let all = self.conditions.iter().filter(|found| found.severity == Severity::Warning);
-        all.map(|found| found.reason.clone()).reduce(|all, next| format!("{all}; {next}"))
+        all.map(Condition::text).reduce(|all, next| format!("{all}; {next}"))
     }
 }
 
 /// Words a condition as the reason why a director is not eligible.
 #[must_use]
 #[expect(clippy::wildcard_enum_match_arm, reason = "most reasons need no prefix")]
-pub fn describe_bar(Condition { code, reason, .. }: &Condition) -> String {
-    let prefix = match code {
+pub fn describe_bar(condition: &Condition) -> String {
+    let prefix = match &condition.code {
         Code::ForkLost => return "it has lost a fork of the history".to_owned(),
         Code::Yielding => "it yields to routers outside the cluster: ",
         Code::BindFailed | Code::OtherCluster => "it can't serve the instance: ",
@@ -174,7 +150,7 @@ pub fn describe_bar(Condition { code, reason, .. }: &Condition) -> String {
         code if Code::TRACKING_FAULTS.contains(code) => "fault: ",
         _ => "",
     };
-    format!("{prefix}{reason}")
+    format!("{prefix}{}", condition.text())
 }
 
 /// The conditions that the leader itself knows of a member, apart from its lag.
@@ -188,18 +164,15 @@ pub(crate) fn member_conditions(director: &Director<'_>) -> impl Iterator<Item =
     all.into_iter().filter(|(holds, ..)| *holds).map(|(_, code, why)| Condition::new(code, why))
 }
 
-/// A director's candidacy, before any [`Comparison`](super::Comparison) with the other directors.
-#[must_use]
-pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
+/// A director's conditions for a group, before they are weighed.
+pub(super) fn conditions(director: &Director<'_>, slot: &Slot<'_>) -> Vec<Condition> {
     let mut conditions: Vec<_> = member_conditions(director).collect();
     if slot.excludes(director.name) {
         conditions.push(Condition::new(Code::NeverHolds, crate::tracking::NEVER_HOLDS));
-        return Candidacy { conditions, configured: 0, delta: 0, effective: 0, foreign: None };
+        return conditions;
     }
     let is_holder = slot.holder == Some(director.node);
-    let mut foreign = None;
-    // A witness looks at no interface and runs no check.
-    if let Some(report) = director.report.filter(|_| director.role == Role::Director) {
+    if let Some(report) = slot.report_of(director) {
         conditions.extend(interface_conditions(director.name, report, slot));
         let reported = slot.members.iter().flat_map(|(name, _)| report.conditions.of(Some(name)));
         let of_member = report.conditions.of(None).iter();
@@ -225,28 +198,18 @@ pub fn candidacy(director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
         if slot.members.iter().any(listens) {
             conditions.push(Condition::new(Code::Yielding, "still listening for their adverts"));
         }
-        foreign = slot.members.iter().find_map(|(name, _)| {
-            let (address, priority) = report.foreigners.get(*name)?.master?;
-            Some(format!("{address} advertises priority {priority}"))
-        });
     }
-    if slot.paused && is_holder && !slot.over {
-        for condition in conditions.iter_mut().filter(|found| is_service_check(found)) {
-            condition.severity = condition.severity.min(Severity::Warning);
-        }
-    }
-    let (effective, configured, delta) = priority(director, slot);
-    if let Some((priority, address)) = slot.foreign
-        && (priority >= effective || !slot.preempt())
+    if let Some((foreign, address)) = slot.foreign
+        && (foreign >= priority(director, slot).0 || !slot.preempt())
     {
-        let why = format!("{address} is master with priority {priority}");
+        let why = format!("{address} is master with priority {foreign}");
         conditions.push(Condition::new(Code::Yielding, why));
     }
     // A holder needs no new grant, so a lag matters only once the holder is stuck.
     if !is_holder || slot.over || matches!(director.lag, Lag::Stuck | Lag::Unreached) {
         conditions.extend(director.lag.condition());
     }
-    Candidacy { conditions, configured, delta, effective, foreign }
+    conditions
 }
 
 fn interface_conditions(director: &str, report: &Eligibility, slot: &Slot<'_>) -> Vec<Condition> {
@@ -266,10 +229,11 @@ fn interface_conditions(director: &str, report: &Eligibility, slot: &Slot<'_>) -
 #[must_use]
 pub fn shared_on_link(interface: &str) -> Condition {
     let why = format!(
-        "{interface} has neighbours on its link, where only one director may answer for a VIP; \
-         put a shared VIP on lo or a dummy interface"
+        "{interface} has neighbours on its link, where only one director may answer for a VIP"
     );
-    Condition::new(Code::SharedOnLink, why).about(interface)
+    Condition::new(Code::SharedOnLink, why)
+        .with_remedy(Code::SharedOnLink.remedy())
+        .about(interface)
 }
 
 /// Among the interfaces of the instance's VIPs on the director, finds the first that is up and has
@@ -294,7 +258,7 @@ fn priority(director: &Director<'_>, slot: &Slot<'_>) -> (u8, u8, i16) {
         let delta = delta.copied().unwrap_or(0);
         (effective(configured, delta), configured, delta)
     };
-    slot.members.iter().map(of).min().unwrap_or_default()
+    slot.members.iter().map(of).min().filter(|_| !slot.excludes(director.name)).unwrap_or_default()
 }
 
 /// The priority after tracking, clamped to 1..=254 as in keepalived. 0 and 255 never change.

@@ -9,9 +9,10 @@ use std::time::Duration;
 use leasehold_model::{Backoff, Code, Condition, GroupId, NodeId};
 use leasehold_raft_core::state::{ClientRecord, ClientRecords};
 
+use super::board::Board;
 use super::clients::may_help;
-use super::decide::Board;
-use super::{Candidacy, Clients, Director, Slot, cloud, span};
+use super::rank::Rank;
+use super::{Clients, Director, Slot, span};
 use crate::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
 
 /// The group's record. While none can be stored, the directors that lost the group make up a single
@@ -91,7 +92,7 @@ pub(crate) fn review_client_records(
 
 impl Board<'_> {
     /// The director that should take over because the holder fails the client check.
-    pub(super) fn replacement_for_clients(&self, index: usize, own: &Candidacy) -> Option<NodeId> {
+    pub(super) fn replacement_for_clients(&self, index: usize, own: &Rank) -> Option<NodeId> {
         let slot = &self.slots[index];
         Clients::of(self.directors, slot).filter(Clients::calls_for_move)?;
         let record = record_of(self.directors, slot);
@@ -106,17 +107,17 @@ impl Board<'_> {
         })
     }
 
-    /// Whether `node` may take the group from the eligible holder, whose candidacy is `own`. After a
+    /// Whether `node` may take the group from the eligible holder, whose rank is `own`. After a
     /// failure that only a holder can show, a priority is no reason to risk another outage.
-    pub(super) fn may_take_back(&self, index: usize, node: NodeId, own: &Candidacy) -> bool {
-        let (slot, Some(rival)) = (&self.slots[index], self.candidacy(index, node)) else {
+    pub(super) fn may_take_back(&self, index: usize, node: NodeId, own: &Rank) -> bool {
+        let (slot, Some(rival)) = (&self.slots[index], self.rank(index, node)) else {
             return false;
         };
         if !slot.client_check_failures.contains(&node) {
-            return !cloud::has_failed_long_ago(rival) || rival.is_favoured_over(own);
+            return !rival.access.failed_long_ago || rival.is_favoured_over(own);
         }
         rival.is_favoured_over(own)
-            && (own.is_impaired() || !record_of(self.directors, slot).delays_return)
+            && (own.is_impaired || !record_of(self.directors, slot).delays_return)
     }
 
     fn next_in_round(&self, index: usize, record: &ClientRecord) -> Option<NodeId> {
@@ -124,16 +125,11 @@ impl Board<'_> {
     }
 
     /// The best standby that `among` accepts, and on which clients might be served.
-    fn best_helper(
-        &self,
-        index: usize,
-        among: impl Fn(NodeId, &Candidacy) -> bool,
-    ) -> Option<NodeId> {
-        self.best(index, |node, candidacy| {
+    fn best_helper(&self, index: usize, among: impl Fn(NodeId, &Rank) -> bool) -> Option<NodeId> {
+        self.best(index, |node, rank| {
             self.slots[index].holder != Some(node)
-                && among(node, candidacy)
-                && Director::find(self.directors, node)
-                    .is_some_and(|rival| may_help(rival, candidacy))
+                && among(node, rank)
+                && Director::find(self.directors, node).is_some_and(|rival| may_help(rival, rank))
         })
     }
 
@@ -175,7 +171,7 @@ impl Board<'_> {
 
     /// Advances the record of a group whose holder has failed.
     fn end_turn(&self, index: usize, holder: NodeId, record: &mut ClientRecord) {
-        let Some(own) = self.candidacy(index, holder) else { return };
+        let Some(own) = self.rank(index, holder) else { return };
         if self.next_in_round(index, record).is_some() {
             let worse = self.best_helper(index, |_, rival| own.is_favoured_over(rival));
             if worse.is_some() && !record.delays_return {
@@ -192,8 +188,7 @@ impl Board<'_> {
 
     /// Whether health or tracking favours a director that has lost the group, or that is unknown.
     fn may_favour_loser(&self, index: usize, holder: NodeId) -> bool {
-        let known =
-            |node| self.candidacy(index, node).filter(|found| !found.has(Code::MemberUnreachable));
+        let known = |node| self.rank(index, node).filter(|found| !found.is_silent);
         self.slots[index].client_check_failures.iter().any(|loser| {
             known(*loser).zip(known(holder)).is_none_or(|(loser, own)| loser.is_favoured_over(own))
         })

@@ -11,7 +11,8 @@ use leasehold_model::{
 };
 
 use super::client_rounds::why_it_stays;
-use super::{Candidacy, Director, Lag, Slot, cloud, networks};
+use super::rank::{Health, Rank};
+use super::{Director, Lag, Slot, cloud, networks};
 
 /// A failure of the holder that the members agree on.
 #[derive(Clone, Debug)]
@@ -132,8 +133,8 @@ impl<'a, 'b> Clients<'a, 'b> {
             true => why_it_stays(self.slot).unwrap_or_default(),
             false => ". No other member confirms that, so the instance stays".to_owned(),
         };
-        // A semicolon would begin the remedy.
-        let (names, why) = (names(&members), first.why.replace(';', ","));
+
+        let (names, why) = (names(&members), &first.why);
         let why = format!("the client check fails from {names}: {why}{remark}");
         let severity = if is_confirmed { Severity::Down } else { Severity::Warning };
         let condition =
@@ -165,19 +166,16 @@ impl<'a, 'b> Clients<'a, 'b> {
     /// Adds the cause, if the holder sees it.
     fn with_cause(&self, found: Condition) -> Condition {
         let Some(cause) = full_conntrack(self.holder) else { return found };
-        let why = format!("{}, and {}; {}", cause.reason, found.reason, cause.code.remedy());
-        Condition::new(found.code, why).with_severity(Severity::Down)
+        let why = format!("{}, and {}", cause.reason, found.reason);
+        Condition::new(found.code, why)
+            .with_remedy(cause.code.remedy())
+            .with_severity(Severity::Down)
     }
 }
 
 /// Whether nothing says that clients would fail on `rival` too.
-pub(super) fn may_help(rival: &Director<'_>, candidacy: &Candidacy) -> bool {
-    full_conntrack(rival).is_none()
-        && candidacy.conditions.iter().all(|found| {
-            let lacks_servers =
-                found.code == Code::TooFewRealServers && found.severity > Severity::Notice;
-            found.severity < Severity::Impaired && !lacks_servers
-        })
+pub(super) fn may_help(rival: &Director<'_>, rank: &Rank) -> bool {
+    full_conntrack(rival).is_none() && rank.health < Health::Impaired && !rank.lacks_real_servers
 }
 
 fn full_conntrack<'a>(member: &Director<'a>) -> Option<&'a Condition> {

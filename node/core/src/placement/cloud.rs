@@ -4,9 +4,9 @@
 //! can attach them, the lease belongs where they are, even on a drained director. Only the provider
 //! knows that place for certain, so without its confirmation an operator's pin decides.
 
-use leasehold_model::{AttachmentStatus, Code, Condition, Role, Severity};
+use leasehold_model::{AttachmentStatus, Code, Condition, Severity};
 
-use super::candidacy::Candidacy;
+use super::rank::Health;
 use super::{Director, Slot};
 
 /// What `director` reports for each of the slot's instances in a cloud.
@@ -30,90 +30,92 @@ pub(super) fn is_settled(holder: &Director<'_>, slot: &Slot<'_>) -> bool {
     statuses(holder, slot).all(|status| status.confirms(slot.epoch) && status.is_settled)
 }
 
-/// Whether the holder fails to get the addresses, while `rival` has access.
-pub(super) fn only_rival_can_attach(holder: &Candidacy, rival: &Candidacy) -> bool {
-    holder.has(Code::CloudUnattached)
-        && holder.has(Code::CloudFailed)
-        && !rival.has(Code::CloudFailed)
+/// What a director's report says of its access to the provider.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Access {
+    pub(super) fails: bool,
+    /// It has failed for so long that the other directors have tried since.
+    keeps_failing: bool,
+    /// It is the holder, and the provider has not confirmed that it has the addresses.
+    pub(super) is_unattached: bool,
+    /// Its calls have only just recovered, or it is passed over for repeated failures to attach.
+    pub(super) failed_lately: bool,
+    /// It is a spare again after such failures, though it is not known to be repaired.
+    pub(super) failed_long_ago: bool,
 }
 
-/// Whether a standby is a spare again after repeated failures to attach, though it is not known to
-/// be repaired.
-pub(super) fn has_failed_long_ago(standby: &Candidacy) -> bool {
-    let mut all = standby.conditions.iter();
-    all.any(|found| found.code == Code::CloudAttachFailed && found.severity == Severity::Notice)
-}
-
-/// Whether a standby has lately failed to attach so often that it is passed over.
-pub(super) fn is_repeated_failure(condition: &Condition) -> bool {
-    condition.code == Code::CloudAttachFailed && condition.severity >= Severity::Suspect
-}
-
-/// Weighs the failures among the director's `conditions`, and adds what it has yet to show.
-pub(super) fn judge(
-    all: &[Director<'_>],
-    director: &Director<'_>,
-    slot: &Slot<'_>,
-    conditions: &mut Vec<Condition>,
-) {
-    let is_candidate = director.role == Role::Director && director.report.is_some();
-    if statuses(director, slot).next().is_none() || !is_candidate || slot.excludes(director.name) {
-        return;
-    }
-    let holder = slot
-        .holder
-        .filter(|node| *node != director.node)
-        .and_then(|node| Director::find(all, node));
-    let is_served = !slot.over && holder.is_some_and(|holder| is_attached(holder, slot));
-    let holders_failure = holder.and_then(|holder| worst_failure(holder, slot));
-    let has_any_address = statuses(director, slot).any(|status| status.epoch.is_some());
-    if !is_served && holders_failure.is_some() && has_any_address {
-        conditions.retain(|found| found.code != Code::Drained);
-    }
-    // A director that is behind takes nothing from a drained holder.
-    let must_wait = holder.is_some_and(|holder| holder.drained) && slot.pin != Some(director.node);
-    let is_last = had_addresses_last(all, director, slot);
-    let least = if is_served {
-        Severity::Ineligible
-    } else if must_wait && (holders_failure.is_none() || !is_last) {
-        Severity::Behind
-    } else if is_last {
-        Severity::Warning
-    } else {
-        Severity::Impaired
-    };
-    let mut has_failed = false;
-    for found in conditions.iter_mut() {
-        if found.code == Code::CloudFailed {
-            (found.severity, has_failed) = (found.severity.max(least), true);
-        } else if must_wait && is_repeated_failure(found) {
-            found.severity = Severity::Behind;
+impl Access {
+    /// A report has each stage of a failure as a code and a severity.
+    pub(super) fn of(director: &Director<'_>, slot: &Slot<'_>) -> Self {
+        let Some(report) = slot.report_of(director) else { return Self::default() };
+        let is_unattached = slot.holder == Some(director.node) && !is_attached(director, slot);
+        let mut access = Self { is_unattached, ..Self::default() };
+        for found in slot.members.iter().flat_map(|(name, _)| report.conditions.of(Some(name))) {
+            match (found.code, found.severity) {
+                (Code::CloudFailed, Severity::Warning) => access.fails = true,
+                (Code::CloudFailed, _) => (access.fails, access.keeps_failing) = (true, true),
+                (Code::CloudAttachFailed, Severity::Notice) => access.failed_long_ago = true,
+                (Code::CloudAttachFailed, Severity::Warning) => {}
+                (Code::CloudAttachFailed | Code::CloudRecovered, _) => access.failed_lately = true,
+                _ => {}
+            }
         }
+        access
     }
-    // While the holder's failure is only a warning, the standbys may not have tried since it began.
-    let is_untested = statuses(director, slot).any(|status| !status.is_tested)
-        || (is_served && holders_failure == Some(Severity::Warning));
-    if slot.holder == Some(director.node) {
-        let why = "the provider has not confirmed that it has the addresses";
-        conditions.extend(
-            (!is_attached(director, slot)).then(|| Condition::new(Code::CloudUnattached, why)),
-        );
-    } else if is_untested && !has_failed {
-        let severity = if is_served || must_wait { Severity::Behind } else { Severity::Impaired };
-        let why = "it has yet to show that it has access to the provider";
-        conditions.push(Condition::new(Code::CloudUntested, why).with_severity(severity));
+}
+
+/// What the place of the addresses means for one director. The default has no effect.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    /// It has an address that the holder can't get, so it may hold although it is drained.
+    pub(super) overrides_drain: bool,
+    /// Its health at best, if its calls fail.
+    pub(super) without_access: Health,
+    /// The holder is drained, and keeps the group rather than give it to a doubtful director.
+    pub(super) must_wait: bool,
+    /// What it has yet to show.
+    pub(super) pending: Option<(Condition, Health)>,
+}
+
+impl Outlook {
+    pub(super) fn of(
+        all: &[Director<'_>],
+        director: &Director<'_>,
+        slot: &Slot<'_>,
+        own: Access,
+    ) -> Self {
+        if statuses(director, slot).next().is_none() || slot.report_of(director).is_none() {
+            return Self::default();
+        }
+        let holder = slot.holder.filter(|node| *node != director.node);
+        let holder = holder.and_then(|node| Director::find(all, node));
+        let is_served = !slot.over && holder.is_some_and(|holder| is_attached(holder, slot));
+        let holders = holder.map(|holder| Access::of(holder, slot)).unwrap_or_default();
+        let must_wait =
+            holder.is_some_and(|holder| holder.drained) && slot.pin != Some(director.node);
+        let without_access = match had_addresses_last(all, director, slot) {
+            _ if is_served => Health::Ineligible,
+            true if holders.fails || !must_wait => Health::Healthy,
+            _ if must_wait => Health::NotReady,
+            _ => Health::Impaired,
+        };
+        let is_untested = statuses(director, slot).any(|status| !status.is_tested)
+            || (is_served && holders.fails && !holders.keeps_failing);
+        let pending = if slot.holder == Some(director.node) {
+            let why = "the provider has not confirmed that it has the addresses";
+            own.is_unattached.then(|| (Condition::new(Code::CloudUnattached, why), Health::Healthy))
+        } else {
+            let health = if is_served || must_wait { Health::NotReady } else { Health::Impaired };
+            let why = "it has yet to show that it has access to the provider";
+            (is_untested && !own.fails).then(|| (Condition::new(Code::CloudUntested, why), health))
+        };
+        let has_any_address = statuses(director, slot).any(|status| status.epoch.is_some());
+        let overrides_drain = !is_served && holders.fails && has_any_address;
+        Self { overrides_drain, without_access, must_wait, pending }
     }
 }
 
 fn had_addresses_last(all: &[Director<'_>], director: &Director<'_>, slot: &Slot<'_>) -> bool {
     let epoch = |director| statuses(director, slot).map(|status| status.epoch).min().flatten();
     epoch(director).is_some_and(|own| all.iter().filter_map(epoch).all(|other| other <= own))
-}
-
-fn worst_failure(holder: &Director<'_>, slot: &Slot<'_>) -> Option<Severity> {
-    let failures = slot
-        .members
-        .iter()
-        .filter_map(|(name, _)| holder.report?.conditions.find(Some(name), Code::CloudFailed));
-    failures.map(|failure| failure.severity).max()
 }

@@ -1,4 +1,5 @@
-//! Judges the conditions that count against a director only if another director is free of them.
+//! Turns the directors' reports into ranks. Some conditions count against a director only if another
+//! director is free of them.
 //!
 //! On its own, a director can't distinguish a dead link from an idle link, or a missing route from
 //! an unnecessary route. Each director therefore reports whose hellos it receives, and its
@@ -12,20 +13,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, Connectivity, ConnectivityFault, Eligibility, HelloResults, Instance, Network,
-    NodeId, Revision, Severity, Vip,
+    Code, Condition, ConditionCause, Connectivity, ConnectivityFault, Eligibility, HelloResults,
+    Instance, Network, NodeId, Problem, Revision, Severity, Vip,
 };
 
-use super::candidacy::{Candidacy, candidacy};
+use super::candidacy::{Candidacy, conditions};
 use super::client_rounds::recent_failure;
-use super::{Clients, Director, Slot, cloud};
+use super::cloud::{Access, Outlook};
+use super::rank::Health;
+use super::{Clients, Director, Slot};
+use crate::tracking::is_service_check;
 
 /// A director's worst connectivity problem; `None` if it has no problem.
-type Trouble = Option<Condition>;
-
-fn trouble(severity: Severity, why: impl Into<String>) -> Trouble {
-    Some(Condition::new(Code::ClientNetwork, why).with_severity(severity))
-}
+type Trouble = Option<(Health, Condition)>;
 
 /// The directors' reports, prepared once for the comparisons of all instances.
 #[derive(Clone, Debug)]
@@ -67,35 +67,61 @@ impl<'a> Comparison<'a> {
     /// Each director's eligibility and rank for `slot`, in the order of `directors`.
     #[must_use]
     pub fn candidacies(&self, slot: &Slot<'_>) -> Vec<Candidacy> {
-        let mut all: Vec<Candidacy> =
-            self.directors.iter().map(|director| candidacy(director, slot)).collect();
-        for (director, candidacy) in self.directors.iter().zip(&mut all) {
-            candidacy.conditions.iter_mut().for_each(|found| self.excuse(director, slot, found));
-            cloud::judge(self.directors, director, slot, &mut candidacy.conditions);
-            candidacy.conditions.extend(recent_failure(self.directors, director.node, slot));
-        }
+        let mut all = Vec::from_iter(self.directors.iter().map(|own| self.candidacy(own, slot)));
         if self.alike {
             return all;
         }
         let troubles = self.troubles(slot);
-        let severity = |trouble: &Trouble| trouble.as_ref().map(|found| found.severity);
-        let least = troubles.iter().flatten().map(severity).min().flatten();
-        let able = troubles.iter().zip(&all).filter(|(_, candidacy)| candidacy.eligible());
-        let mut able = able.filter_map(|(trouble, _)| trouble.as_ref()).map(severity);
-        let has_rival = able.any(|severity| severity < Some(Severity::Ineligible));
+        let health = |trouble: &Trouble| trouble.as_ref().map(|(health, _)| *health);
+        let least = troubles.iter().flatten().map(health).min().flatten();
+        let able = troubles.iter().zip(&all).filter(|(_, candidacy)| candidacy.rank.may_hold());
+        let mut able = able.filter_map(|(trouble, _)| trouble.as_ref()).map(health);
+        let has_rival = able.any(|health| health < Some(Health::Ineligible));
         for (candidacy, trouble) in all.iter_mut().zip(troubles) {
-            let Some(found) = trouble.flatten() else { continue };
-            let is_certain = has_rival && found.severity == Severity::Ineligible;
-            let severity = if is_certain || found.severity == Severity::Warning {
-                found.severity
-            } else if Some(found.severity) > least {
-                Severity::Suspect
-            } else {
-                continue;
-            };
-            candidacy.conditions.push(found.with_severity(severity));
+            let Some((health, found)) = trouble.flatten() else { continue };
+            if health == Health::Healthy || (has_rival && health == Health::Ineligible) {
+                candidacy.add(found, health);
+            } else if Some(health) > least {
+                candidacy.add(found, Health::Suspect);
+            }
         }
         all
+    }
+
+    /// Weighs each of a director's conditions, apart from its connectivity.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most codes count as they are reported")]
+    pub(crate) fn candidacy(&self, director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
+        let mut candidacy = Candidacy::new(director, slot);
+        candidacy.rank.access = Access::of(director, slot);
+        let cloud = Outlook::of(self.directors, director, slot, candidacy.rank.access);
+        let is_paused = slot.paused && !slot.over && slot.holder == Some(director.node);
+        for mut found in conditions(director, slot) {
+            let reported = Health::of(&found);
+            let health = match found.code {
+                Code::ScriptCannotStart if !self.starts_elsewhere(director, slot, &found) => {
+                    found.ignore_script();
+                    Health::Healthy
+                }
+                _ if is_paused && is_service_check(&found) => Health::Healthy,
+                Code::TooFewRealServers if !self.has_more_elsewhere(director, slot, &found) => {
+                    Health::Healthy
+                }
+                Code::Drained if cloud.overrides_drain => continue,
+                Code::CloudFailed => reported.max(cloud.without_access),
+                Code::CloudAttachFailed if cloud.must_wait && reported > Health::Healthy => {
+                    Health::NotReady
+                }
+                _ => reported,
+            };
+            candidacy.add(found, health);
+        }
+        if let Some((pending, health)) = cloud.pending {
+            candidacy.add(pending, health);
+        }
+        let failure = recent_failure(self.directors, director.node, slot);
+        candidacy.rank.failed_client_check = failure.is_some();
+        candidacy.conditions.extend(failure);
+        candidacy
     }
 
     /// The members that the configuration does not exclude from `slot`.
@@ -103,36 +129,47 @@ impl<'a> Comparison<'a> {
         self.directors.iter().filter(|director| !slot.excludes(director.name))
     }
 
-    /// Lowers a reported condition to a warning, unless another director is known to be free of it.
-    fn excuse(&self, director: &Director<'_>, slot: &Slot<'_>, condition: &mut Condition) {
-        if !matches!(condition.code, Code::ScriptCannotStart | Code::TooFewRealServers) {
-            return;
-        }
-        let names = || slot.members.iter().map(|(name, _)| Some(*name));
-        let reports = self.rivals(slot).filter_map(|other| other.report);
-        let mut free = reports.filter(|report| {
-            names().all(|name| report.conditions.find_same(name, condition).is_none())
-        });
-        if condition.code == Code::ScriptCannotStart {
-            let since = condition.since.map(|since| since.revision).unwrap_or_default();
-            // A change that has freed another director may free the holder too, once it has checked it.
-            let holder = director.report.filter(|_| slot.holder == Some(director.node));
-            let checked = holder.and_then(|own| own.tracked).unwrap_or(Revision(u64::MAX));
-            if !free.any(|report| report.tracked.is_some_and(|at| (since..=checked).contains(&at)))
-            {
-                condition.ignore_script();
-            }
-            return;
-        }
+    fn reports_without(
+        &self,
+        slot: &Slot<'_>,
+        found: &Condition,
+    ) -> impl Iterator<Item = &'a Eligibility> {
+        self.rivals(slot).filter_map(|other| other.report).filter(|report| {
+            slot.members
+                .iter()
+                .all(|(name, _)| report.conditions.find_same(Some(name), found).is_none())
+        })
+    }
+
+    /// Whether another director is known to start the script that `director` can't.
+    fn starts_elsewhere(
+        &self,
+        director: &Director<'_>,
+        slot: &Slot<'_>,
+        found: &Condition,
+    ) -> bool {
+        let since = found.since.map(|since| since.revision).unwrap_or_default();
+        // A change that has freed another director may free the holder too, once it has checked it.
+        let holder = director.report.filter(|_| slot.holder == Some(director.node));
+        let checked = holder.and_then(|own| own.tracked).unwrap_or(Revision(u64::MAX));
+        self.reports_without(slot, found)
+            .any(|report| report.tracked.is_some_and(|at| (since..=checked).contains(&at)))
+    }
+
+    /// Whether another director is known to reach real servers that `director` lacks.
+    fn has_more_elsewhere(
+        &self,
+        director: &Director<'_>,
+        slot: &Slot<'_>,
+        found: &Condition,
+    ) -> bool {
         let own = director.report.and_then(|own| own.down.as_ref());
-        let is_better = |report: &Eligibility| {
-            names().all(|name| report.conditions.find(name, Code::RealServersRecovered).is_none())
+        self.reports_without(slot, found).any(|report| {
+            let mut names = slot.members.iter().map(|(name, _)| Some(*name));
+            names.all(|name| report.conditions.find(name, Code::RealServersRecovered).is_none())
                 // Older members do not report the condition, so compare the real servers too.
                 && report.down.as_ref().zip(own).is_some_and(|(down, own)| down.lacks_some_of(own))
-        };
-        if !free.any(is_better) {
-            condition.severity = condition.severity.min(Severity::Warning);
-        }
+        })
     }
 
     /// Each director's worst connectivity problem for the slot's instances. `None` for a director
@@ -141,27 +178,21 @@ impl<'a> Comparison<'a> {
         let members = &slot.members;
         let own = |director: &Director<'_>| {
             let ways = ways(director).filter(|_| !slot.excludes(director.name))?;
-            // A director that is still checking ranks lower, except for groups that it holds.
-            if ways.looking && slot.holder != Some(director.node) {
-                let why = "it has not checked its routes and links yet";
-                return Some(Some(Condition::new(Code::RoutesUnchecked, why)));
-            }
+            let holds = slot.holder == Some(director.node);
             let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
-            let judge = |lack: &ConnectivityFault| {
-                let severity = match lack.cut_off {
-                    true => Severity::Ineligible,
-                    false
-                        if slot.holder == Some(director.node)
-                            && self.serves_despite(lack, slot) =>
-                    {
-                        Severity::Warning
-                    }
-                    false => Severity::Suspect,
-                };
-                trouble(severity, &lack.why)
+            let judge = |lack: &ConnectivityFault| match lack.cut_off {
+                true => (Health::Ineligible, lack.condition()),
+                false if holds && self.serves_despite(lack, slot) => {
+                    (Health::Healthy, lack.condition())
+                }
+                false => (Health::Suspect, lack.condition()),
             };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
-            Some(lacks.map(judge).max().flatten())
+            // A director that is still checking ranks lower, except for groups that it holds.
+            let why = "it has not checked its routes and links yet";
+            let unchecked = (ways.looking && !holds)
+                .then(|| (Health::Suspect, Condition::new(Code::RoutesUnchecked, why)));
+            Some(lacks.map(judge).max().max(unchecked))
         };
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
         if !self.links.is_empty() {
@@ -239,27 +270,26 @@ impl<'a> Comparison<'a> {
         let judge = |(director, name): (&Director<'_>, &&str)| {
             let missed: BTreeSet<NodeId> =
                 all().filter(|other| lost(director.node, *other)).collect();
-            if alone.contains(&director.node) {
+            let (health, problem) = if alone.contains(&director.node) {
                 let how =
                     if missed.is_empty() { "they do not hear it" } else { "it does not hear them" };
                 let others = self.list(&together);
-                let why = format!(
-                    "{others} hear each other on {name}, but {how}; check its cable, switch port \
-                     and VLAN"
-                );
-                trouble(Severity::Ineligible, why)
+                let why = format!("{others} hear each other on {name}, but {how}");
+                (Health::Ineligible, Problem::new(why, "check its cable, switch port and VLAN"))
             } else if says(director.node).is_some_and(|own| own.never) && !together.is_empty() {
                 // Not ineligible: the director may be on a separate network, to which the VIP is
                 // routed.
                 let others = self.list(&together);
-                let why = format!("it has never heard from {others} on {name}; check its VLAN");
-                trouble(Severity::Suspect, why)
+                let why = format!("it has never heard from {others} on {name}");
+                (Health::Suspect, Problem::new(why, "check its VLAN"))
             } else if missed.is_subset(&alone) {
-                None
+                return None;
             } else {
                 let others = self.list(&missed);
-                trouble(Severity::Warning, format!("it does not hear {others} on {name} any more"))
-            }
+                (Health::Healthy, format!("it does not hear {others} on {name} any more").into())
+            };
+            let cause = Some(ConditionCause::Interface((*name).to_owned()));
+            Some((health, Condition { cause, ..Condition::new(Code::ClientNetwork, problem) }))
         };
         self.directors.iter().zip(names).map(judge).collect()
     }
@@ -306,6 +336,6 @@ pub fn complaints(ways: &Connectivity, name: impl Fn(NodeId) -> String) -> BTree
             )
         })
     };
-    let lacks = ways.lacks.iter().map(|lack| lack.why.clone());
+    let lacks = ways.lacks.iter().map(|lack| lack.condition().text());
     lacks.chain(ways.hearing.iter().filter_map(lost)).collect()
 }

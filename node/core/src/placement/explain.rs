@@ -6,15 +6,20 @@ mod part;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Code, GroupId, NodeId, Severity};
+use leasehold_model::{BootNanos, GroupId, NodeId, Severity};
 use serde::Serialize;
 
-use super::decide::{Board, Placer, Unfit, why_not};
-use super::shares::{Share, Step};
-use super::{Candidacy, Cause, Clients, Decision, Director, Slot};
-use crate::timers::AGREES_WITHIN;
+use super::board::Board;
+use super::decide::{Awaited, Hindrance, Ruling, Stay};
+use super::forecast::{Course, FORECAST_ROUNDS, Forecast, ForetoldMove};
+use super::{Cause, Clients, Director, Placer, Slot};
 
 pub use part::Part;
+
+/// The leader decides nothing while it explains, so it looks less far ahead among many groups.
+const RULINGS_MAX: usize = 4096;
+/// Enough for a wait, the move at its end, and a round that finds nothing left.
+const ROUNDS_MIN: usize = 3;
 
 /// The placement of one instance at one instant. [`fmt::Display`] formats it for the terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -63,28 +68,27 @@ impl Placer {
     ) -> Option<Explanation> {
         let index = slots.iter().position(|slot| slot.group == group)?;
         let slot = &slots[index];
-        let mut after = self.clone();
-        let placement = after.place(directors, slots, leader, now);
-        let decision = placement.decisions.iter().find(|decision| decision.group() == group);
-        let board = Board::new(directors, slots, leader);
-        let teller = Teller { placer: self, board: &board, index, slot, now };
-        let (holding, parts, next) = match slot.owner {
-            Some(_) => teller.shared(),
+        let rounds = (RULINGS_MAX / slots.len()).clamp(ROUNDS_MIN, FORECAST_ROUNDS);
+        let forecast = self.clone().forecast(directors, slots.to_vec(), leader, now, rounds);
+        let mut board = Board::new(directors, slots, leader);
+        let successor = board.successors(index + 1)[index];
+        let writer = Writer { placer: self, board: &board, forecast: &forecast, index, slot, now };
+        let (holding, parts, mut next) = match slot.owner {
+            Some(_) => writer.shared(),
             None => {
-                let wait = after.waits.get(&group);
-                (
-                    teller.holding(),
-                    teller.parts(),
-                    teller.next(decision, wait.and_then(|wait| wait.rival)),
-                )
+                let parts = directors.iter().filter_map(|member| writer.part(index, member.node));
+                (writer.holding(), parts.collect(), writer.next(successor))
             }
         };
+        if !forecast.is_complete && forecast.courses[index].moves.is_empty() {
+            next.push("too many moves are pending to foretell all of them".to_owned());
+        }
         Some(Explanation {
             instance: slot.name.to_owned(),
             holding,
             cause: slot.cause,
             changed_ago_ms: ms(slot.changed_ago),
-            pin: slot.pin.map(|pin| teller.name(pin)),
+            pin: slot.pin.map(|pin| writer.name(pin)),
             preempt: slot.preempt(),
             preempt_delay_ms: slot.preempt_delay_ms(),
             parts,
@@ -93,15 +97,16 @@ impl Placer {
     }
 }
 
-struct Teller<'a> {
+struct Writer<'a> {
     placer: &'a Placer,
     board: &'a Board<'a>,
+    forecast: &'a Forecast<'a>,
     index: usize,
     slot: &'a Slot<'a>,
     now: BootNanos,
 }
 
-impl Teller<'_> {
+impl Writer<'_> {
     fn name(&self, node: NodeId) -> String {
         let known = Director::find(self.board.directors, node);
         known.map_or_else(|| format!("node {node} (removed)"), |director| director.name.to_owned())
@@ -118,179 +123,146 @@ impl Teller<'_> {
         }
     }
 
-    fn parts(&self) -> Vec<Part> {
-        let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
-        let part = |(director, candidacy): (&Director<'_>, &Candidacy)| {
-            let since = self.placer.eligible_since(self.slot.group, director.node);
-            let holds = !self.slot.over && self.slot.holder == Some(director.node);
-            let mut candidacy = candidacy.clone();
-            if let Some(clients) = Clients::of(self.board.directors, self.slot).filter(|_| holds) {
-                let failures = clients
-                    .failures()
-                    .map(|failure| failure.condition.with_severity(Severity::Warning));
-                candidacy.conditions.extend(failures);
-            }
-            Part {
-                name: director.name.to_owned(),
-                holds,
-                eligible_ms: since.map(|since| ms(self.now.since(since))),
-                candidacy,
-            }
-        };
-        all.map(part).collect()
+    fn part(&self, index: usize, node: NodeId) -> Option<Part> {
+        let slot = &self.board.slots[index];
+        let holds = !slot.over && slot.holder == Some(node);
+        let mut candidacy = self.board.candidacy(index, node)?.clone();
+        if let Some(clients) = Clients::of(self.board.directors, slot).filter(|_| holds) {
+            let failures = clients.failures().map(|failure| failure.condition);
+            candidacy
+                .conditions
+                .extend(failures.map(|found| found.with_severity(Severity::Warning)));
+        }
+        let since = self.placer.eligible_since(slot.group, node);
+        let eligible_ms = since.map(|since| ms(self.now.since(since)));
+        Some(Part { name: self.name(node), holds, eligible_ms, candidacy })
     }
 
     /// The holders, member lines and next steps of a shared instance. Each director is evaluated
     /// for its own share.
     fn shared(&self) -> (Holding, Vec<Part>, Vec<String>) {
         let shares = self.board.shares(self.index);
-        let since = |share: &Share<'_>| {
-            self.placer.eligible_since(self.board.slots[share.slot].group, share.node)
-        };
-        let part = |share: &Share<'_>| Part {
-            name: self.name(share.node),
-            holds: !self.board.slots[share.slot].over,
-            eligible_ms: since(share).map(|since| ms(self.now.since(since))),
-            candidacy: share.candidacy.clone(),
-        };
-        let parts: Vec<Part> = shares.iter().map(part).collect();
-        let next = |share: &Share<'_>| {
-            let name = self.name(share.node);
-            let left = since(share).unwrap_or(self.now).after(AGREES_WITHIN).since(self.now);
-            match (self.board.step(share.slot), share.serves, share.candidacy.eligible()) {
-                (Step::Join, ..) => Some(format!("{name} starts serving it")),
-                (Step::Disagrees, ..) => Some(format!(
-                    "{name} starts serving it when its health checks match those of a serving \
-                     director, or in {}",
-                    span(ms(left))
-                )),
-                (Step::Leave { .. }, _, true) => Some(format!(
-                    "{name} stops serving it if it still ranks lower after the directors have \
-                     checked the configuration"
-                )),
-                (Step::Leave { .. }, ..) => Some(format!("{name} stops serving it")),
-                (Step::Stay, true, false) if !share.candidacy.has(Code::MemberUnreachable) => {
-                    Some(format!("it stays with {name} until another director serves it"))
-                }
-                (Step::Stay, ..) => None,
-            }
-        };
-        let holders = parts.iter().filter(|part| part.holds).map(|part| part.name.clone());
-        (Holding::Shared(holders.collect()), parts, shares.iter().filter_map(next).collect())
-    }
-
-    /// The expected next steps. `rival` is a director that ranks above the holder, though the move
-    /// may still be pending.
-    fn next(&self, decision: Option<&Decision>, rival: Option<NodeId>) -> Vec<String> {
-        match decision {
-            Some(Decision::Grant { to, .. }) => {
-                return vec![format!("{} takes over", self.name(*to))];
-            }
-            Some(Decision::Handover { to, cause, .. }) => {
-                let why = match cause {
-                    Cause::Moved => "an operator moved it there",
-                    Cause::Drained => "the holder is drained",
-                    Cause::Stopped => "the holder is stopping",
-                    Cause::Unserviceable => "the holder can't serve it",
-                    Cause::ClientCheckFailed => "the client check fails",
-                    Cause::Yielded => "the holder yields to a router outside the cluster",
-                    Cause::Preempted => "that director has a higher priority",
-                    Cause::Balanced => "that director holds fewer leases",
-                    Cause::Created | Cause::Expired | Cause::DaemonDied => "it has no holder",
-                };
-                return vec![format!("it moves to {}: {why}", self.name(*to))];
-            }
-            None => {}
-        }
-        let Some(holder) = self.slot.holder.filter(|_| !self.slot.over) else {
-            let next = match self.board.best(self.index, |_, _| true) {
-                Some(_) => "it gets a holder once the directors have checked the configuration",
-                None => "it stays without a holder: no director is eligible",
+        let parts = Vec::from_iter(shares.iter().filter_map(|own| self.part(own.slot, own.node)));
+        let next = shares.iter().filter_map(|share| {
+            let (name, course) = (self.name(share.node), &self.forecast.courses[share.slot]);
+            let Some(first) = course.moves.first() else {
+                return (course.last == Some(Ruling::Stay(Stay::NoSuccessor)))
+                    .then(|| format!("it stays with {name} until another director serves it"));
             };
-            return vec![next.to_owned()];
-        };
-        if let Some(to) = self.slot.handover
-            && self.board.eligible(self.index, to)
-        {
-            return vec![format!(
-                "{} takes over when {} releases it",
-                self.name(to),
-                self.name(holder)
-            )];
-        }
-        if let Some(rival) = rival.map(|rival| self.name(rival)) {
-            return vec![format!(
-                "it moves to {rival} if {rival} still ranks above the holder after both \
-                 directors have checked the new configuration"
-            )];
-        }
-        self.next_of_held(holder)
+            let verb = if first.to.is_some() { "starts" } else { "stops" };
+            Some(format!("{name} {verb} serving it{}", when(course, first)))
+        });
+        let holders = parts.iter().filter(|part| part.holds).map(|part| part.name.clone());
+        (Holding::Shared(holders.collect()), parts, next.collect())
     }
 
-    fn next_of_held(&self, holder: NodeId) -> Vec<String> {
-        let name = self.name(holder);
-        let other = self.board.best(self.index, |node, _| node != holder);
-        let own = self.board.candidacy(self.index, holder);
-        match own.and_then(why_not) {
-            Some(Unfit::Because(_)) => {
-                return vec![format!("it stays with {name}: no other director is eligible")];
+    /// The first move or the reason for none, and then what a failure of the holder would do. Later
+    /// moves depend on what the new holder reports.
+    fn next(&self, successor: Option<NodeId>) -> Vec<String> {
+        let course = &self.forecast.courses[self.index];
+        let first = course.moves.first();
+        let (foretold, stay) = match (first, &course.last) {
+            (Some(first), _) => (Some(self.describe_move(first, &when(course, first))), None),
+            (None, Some(Ruling::WaitUntil(at, _))) => {
+                (Some(format!("a move is due in {}", span(ms(at.since(self.now))))), None)
             }
-            None if own.is_some() => {}
-            Some(Unfit::Silent) | None => {
-                let then = other.map_or_else(
-                    || "and then nobody takes over: no other director is eligible".to_owned(),
-                    |other| format!("and then {} takes over", self.name(other)),
-                );
-                return vec![format!("the lease expires unless {name} renews it, {then}")];
+            (None, Some(Ruling::Stay(stay))) => (None, Some(stay)),
+            (None, _) => (None, None),
+        };
+        let Some(holder) = self.slot.holder.filter(|_| !self.slot.over) else {
+            let nobody = "it stays without a holder: no director is eligible";
+            return vec![foretold.unwrap_or(nobody.to_owned())];
+        };
+        let name = self.name(holder);
+        let then = match successor {
+            Some(_) if Director::is_needed_for_quorum(self.board.directors, holder) => {
+                format!("nobody takes over: the quorum needs {name}")
+            }
+            Some(other) => format!("{} takes over", self.name(other)),
+            None => "nobody takes over: no other director is eligible".to_owned(),
+        };
+        let mut next = Vec::from_iter(foretold);
+        match stay {
+            None if first.is_some_and(|first| first.after.is_zero()) => return next,
+            None | Some(Stay::HandingOver) => {}
+            Some(Stay::HolderSilent) => {
+                return vec![format!("the lease expires unless {name} renews it, and then {then}")];
+            }
+            Some(Stay::NoSuccessor) => {
+                let needed = if successor.is_some() { "ready" } else { "eligible" };
+                return vec![format!("it stays with {name}: no other director is {needed}")];
+            }
+            Some(Stay::Settled(_)) if self.slot.paused => next.push(format!(
+                "until the pause ends, it stays with {name} despite priorities and checks"
+            )),
+            Some(Stay::Settled(rivals)) => {
+                next.extend(rivals.iter().map(|(rival, why)| self.describe_rival(*rival, *why)));
             }
         }
-        let mut next = match self.slot.paused {
-            true => vec![format!(
-                "until the pause ends, it stays with {name} despite priorities and checks"
-            )],
-            false => own.map(|own| self.challenge(own, holder)).unwrap_or_default(),
-        };
-        next.push(match other {
-            Some(_) if Director::is_needed_for_quorum(self.board.directors, holder) => {
-                format!("if {name} fails, nobody takes over: the quorum needs {name}")
-            }
-            Some(other) => format!("if {name} fails, {} takes over", self.name(other)),
-            None => format!("if {name} fails, nobody takes over: no other director is eligible"),
-        });
+        next.push(format!("if {name} fails, {then}"));
         next
     }
 
-    /// Explains why each director that ranks above the holder does not hold the instance.
-    fn challenge(&self, own: &Candidacy, holder: NodeId) -> Vec<String> {
-        let pinned = self.slot.pin == Some(holder);
-        let delay = Duration::from_millis(self.slot.preempt_delay_ms().into());
-        let all = self.board.directors.iter().zip(self.board.candidacies(self.index));
-        let higher = all
-            .filter(|(_, candidacy)| candidacy.eligible() && candidacy.fitness() > own.fitness());
-        let describe = |(director, candidacy): (&Director<'_>, &Candidacy)| {
-            let (name, priority) = (director.name, candidacy.effective);
-            if pinned {
-                return format!("{name} has priority {priority}, but the instance is pinned");
-            }
-            if !self.slot.preempt() {
-                return format!("{name} has priority {priority}, but preemption is off");
-            }
-            if !self.board.may_take_back(self.index, director.node, own) {
-                let until = match candidacy.is_favoured_over(own) {
+    fn describe_move(&self, &ForetoldMove { to, cause, .. }: &ForetoldMove, when: &str) -> String {
+        let name = to.map_or("nobody".to_owned(), |to| self.name(to));
+        let Some(holder) = self.slot.holder.filter(|_| !self.slot.over) else {
+            return format!("{name} takes over{when}");
+        };
+        let Some(to) = to.filter(|_| self.slot.handover.is_none()) else {
+            return format!("{name} takes over when {} releases it", self.name(holder));
+        };
+        let why = match cause {
+            Cause::Preempted => return format!("{} and takes over{when}", self.with_priority(to)),
+            Cause::Moved => "an operator moved it there",
+            Cause::Drained => "the holder is drained",
+            Cause::Stopped => "the holder is stopping",
+            Cause::Unserviceable => "the holder can't serve it",
+            Cause::ClientCheckFailed => "the client check fails",
+            Cause::Yielded => "the holder yields to a router outside the cluster",
+            Cause::Balanced => "that director holds fewer leases",
+            Cause::Created | Cause::Expired | Cause::DaemonDied => "it has no holder",
+        };
+        format!("it moves to {name}{when}: {why}")
+    }
+
+    fn describe_rival(&self, rival: NodeId, hindrance: Hindrance) -> String {
+        let why = match hindrance {
+            Hindrance::Pinned => "the instance is pinned",
+            Hindrance::PreemptionOff => "preemption is off",
+
+            Hindrance::FailedAsHolder { tries_again } => {
+                let until = match tries_again {
                     true => "it tries again within an hour",
                     false => "its priority alone moves nothing",
                 };
-                return format!(
-                    "{name} has priority {priority}, but failed as the holder, so {until}; after \
-                     the repair, run `leasehold move {} --to {name}`",
-                    self.slot.members[0].0
-                );
+                let (instance, name) = (self.slot.members[0].0, self.name(rival));
+                &format!(
+                    "failed as the holder, so {until}; after the repair, run `leasehold move \
+                     {instance} --to {name}`"
+                )
             }
-            let since = self.placer.eligible_since(self.slot.group, director.node);
-            let left = since.unwrap_or(self.now).after(delay).since(self.now);
-            format!("{name} has priority {priority} and takes over in {}", span(ms(left)))
         };
-        higher.map(describe).collect()
+        format!("{}, but {why}", self.with_priority(rival))
+    }
+
+    fn with_priority(&self, node: NodeId) -> String {
+        let priority = self.board.rank(self.index, node).map_or(0, |rank| rank.priority);
+        format!("{} has priority {priority}", self.name(node))
+    }
+}
+
+/// The time of the `first` move, to follow a verb.
+fn when(course: &Course, first: &ForetoldMove) -> String {
+    let left = span(ms(first.after));
+    match course.awaits {
+        _ if first.after.is_zero() => String::new(),
+        None | Some(Awaited::Delay) => format!(" in {left}"),
+        Some(Awaited::Checks) => {
+            format!(" within {left}, unless pending checks of the configuration change that")
+        }
+        Some(Awaited::RealServers) => {
+            format!(" when its health checks match those of a serving director, or in {left}")
+        }
     }
 }
 

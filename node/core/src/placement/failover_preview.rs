@@ -3,19 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Code, Eligibility, GroupId, NodeId, Role, Severity};
+use leasehold_model::{BootNanos, Code, Eligibility, GroupId, NodeId, Role, Severity};
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
-use super::decide::Board;
-use super::{Director, Slot, describe_bar};
+use super::board::Board;
+use super::decide::{Ruling, decide};
+use super::{Director, Placer, Slot, describe_bar};
 use crate::cluster_health::{self, LeaderFindings};
 
 /// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;
 
 /// Begins [`Successor::Nobody`] if another director is eligible, and only the holder's vote would be
-/// missing. `ok-to-stop` reads this text, also from other versions.
+/// missing. Earlier versions say that only by this text.
 pub(crate) const QUORUM_NEEDS: &str = "the quorum needs";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,10 @@ pub struct FailoverPreview {
     /// Groups with the same successor are listed together, which keeps the message small with
     /// thousands of groups.
     pub prospects: Vec<(Successor, Vec<GroupId>)>,
+    /// By director: the groups that it would get in the clean stop of a holder that the quorum needs.
+    /// Empty from an older leader.
+    #[serde(default)]
+    pub successors_if_stopped: BTreeMap<String, BTreeSet<GroupId>>,
     /// The problems of each member, by name.
     pub troubles: BTreeMap<String, BTreeSet<String>>,
     /// Warnings that two machines may serve one VIP, because of another cluster or a BPF program
@@ -67,14 +72,16 @@ impl FailoverPreview {
         slots: &[Slot<'_>],
         leader: NodeId,
     ) -> Self {
-        let board = Board::new(directors, slots, leader);
+        let mut board = Board::new(directors, slots, leader);
         let name = |node| Director::name_of(directors, node);
         let mut prospects: BTreeMap<Successor, Vec<GroupId>> = BTreeMap::new();
-        for (index, slot) in slots.iter().enumerate() {
+        let mut successors_if_stopped: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (index, (slot, next)) in slots.iter().zip(board.successors(slots.len())).enumerate() {
             let is_other = |node| slot.holder != Some(node);
-            let prospect = match board.best(index, |node, _| is_other(node)) {
+            let prospect = match next {
                 Some(next) => match slot.holder {
                     Some(holder) if Director::is_needed_for_quorum(directors, holder) => {
+                        successors_if_stopped.entry(name(next)).or_default().insert(slot.group);
                         Successor::Nobody(format!("{QUORUM_NEEDS} {}", name(holder)))
                     }
                     Some(_) | None => Successor::Next(name(next)),
@@ -109,11 +116,12 @@ impl FailoverPreview {
         let mut warnings = vips_in_use(directors.iter().filter_map(|director| director.report));
         warnings.extend(directors.iter().filter_map(|director| {
             let displaced = director.report?.conditions.find(None, Code::FenceDisplaced)?;
-            Some(format!("{}: {}", director.name, displaced.reason))
+            Some(format!("{}: {}", director.name, displaced.text()))
         }));
         let prospects = prospects.into_iter().collect();
         Self {
             prospects,
+            successors_if_stopped,
             troubles,
             warnings,
             findings: Some(findings),
@@ -121,8 +129,14 @@ impl FailoverPreview {
             priority_deltas: by_member(directors, |report| Some(report.priority_delta.clone())),
             checking: checking(state, directors),
             unreached_voters: unreached_voters(directors),
-            moving: board.has_pending_move(),
+            moving: has_pending_move(board),
         }
+    }
+
+    #[must_use]
+    pub fn successor_if_stopped(&self, group: GroupId) -> Option<String> {
+        let mut all = self.successors_if_stopped.iter();
+        all.find(|(_, groups)| groups.contains(&group)).map(|(name, _)| name.clone())
     }
 
     #[must_use]
@@ -131,6 +145,22 @@ impl FailoverPreview {
         all.flat_map(|(prospect, groups)| groups.iter().map(move |group| (*group, prospect)))
             .collect()
     }
+}
+
+/// Whether a group is changing its holder, or will once the directors have checked the
+/// configuration. A move that waits for a delay, such as `preempt_delay_ms`, does not count.
+fn has_pending_move(board: Board<'_>) -> bool {
+    let is_pending = |(index, slot): (usize, &Slot<'_>)| {
+        let is_free = slot.over && slot.owner.is_none();
+        slot.handover.is_some() || (is_free && board.candidates(index).next().is_some())
+    };
+    if board.slots.iter().enumerate().any(is_pending) {
+        return true;
+    }
+    // Without a history, every delay has only just begun.
+    let (rulings, waits) = decide(board, &Placer::new(), BootNanos(0));
+    rulings.iter().any(|ruling| matches!(ruling, Ruling::Move { .. }))
+        || waits.values().any(|wait| wait.rival.is_some())
 }
 
 fn by_member<T>(
@@ -161,7 +191,7 @@ pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a Eligibility>) -> Vec<St
     let all = reports.flat_map(|report| report.conditions.iter());
     let in_use = all.filter(|(_, condition)| condition.code == Code::OtherCluster);
     let by_instance: BTreeMap<_, _> =
-        in_use.filter_map(|(instance, condition)| Some((instance?, &condition.reason))).collect();
+        in_use.filter_map(|(instance, condition)| Some((instance?, condition.text()))).collect();
     let lines = by_instance.into_iter().map(|(instance, message)| format!("{instance}: {message}"));
     lines.take(TROUBLES_MAX).collect()
 }

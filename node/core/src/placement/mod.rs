@@ -4,9 +4,11 @@
 //! the last [`Placement::wake`] is due. Decisions become log entries, which have no effect if the
 //! lease has changed in the meantime.
 //!
-//! docs/placement.md has the rules. A director's [`Candidacy`] lists its conditions, and the worst
-//! of them ranks the director. Eligible directors rank by: an operator's pin, that severity,
-//! priority, being the holder, fewest leases, not being the leader, lowest node id.
+//! docs/placement.md has the rules. The code has three steps:
+//!
+//! 1. [`Comparison`] weighs each director's conditions, and gives it a rank for each group.
+//! 2. `decide.rs` reads the ranks, and rules for each group that it moves, waits or stays, and why.
+//! 3. The leader acts on the rulings. `forecast.rs` runs them ahead, for `explain` and dry runs.
 //!
 //! A shared instance has a group for each director, and rules of its own: see `shares.rs`.
 //!
@@ -14,6 +16,7 @@
 //! that sum and evens out the loads. So with unchanged reports, groups never move in circles.
 //! Only a failing client check moves a group on and on, with growing waits: see `client_rounds.rs`.
 
+mod board;
 mod candidacy;
 mod client_rounds;
 mod clients;
@@ -22,7 +25,10 @@ mod compare;
 mod decide;
 mod explain;
 mod failover_preview;
+mod forecast;
 mod pin;
+mod placer;
+mod rank;
 mod shares;
 mod wait;
 
@@ -39,19 +45,19 @@ use leasehold_model::{
 use leasehold_raft_core::state::ClientRecord;
 use serde::{Deserialize, Serialize};
 
+pub use board::{Load, successors};
 pub(crate) use candidacy::member_conditions;
-pub use candidacy::{
-    Candidacy, Fitness, Lag, candidacy, describe_bar, effective, interfaces, shared_on_link,
-    wire_of,
-};
+pub use candidacy::{Candidacy, Lag, describe_bar, effective, interfaces, shared_on_link, wire_of};
 pub(crate) use client_rounds::review_client_records;
 pub(crate) use clients::Clients;
 pub use compare::{Comparison, complaints, networks};
-pub use decide::{Load, Placer, successors};
 pub use explain::{Explanation, Holding, Part, span};
 pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
+pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
 pub use pin::{Pin, PinOutcome};
+pub use placer::Placer;
+pub(crate) use rank::Rank;
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]
@@ -162,6 +168,11 @@ impl Slot<'_> {
     #[must_use]
     pub fn excludes(&self, director: &str) -> bool {
         self.members.iter().any(|(_, instance)| instance.excludes(director))
+    }
+
+    /// The member's report, if it bears on the group. A witness runs no check.
+    fn report_of<'a>(&self, member: &Director<'a>) -> Option<&'a Eligibility> {
+        member.report.filter(|_| member.role == Role::Director && !self.excludes(member.name))
     }
 
     /// Whether the director's connectivity fault shows on a network of this group's VIPs.

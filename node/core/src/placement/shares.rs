@@ -8,41 +8,64 @@
 //! director that has just started has checked none yet, so it joins only when its results match
 //! those of a serving director.
 
-use leasehold_model::{Cause, NodeId, RealName, Service, Severity};
+use leasehold_model::{Cause, NodeId, RealName, Service};
 
-use super::decide::{Board, Unfit, why_not};
-use super::{Candidacy, Director, Lag};
-
-/// The next action for one share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    Stay,
-    Join,
-    /// The director could join, but its real server checks differ from those of the serving
-    /// directors.
-    Disagrees,
-    /// The director stops serving. `to` is another director that keeps serving the instance.
-    Leave {
-        to: NodeId,
-        cause: Cause,
-    },
-}
+use super::board::Board;
+use super::decide::{Awaited, Round, Ruling, Stay};
+use super::rank::{Health, Rank};
+use super::{Director, Lag, Slot};
+use crate::timers::AGREES_WITHIN;
 
 /// A director's state and eligibility for its own share.
 #[derive(Clone, Copy)]
 pub(super) struct Share<'a> {
     pub(super) slot: usize,
     pub(super) node: NodeId,
-    pub(super) candidacy: &'a Candidacy,
+    rank: &'a Rank,
     /// The director has the lease, and has not been asked to give it up.
-    pub(super) serves: bool,
+    serves: bool,
     /// The director keeps up with the log, so it has learned of its grant.
     follows: bool,
 }
 
 impl Share<'_> {
     fn is_sound(&self) -> bool {
-        self.candidacy.severity() < Severity::Impaired
+        self.rank.health < Health::Impaired
+    }
+}
+
+impl Round<'_> {
+    /// A handover ends the share, and names another director that keeps serving the instance.
+    pub(super) fn share(&mut self, index: usize, slot: &Slot<'_>) -> Ruling {
+        let all = self.board.shares(index);
+        let Some(own) = all.iter().find(|share| share.slot == index) else {
+            return Ruling::SETTLED;
+        };
+        let reliable = || all.iter().filter(|share| share.follows && share.rank.may_hold());
+        let serving = || reliable().filter(|share| share.serves);
+        let sound = || serving().filter(|share| share.is_sound());
+        if own.serves {
+            let nodes = [serving().next(), sound().next()].map(|share| Some(share?.node));
+            return match (own.rank.leaves_for, nodes) {
+                _ if own.rank.is_silent => Ruling::Stay(Stay::HolderSilent),
+                (Some(cause), [Some(to), _]) => Ruling::Move { to, cause },
+                (Some(_), [None, _]) => Ruling::Stay(Stay::NoSuccessor),
+                (None, [_, Some(to)]) if !own.is_sound() => {
+                    self.move_once_checked(slot, to, Cause::Unserviceable)
+                }
+                (None, _) => Ruling::SETTLED,
+            };
+        }
+        let is_needed = own.is_sound() || !reliable().any(Share::is_sound);
+        if !(slot.over && own.rank.may_hold() && is_needed) {
+            return Ruling::SETTLED;
+        }
+        let agrees = |share| self.board.down(share) == self.board.down(own);
+        let agrees_by = self.due(slot, own.node, AGREES_WITHIN);
+        if self.now < agrees_by && sound().next().is_some() && !sound().any(agrees) {
+            return Ruling::WaitUntil(agrees_by, Awaited::RealServers);
+        }
+        Ruling::grant(slot, own.node)
     }
 }
 
@@ -58,35 +81,9 @@ impl Board<'_> {
             let (node, serves) = (state.owner?, !state.over && state.handover.is_none());
             let lag = Director::find(self.directors, node)?.lag;
             let follows = matches!(lag, Lag::None | Lag::Probation);
-            Some(Share { slot, node, candidacy: self.candidacy(slot, node)?, serves, follows })
+            Some(Share { slot, node, rank: self.rank(slot, node)?, serves, follows })
         };
         (first..self.slots.len()).take_while(is_alike).filter_map(share).collect()
-    }
-
-    pub(super) fn step(&self, slot: usize) -> Step {
-        let all = self.shares(slot);
-        let Some(own) = all.iter().find(|share| share.slot == slot) else { return Step::Stay };
-        let reliable = || all.iter().filter(|share| share.follows && share.candidacy.eligible());
-        let serving = || reliable().filter(|share| share.serves);
-        if own.serves {
-            let (to, cause) = match why_not(own.candidacy) {
-                Some(Unfit::Because(cause)) => (serving().next(), cause),
-                None if !own.is_sound() => {
-                    (serving().find(|share| share.is_sound()), Cause::Unserviceable)
-                }
-                // An unreachable holder can't be asked to leave. It keeps its share while it renews.
-                Some(Unfit::Silent) | None => return Step::Stay,
-            };
-            return to.map_or(Step::Stay, |to| Step::Leave { to: to.node, cause });
-        }
-        let is_needed = own.is_sound() || !reliable().any(Share::is_sound);
-        if !(self.slots[slot].over && own.candidacy.eligible() && is_needed) {
-            return Step::Stay;
-        }
-        let mut sound = serving().filter(|share| share.is_sound()).peekable();
-        let agrees =
-            sound.peek().is_none() || sound.any(|share| self.down(share) == self.down(own));
-        if agrees { Step::Join } else { Step::Disagrees }
     }
 
     /// The real servers that the share's director reports as failed, limited to servers that may

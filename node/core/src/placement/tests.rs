@@ -4,6 +4,7 @@ mod clients;
 mod cloud;
 mod conditions;
 mod connectivity;
+mod generate;
 mod maintenance;
 mod one_answerer;
 mod settle;

@@ -7,7 +7,7 @@
 
 use leasehold_model::{BootNanos, Cause, Code, Eligibility, Instance, NodeId, Revision};
 
-use super::{Director, Slot};
+use super::{Director, Lag, Slot};
 use crate::timers::CHECKED_WITHIN;
 
 /// A pending decision: the first grant of a new group, or a move from a holder that still serves.
@@ -45,7 +45,7 @@ impl Wait {
         let is_concerned = |director: &&Director<'_>| match self.rival {
             Some(rival) => director.node == rival || slot.holder == Some(director.node),
             None if slot.excludes(director.name) => false,
-            None => !director.drained && director.lag.condition().is_none(),
+            None => !director.drained && director.lag == Lag::None,
         };
         let mut reports = directors.iter().filter(is_concerned).filter_map(|found| found.report);
         now >= self.until || reports.all(|report| self.has_checked(report, slot, cause))

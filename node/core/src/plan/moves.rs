@@ -6,12 +6,10 @@ use std::net::IpAddr;
 use leasehold_model::{BootNanos, Cause, Code, Config, Eligibility, GroupId, NodeId, Role};
 
 use super::{Move, Subject};
-use crate::placement::{Comparison, Decision, Director, Placer, Slot, describe_bar};
+use crate::placement::{
+    Comparison, Director, FORECAST_ROUNDS, Forecast, ForetoldMove, Placer, Slot, describe_bar,
+};
 use crate::renames::renames;
-
-/// The maximum number of placement rounds to simulate. One or two are usual, but balancing moves
-/// one instance per round and can reach this limit.
-pub(super) const ROUNDS: usize = 64;
 
 /// The text for the holders of a shared instance, when they are not listed by name.
 const SHARED_HOLDERS: &str = "the sharing directors";
@@ -70,8 +68,7 @@ pub(super) fn holders(cluster: &ClusterView<'_>) -> Holders {
 #[derive(Clone, Copy, Debug, Default)]
 struct SettledLease {
     holder: Option<NodeId>,
-    /// The cause and simulated time of the last placement decision.
-    decided: Option<(Cause, BootNanos)>,
+    last_move: Option<ForetoldMove>,
 }
 
 /// Lists the instances that would change holder, sorted by name. Then lists the VIPs that would
@@ -184,36 +181,13 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
         slot.holder = slot.handover.take().map_or(slot.holder, |to| holder_after(slot, to));
         slot.over |= slot.holder.is_none_or(|holder| !is_reachable(holder));
     }
-    let mut decided = BTreeMap::new();
-    let (mut placer, mut now, mut rounds) = (Placer::new(), BootNanos(0), 0);
-    let more = loop {
-        let placement = placer.place(cluster.directors, &slots, cluster.leader, now);
-        let later = placement.wake.filter(|wake| *wake > now);
-        if placement.decisions.is_empty() && later.is_none() {
-            break false;
-        }
-        if rounds == ROUNDS {
-            break true;
-        }
-        rounds += 1;
-        for decision in &placement.decisions {
-            let (Decision::Grant { group, to, cause } | Decision::Handover { group, to, cause }) =
-                *decision;
-            decided.insert(group, (cause, now));
-            for slot in slots.iter_mut().filter(|slot| slot.group == group) {
-                if cause == Cause::ClientCheckFailed {
-                    slot.client_check_failures.extend(slot.holder);
-                }
-                // What the members saw as clients does not apply to the new lease.
-                slot.epoch.0 += 1;
-                let holder = holder_after(slot, to);
-                (slot.holder, slot.over, slot.cause) = (holder, holder.is_none(), cause);
-            }
-        }
-        if placement.decisions.is_empty() {
-            now = later.unwrap_or(now);
-        }
-    };
+    let Forecast { slots, courses, is_complete } = Placer::new().forecast(
+        cluster.directors,
+        slots,
+        cluster.leader,
+        BootNanos(0),
+        FORECAST_ROUNDS,
+    );
     // If no other director can take an instance, placement does not move it off an ineligible
     // holder. That holder releases the lease by itself, unless it can still serve.
     let comparison = Comparison::of(cluster.directors, &slots);
@@ -224,11 +198,11 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
             director.node == node && candidacy.bars().all(|bar| can_serve(bar.code))
         })
     };
-    let lease = |slot: &Slot<'_>| {
+    let leases = slots.iter().zip(courses).map(|(slot, mut course)| {
         let holder = slot.holder.filter(|node| !slot.over && serves(slot, *node));
-        (slot.group, SettledLease { holder, decided: decided.get(&slot.group).copied() })
-    };
-    (slots.iter().map(lease).collect(), more)
+        (slot.group, SettledLease { holder, last_move: course.moves.pop() })
+    });
+    (leases.collect(), !is_complete)
 }
 
 fn why(
@@ -248,7 +222,7 @@ fn why(
             directors.iter().filter_map(|director| bars(director.node)).collect();
         return format!("no director can hold it: {}", all.join("; "));
     };
-    let Some((cause, at)) = lease.decided else {
+    let Some(ForetoldMove { cause, after, .. }) = lease.last_move else {
         return format!("it follows the lease of {}", slot.name);
     };
     let to = Director::name_of(directors, to);
@@ -267,7 +241,7 @@ fn why(
             .and_then(bars)
             .unwrap_or_else(|| format!("it has no holder, and {to} is the best eligible director")),
     };
-    match at.since(BootNanos(0)).as_millis() {
+    match after.as_millis() {
         0 => reason,
         delay => format!("{reason}; within {} s", delay.div_ceil(1000)),
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Code, Condition, Eligibility, NodeId, ServiceMatch, VirtualServer};
+use leasehold_model::{Code, Condition, Eligibility, NodeId, ServiceMatch, Tag, VirtualServer};
 use serde::{Deserialize, Serialize};
 
 use super::moves::{Holders, holders, predicted_moves};
@@ -201,16 +201,16 @@ impl Transition<'_> {
 
     /// One line for each new failure, with the directors that found it.
     fn warnings(&self, all: &AllFindings) -> Vec<String> {
-        let mut lines: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+        let mut lines: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (node, found) in all {
             let new = found.report.conditions.iter().filter(|(instance, condition)| {
                 let code = condition.code;
-                (code.is_tracking() || code == Code::BindFailed)
+                (code.has(Tag::Tracking) || code == Code::BindFailed)
                     && !matches!(code, Code::RoleClaimed | Code::RoleStandby | Code::NeverHolds)
                     && self.is_new(*node, *instance, condition)
             });
-            let reasons = new.map(|(_, condition)| &condition.reason);
-            for why in reasons.chain(&found.warnings).chain(found.cut_off.values()) {
+            let warnings = found.warnings.iter().chain(found.cut_off.values()).cloned();
+            for why in new.map(|(_, condition)| condition.text()).chain(warnings) {
                 let name = Director::name_of(self.cluster_after.directors, *node);
                 lines.entry(why).or_default().insert(name);
             }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::moves::ROUNDS;
 use super::{Change, Move, Plan, Setting, Subject, What};
+use crate::placement::FORECAST_ROUNDS;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -19,7 +19,10 @@ impl fmt::Display for Plan {
         writeln!(f, "would move, based on the directors' current state:")?;
         self.moves.iter().try_for_each(|moved| writeln!(f, "  {moved}"))?;
         if self.more_moves {
-            writeln!(f, "  ... and more: the prediction stops after {ROUNDS} placement rounds")?;
+            writeln!(
+                f,
+                "  ... and more: the prediction stops after {FORECAST_ROUNDS} placement rounds"
+            )?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{
     AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, Eligibility,
-    ForeignRouter, NodeId, OtherClusters, Revision, ScriptResult, Since,
+    ForeignRouter, NodeId, OtherClusters, Problem, Revision, ScriptResult, Since, Tag,
 };
 
 use crate::forks::ForkConditions;
@@ -57,7 +57,7 @@ pub enum Fact {
     },
     Scripts(BTreeMap<String, ScriptResult>),
     Binding {
-        failures: Reasons,
+        failures: BTreeMap<String, Problem>,
         untested: BTreeSet<String>,
         own_addresses: BTreeSet<IpAddr>,
     },
@@ -90,9 +90,9 @@ pub enum Fact {
     FenceDisplaced(Option<String>),
     FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
-    AddressLost(Option<String>),
+    AddressLost(Option<Problem>),
     /// The cluster file is invalid, or the cluster falls short of it.
-    ClusterFile(Option<String>),
+    ClusterFile(Option<Problem>),
     /// The cluster file is not what runs.
     FileNotApplied(Option<Condition>),
     /// The secret of the cluster file.
@@ -218,7 +218,8 @@ impl ReportWriter {
         let conditions = verdicts.iter().flat_map(|(name, verdict)| {
             verdict.conditions().map(move |condition| (Some(name.as_str()), condition))
         });
-        let codes: Vec<_> = Code::ALL.iter().copied().filter(|code| code.is_tracking()).collect();
+        let codes: Vec<_> =
+            Code::ALL.iter().copied().filter(|code| code.has(Tag::Tracking)).collect();
         let checked = checked.or(self.report.tracked).unwrap_or_default();
         advance(&mut self.report.tracked, checked, self.awaited)
             .max(set(&mut self.report.priority_delta, deltas.collect()))
@@ -260,7 +261,7 @@ impl ReportWriter {
         self.replace(&[code], of_instances(code, reasons))
     }
 
-    fn replace_of_member(&mut self, code: Code, why: Option<String>) -> Update {
+    fn replace_of_member(&mut self, code: Code, why: Option<impl Into<Problem>>) -> Update {
         self.replace(&[code], why.map(|why| (None, Condition::new(code, why))))
     }
 
@@ -273,8 +274,15 @@ impl ReportWriter {
         let ((unix_ms, revision), before) = (self.now, &self.report.conditions);
         let mut after = before.clone();
         after.remove(codes);
-        for (instance, condition) in new {
+        for (instance, mut condition) in new {
             let known = before.find_same(instance, &condition).and_then(|known| known.since);
+            // These appear outside the list of conditions too, where no view adds the code's remedy.
+            if matches!(
+                condition.code,
+                Code::OtherCluster | Code::FenceDisplaced | Code::AddressConflict
+            ) {
+                condition.remedy = Some(condition.code.remedy().to_owned());
+            }
             let since = known.or(Some(Since { unix_ms, revision }));
             after.insert(instance, Condition { since, ..condition });
         }
@@ -282,8 +290,11 @@ impl ReportWriter {
     }
 }
 
-fn of_instances(code: Code, reasons: &Reasons) -> impl Iterator<Item = (Option<&str>, Condition)> {
-    reasons.iter().map(move |(name, why)| (Some(name.as_str()), Condition::new(code, why)))
+fn of_instances(
+    code: Code,
+    reasons: &BTreeMap<String, impl Clone + Into<Problem>>,
+) -> impl Iterator<Item = (Option<&str>, Condition)> {
+    reasons.iter().map(move |(name, why)| (Some(name.as_str()), Condition::new(code, why.clone())))
 }
 
 fn set<T: PartialEq>(field: &mut T, value: T) -> Update {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane_core::plan::Macvlan;
-use leasehold_model::{Config, Zoned};
+use leasehold_model::{Config, Problem, Zoned};
 
 /// The facts about this machine that the checks need.
 pub struct Machine<'a> {
@@ -17,11 +17,11 @@ pub struct Machine<'a> {
     /// An interface on which this machine replies to ARP for addresses of other interfaces.
     pub answers_arp_on: Option<&'a str>,
     /// The VIPs that are blocked by another node's fence, each with a message for the operator.
-    pub fenced: &'a BTreeMap<Zoned, String>,
+    pub fenced: &'a BTreeMap<Zoned, Problem>,
 }
 
 /// The instances that `machine` can't serve, and why.
-pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, String> {
+pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Problem> {
     let mut refused: BTreeMap<String, bool> = BTreeMap::new();
     let mut found = BTreeMap::new();
     for (name, instance) in config.instances_at(machine.name) {
@@ -29,11 +29,9 @@ pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Str
         let taken =
             macvlan.as_ref().filter(|macvlan| machine.interfaces.contains(macvlan.name.as_str()));
         let mut why = taken.map(|macvlan| {
-            format!(
-                "interface {} already exists and was not created by Leasehold; set use_vmac to \
-                 another name",
-                macvlan.name
-            )
+            let name = &macvlan.name;
+            let why = format!("interface {name} already exists and was not created by Leasehold");
+            Problem::new(why, "set use_vmac to another name")
         });
         for vip in instance.vips() {
             if why.is_some() {
@@ -46,10 +44,12 @@ pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Str
                 && instance.shared
                 && vip.address.is_ipv4()
             {
-                why = Some(format!(
-                    "{} is a shared VIP, but this director would reply to ARP for it on {link}; \
-                     set net.ipv4.conf.all.arp_ignore and net.ipv4.conf.{link}.arp_ignore to 1",
-                    vip.address
+                let (vip, conf) = (vip.address, "net.ipv4.conf");
+                why = Some(Problem::new(
+                    format!(
+                        "{vip} is a shared VIP, but this director would reply to ARP for it on {link}"
+                    ),
+                    format!("set {conf}.all.arp_ignore and {conf}.{link}.arp_ignore to 1"),
                 ));
             }
             if vip.address.is_ipv6()
@@ -57,10 +57,9 @@ pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Str
                     .entry(interface.to_owned())
                     .or_insert_with(|| (machine.refuses_ipv6)(interface))
             {
-                why = Some(format!(
-                    "{} can't be bound: IPv6 is disabled on {interface} \
-                     (net.ipv6.conf.{interface}.disable_ipv6)",
-                    vip.address
+                why = Some(Problem::new(
+                    format!("{} can't be bound: IPv6 is disabled on {interface}", vip.address),
+                    format!("set net.ipv6.conf.{interface}.disable_ipv6 to 0"),
                 ));
             }
         }
@@ -90,9 +89,8 @@ mod tests {
         let (config, faults) = document::parse_toml("s.toml", CONFIG);
         let config = config.unwrap_or_else(|| panic!("{faults:?}"));
         let interfaces = interfaces.iter().copied().collect();
-        let fenced = fenced
-            .iter()
-            .map(|vip| (Zoned::new(vip.parse().unwrap(), "eth0"), "dropped".to_owned()));
+        let fenced =
+            fenced.iter().map(|vip| (Zoned::new(vip.parse().unwrap(), "eth0"), "dropped".into()));
         let fenced = fenced.collect();
         let machine = Machine {
             name: "ds1",

@@ -86,7 +86,11 @@ fn an_older_leader_finds_the_conditions_in_its_own_fields() {
     let mut writer = ReportWriter::default();
     for fact in [
         tracking(verdict, 1, 1),
-        Fact::Binding { failures: reasons("EPERM"), untested, own_addresses },
+        Fact::Binding {
+            failures: [("web".to_owned(), "EPERM".into())].into(),
+            untested,
+            own_addresses,
+        },
         services(reasons("no nft"), 1),
         Fact::DiskFull(Some("free 3 MiB".to_owned())),
         Fact::RealServers { down: Down::default(), too_few: BTreeMap::new() },
@@ -125,4 +129,25 @@ fn an_unknown_code_keeps_its_severity() {
         serde_json::from_value(json!({"conditions": [[condition, ["web"]]]})).unwrap();
     let found = report.conditions.find(Some("web"), Code::Unknown).unwrap();
     assert_eq!(found.severity, Severity::Ineligible);
+}
+
+#[test]
+fn a_remedy_and_a_cause_pass_between_versions() {
+    let mut report = Eligibility::default();
+    let cause = Some(leasehold_model::ConditionCause::Interface("eth1".to_owned()));
+    let link = Condition::new(Code::TrackingFault, "tracked interface eth1 is down or missing");
+    report.conditions.insert(Some("web"), Condition { cause, ..link });
+    report.conditions.insert(Some("web"), Condition::script_cannot_start("chk", "is a; b"));
+    report.conditions.add("web", Code::BindFailed, Problem::new("it is taken", "rename it"));
+    let mut sent = serde_json::to_value(&report).unwrap();
+    sent.as_object_mut().unwrap().remove("has_remedies").unwrap();
+    for entry in sent["conditions"].as_array_mut().unwrap() {
+        entry[0].as_object_mut().unwrap().retain(|key, _| key != "remedy" && key != "cause");
+    }
+    assert!(sent["conditions"].to_string().contains("it is taken; rename it"), "{sent}");
+    assert_eq!(serde_json::from_value::<Eligibility>(sent).unwrap(), report, "as 0.3.0 sends it");
+
+    report.conditions.add("web", Code::HookFailed, "it printed: one; two");
+    let sent = serde_json::to_value(&report).unwrap();
+    assert_eq!(serde_json::from_value::<Eligibility>(sent).unwrap(), report);
 }

@@ -22,6 +22,9 @@ pub struct Instance {
     /// The director that would take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// If the quorum needs the holder: the director that would take over in a clean stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_if_stopped: Option<String>,
     /// Why no director would take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_next: Option<String>,

@@ -1,6 +1,8 @@
 //! Tells the checks of a service, which a pause overrides, from the checks of a link.
 
-use leasehold_model::{Code, Condition, Severity};
+use std::collections::BTreeMap;
+
+use leasehold_model::{Code, Condition, ConditionCause, Severity};
 
 use super::{Evaluator, INTERFACE, Item, ItemState, SCRIPT, Verdict};
 
@@ -31,6 +33,23 @@ impl Verdict {
         self.conditions()
             .any(|found| found.severity >= Severity::Ineligible && !is_service_check(&found))
     }
+}
+
+/// The [`Verdict::causes`] of a verdict with so many `faults` and `remarks`.
+pub(super) fn causes(
+    items: &[Item<'_>],
+    faults: usize,
+    remarks: usize,
+) -> BTreeMap<Code, ConditionCause> {
+    let cause = |item: &Item<'_>| {
+        let is_down = item.kind == INTERFACE && !item.reverse && item.state != ItemState::Healthy;
+        let (code, count) = match item.weight {
+            0 => (Code::TrackingFault, faults),
+            _ => (Code::TrackingWarning, remarks),
+        };
+        (is_down && count == 1).then(|| (code, ConditionCause::Interface(item.name.to_owned())))
+    };
+    items.iter().filter_map(cause).collect()
 }
 
 fn runs_bfd(command: &str) -> bool {

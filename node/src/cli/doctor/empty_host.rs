@@ -21,7 +21,7 @@ pub(super) fn examine(cluster_file: &Path) -> Vec<Finding> {
     let ListedMember { name, address, role } = &host.own;
     let listed = format!("{shown} lists this host as {name}, a {role}, at {address}");
     let secret = match role_fault(&host.secret, *role) {
-        Some(fault) => Finding::warning("secret", fault.reason),
+        Some(fault) => Finding::warning("secret", fault.text()),
         None => Finding::ok("secret", format!("this host has a {role}'s secret")),
     };
     vec![Finding::ok("file", listed), secret]

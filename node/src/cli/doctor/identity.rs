@@ -18,12 +18,8 @@ pub(super) fn address(settings: &Settings, status: Option<&Status>) -> Finding {
         Some(status) => status.node.notice.clone(),
         None => {
             let peers = peers.iter().filter(|peer| peer.id != *node);
-            own_address::notice(
-                name,
-                listen,
-                peers.map(|peer| peer.address.as_str()),
-                &BTreeSet::new(),
-            )
+            let peers = peers.map(|peer| peer.address.as_str());
+            own_address::notice(name, listen, peers, &BTreeSet::new()).map(|lost| lost.to_string())
         }
     };
     match notice {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use leasehold_dataplane::hello::{ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::Purpose;
-use leasehold_model::{Cause, GroupId, OtherClusters};
+use leasehold_model::{Cause, Code, GroupId, OtherClusters};
 use leasehold_node_core::other_clusters::LinkTraffic;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::holding::Order;
@@ -76,7 +76,7 @@ impl ConnectivityThread {
     fn report_change(&self, before: Option<&OtherClusters>, now: Option<OtherClusters>) {
         for message in now.iter().flat_map(|now| now.messages()) {
             if !before.iter().flat_map(|before| before.messages()).any(|known| known == message) {
-                tracing::error!("{message}");
+                tracing::error!("{message}; {}", Code::OtherCluster.remedy());
             }
         }
         self.inputs.report.send(Fact::OtherClusters(now));

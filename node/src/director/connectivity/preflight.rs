@@ -94,7 +94,7 @@ fn cut_off(config: &Config, name: &str, faults: &[ConnectivityFault]) -> BTreeMa
     let hit = vips.filter_map(|(interface, network, vip)| {
         let mut all = faults.iter().filter(|fault| fault.cut_off);
         let fault = all.find(|fault| fault.interface == interface && fault.network == network)?;
-        Some((vip.address, fault.why.clone()))
+        Some((vip.address, fault.condition().text()))
     });
     hit.collect()
 }

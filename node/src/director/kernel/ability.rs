@@ -8,7 +8,7 @@ use std::sync::Arc;
 use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::plan::{Binding, Macvlan, in_any_zone, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
-use leasehold_model::{Config, GroupId, Instance, Zoned};
+use leasehold_model::{Config, GroupId, Instance, Problem, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
 use leasehold_node_core::report::{BindProbes, Fact, Machine, obstacles};
 use leasehold_node_core::serving::Step;
@@ -38,7 +38,7 @@ pub(super) struct Ability {
     /// known.
     checked_config: Option<Arc<Config>>,
     /// VIPs that other nodes' fences drop, each with a message for the operator.
-    fenced: BTreeMap<Zoned, String>,
+    fenced: BTreeMap<Zoned, Problem>,
     /// VIPs that are this machine's own addresses as well.
     own_vips: BTreeSet<IpAddr>,
 }
@@ -99,7 +99,7 @@ impl KernelThread {
 
     /// Records the VIPs that another node's fence blocks on this machine, and surrenders the leases
     /// of these VIPs.
-    pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, String>) {
+    pub(super) fn handle_fenced(&mut self, fenced: BTreeMap<Zoned, Problem>) {
         let added = fenced.iter().filter(|(vip, _)| !self.ability.fenced.contains_key(vip));
         for why in added.map(|(_, why)| why).collect::<BTreeSet<_>>() {
             tracing::error!("{why}");
@@ -188,7 +188,7 @@ impl KernelThread {
         }
         let untried = &self.ability.probes.unprobed() | &self.uncleared(config);
         for (name, why) in self.ability.probes.list() {
-            unable.entry(name.clone()).or_insert_with(|| why.clone());
+            unable.entry(name.clone()).or_insert_with(|| why.into());
         }
         let own = self.kernel.own().iter().copied();
         let (vips, non_vips): (Vec<IpAddr>, Vec<IpAddr>) = {

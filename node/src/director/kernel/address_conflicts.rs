@@ -11,7 +11,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::probe::{self, Pacing};
-use leasehold_model::{GroupId, Instance};
+use leasehold_model::{Code, GroupId, Instance};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -158,11 +158,10 @@ impl AddressConflicts {
             let before = found.remove(&place(binding));
             let Some(macs) = macs.get(address) else { continue };
             let why = format!(
-                "VIP {address} on {interface} is also in use by {macs}, outside the cluster; \
-                 remove the address there"
+                "VIP {address} on {interface} is also in use by {macs}, outside the cluster"
             );
             if before.is_none_or(|(_, known)| known != why) {
-                tracing::error!("{why}");
+                tracing::error!("{why}; {}", Code::AddressConflict.remedy());
             }
             found.insert(place(binding), (*group, why));
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_dataplane::Report;
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
 use leasehold_dataplane::links::Link;
-use leasehold_model::Zoned;
+use leasehold_model::{Code, Zoned};
 use leasehold_node_core::displacements::Displacements;
 use leasehold_node_core::report::Fact;
 use leasehold_raft::state::EventKind;
@@ -70,7 +70,7 @@ impl FenceRepairs {
 
         let problem = self.displacements.problem().map(str::to_owned);
         if let Some(problem) = problem.as_ref().filter(|_| !is_known) {
-            tracing::error!("{problem}");
+            tracing::error!("{problem}; {}", Code::FenceDisplaced.remedy());
         }
         to.report.send(Fact::FenceDisplaced(problem));
     }

@@ -17,8 +17,7 @@ impl KernelThread {
     pub(super) fn refuse_shared_on_wire(&mut self, bindings: &mut Vec<Binding>, state: &State) {
         let is_refused = |binding: &mut Binding| self.is_shared_on_wire(state, binding);
         let refused: Vec<Binding> = bindings.extract_if(.., is_refused).collect();
-        let why = "a shared VIP must not be visible to ARP or neighbour discovery; bind it to lo \
-                   or a dummy interface";
+        let why = "a shared VIP must be on lo or a dummy interface, where neighbours do not see it";
         self.give_up(refused.iter().map(|binding| (binding, why)));
     }
 

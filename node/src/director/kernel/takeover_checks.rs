@@ -8,12 +8,12 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::sysctl;
-use leasehold_model::Zoned;
+use leasehold_model::{Problem, Zoned};
 use leasehold_node_core::member::Desired;
 use tokio::sync::{mpsc, watch};
 
 /// The VIPs that another node's fence blocks on this machine, each with a message for the operator.
-type Fenced = BTreeMap<Zoned, String>;
+type Fenced = BTreeMap<Zoned, Problem>;
 
 pub(crate) struct TakeoverChecks {
     desired: watch::Receiver<Desired>,
@@ -79,10 +79,12 @@ impl TakeoverChecks {
                     let path = path.display();
                     let why = format!(
                         "another node's fence ({path}) is attached on this machine and drops the \
-                         traffic of {}; if that node no longer exists, run `leasehold doctor \
-                         --remove-fence {path}`",
+                         traffic of {}",
                         addresses.first().map(ToString::to_string).unwrap_or_default()
                     );
+                    let command = format!("`leasehold doctor --remove-fence {path}`");
+                    let why =
+                        Problem::new(why, format!("if that node no longer exists, run {command}"));
                     fenced.extend(addresses.into_iter().map(|vip| (vip, why.clone())));
                 }
                 drop(found.send(fenced));

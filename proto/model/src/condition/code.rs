@@ -4,8 +4,29 @@ use serde::{Deserialize, Serialize};
 
 use super::Severity;
 
+/// What several codes have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tag {
+    /// It concerns a whole member, so it is listed once and not for each instance.
+    OfMember,
+    /// It is about a tracked item.
+    Tracking,
+    /// It is a check that ends by itself, within seconds.
+    Pending,
+    /// Some clients get no reply from a holder that has it.
+    RefusesClients,
+    /// A standby that has it may refuse clients, even if placement accepts that standby.
+    Doubtful,
+    /// It can't end while an interface of the instance is down.
+    NeedsInterfaces,
+    /// The member can't be counted on to vote.
+    NotVoting,
+    /// The member's status may be out of date.
+    Uninformed,
+}
+
 macro_rules! codes {
-    ($($code:ident, $name:literal, $severity:ident, $remedy:literal;)*) => {
+    ($($code:ident, $name:literal, $severity:ident, [$($tag:ident),*], $remedy:literal;)*) => {
         /// The kind of a condition.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Code {
@@ -35,7 +56,15 @@ macro_rules! codes {
                 }
             }
 
-            /// What to do, unless the condition's reason says so.
+            #[must_use]
+            pub fn has(self, tag: Tag) -> bool {
+                match self {
+                    $(Self::$code => [$(Tag::$tag),*].contains(&tag),)*
+                    Self::Unknown => false,
+                }
+            }
+
+            /// What to do, unless the condition has a remedy of its own.
             #[must_use]
             pub fn remedy(self) -> &'static str {
                 match self {
@@ -48,135 +77,135 @@ macro_rules! codes {
 }
 
 codes! {
-    InstanceUnserved, "instance_unserved", Down,
+    InstanceUnserved, "instance_unserved", Down, [],
         "run `leasehold explain` with the instance's name";
-    ForkLost, "fork_lost", Down,
+    ForkLost, "fork_lost", Down, [OfMember, NotVoting, Uninformed],
         "run `leasehold rejoin` on this member";
-    Fork, "fork", Warning,
+    Fork, "fork", Warning, [],
         "run `leasehold rejoin` on the members of the other side";
-    NoQuorum, "no_quorum", Down,
+    NoQuorum, "no_quorum", Down, [Uninformed],
         "start or reconnect a majority of the voters. If they are lost for good, run `systemctl stop \
          leasehold`, `leasehold recover` and `systemctl start leasehold` on one director";
-    Removed, "removed", Down,
+    Removed, "removed", Down, [Uninformed],
         "stop the daemon and wipe the data directory, which contains the cluster's keys";
-    NotReached, "not_reached", Warning,
+    NotReached, "not_reached", Warning, [Uninformed],
         "allow TCP and UDP from the other members to that port in this machine's firewall";
-    LeaderSilent, "leader_silent", Warning,
+    LeaderSilent, "leader_silent", Warning, [Uninformed],
         "ask again in a moment, or finish the upgrade";
-    AlertsSilenced, "alerts_silenced", Notice,
+    AlertsSilenced, "alerts_silenced", Notice, [],
         "to end the silence, run `leasehold silence --end`";
-    Paused, "paused", Notice,
+    Paused, "paused", Notice, [],
         "to end the pause, run `leasehold resume`";
-    NeedsWitness, "needs_witness", Notice,
+    NeedsWitness, "needs_witness", Notice, [],
         "add a witness to the cluster file, or with `leasehold token create --role witness`";
-    DynamicQuorum, "dynamic_quorum", Notice,
+    DynamicQuorum, "dynamic_quorum", Notice, [],
         "to let any majority serve, run `leasehold quorum auto` or `leasehold quorum fixed`";
-    ClusterFile, "cluster_file", Warning,
+    ClusterFile, "cluster_file", Warning, [],
         "start Leasehold on every listed host, or correct the file";
-    FileNotApplied, "file_not_applied", Warning,
+    FileNotApplied, "file_not_applied", Warning, [],
         "compare with `leasehold diff` on that member, and run `leasehold reload` there";
-    UnconfirmedChange, "unconfirmed_change", Notice,
+    UnconfirmedChange, "unconfirmed_change", Notice, [],
         "to keep the change, run `leasehold confirm`";
-    Witness, "witness", Ineligible,
+    Witness, "witness", Ineligible, [OfMember],
         "nothing to do";
-    WitnessSecret, "witness_secret", Warning,
+    WitnessSecret, "witness_secret", Warning, [],
         "replace the witness's secret with the output of `leasehold secret witness` on a \
          director, and restart the witness";
-    SecretsDiffer, "secrets_differ", Warning,
+    SecretsDiffer, "secrets_differ", Warning, [],
         "copy the newest secret to every director, give each witness the output of `leasehold \
          secret witness`, and restart that witness";
-    MemberUnreachable, "member_unreachable", Ineligible,
+    MemberUnreachable, "member_unreachable", Ineligible, [OfMember, NotVoting],
         "start its daemon, and check that its firewall admits TCP and UDP on that port";
-    Drained, "drained", Ineligible,
+    Drained, "drained", Ineligible, [OfMember],
         "run `leasehold undrain` when the maintenance is over";
-    Stopping, "stopping", Ineligible,
+    Stopping, "stopping", Ineligible, [OfMember, NotVoting],
         "start its daemon again when the maintenance is over";
-    Lagging, "lagging", Behind,
+    Lagging, "lagging", Behind, [OfMember, Doubtful, NotVoting, Uninformed],
         "check its load, its disk and the MTU on the path to it";
-    AddressLost, "address_lost", Warning,
+    AddressLost, "address_lost", Warning, [],
         "restore the address, or run `leasehold member address`";
-    PathDown, "path_down", Warning,
+    PathDown, "path_down", Warning, [],
         "check the network, and allow UDP on the members' port and EtherType 0x88b5 on the \
          VIPs' link";
-    DiskFull, "disk_full", Warning,
+    DiskFull, "disk_full", Warning, [],
         "free some space in the data directory's file system";
-    FenceDisplaced, "fence_displaced", Impaired,
+    FenceDisplaced, "fence_displaced", Impaired, [OfMember],
         "make the other BPF program attach last";
-    FenceMarkErased, "fence_mark_erased", Warning,
+    FenceMarkErased, "fence_mark_erased", Warning, [],
         "keep that program off the interface, or move those clients off this director";
-    InterfaceDown, "interface_down", Ineligible,
+    InterfaceDown, "interface_down", Ineligible, [RefusesClients],
         "bring the interface up, correct its name, or set `director.NAME.interface` if it has \
          another name on this director";
-    SharedOnLink, "shared_on_link", Ineligible,
+    SharedOnLink, "shared_on_link", Ineligible, [RefusesClients],
         "put a shared VIP on lo or a dummy interface";
-    TrackingFault, "tracking_fault", Ineligible,
+    TrackingFault, "tracking_fault", Ineligible, [Tracking],
         "repair the tracked interface, endpoint, process, file or script";
-    ScriptFailed, "script_failed", Ineligible,
+    ScriptFailed, "script_failed", Ineligible, [Tracking, Doubtful],
         "repair the service that the script checks, or set `follow_role` if it checks a role";
-    RoleStandby, "role_standby", Ineligible,
+    RoleStandby, "role_standby", Ineligible, [Tracking, Doubtful],
         "nothing to do, if another director has the role";
-    NeverHolds, "never_holds", Ineligible,
+    NeverHolds, "never_holds", Ineligible, [Tracking],
         "nothing to do, unless that director should hold the instance";
-    RoleClaimed, "role_claimed", Notice,
+    RoleClaimed, "role_claimed", Notice, [Tracking],
         "demote all but one of these servers";
-    TrackingPending, "tracking_pending", Ineligible,
+    TrackingPending, "tracking_pending", Ineligible, [Tracking, Pending],
         "wait for the first result, or check that the script ends";
-    Yielding, "yielding", Ineligible,
+    Yielding, "yielding", Ineligible, [],
         "stop the other router when Leasehold is to take over";
-    BindFailed, "bind_failed", Ineligible,
+    BindFailed, "bind_failed", Ineligible, [RefusesClients, NeedsInterfaces],
         "remove the cause, and the director tries again by itself";
-    OtherCluster, "other_cluster", Ineligible,
+    OtherCluster, "other_cluster", Ineligible, [],
         "join that cluster, or remove the VIP from one of the two configurations";
-    ScriptCannotStart, "script_cannot_start", Ineligible,
+    ScriptCannotStart, "script_cannot_start", Ineligible, [Tracking],
         "install the script, or correct its path, owner or user";
-    BalancingFailed, "balancing_failed", Impaired,
+    BalancingFailed, "balancing_failed", Impaired, [RefusesClients],
         "change that setting on the director, or install what is missing";
-    BalancingLate, "balancing_late", Impaired,
+    BalancingLate, "balancing_late", Impaired, [RefusesClients],
         "check the director's load, and whether `nft` hangs";
-    TooFewRealServers, "too_few_real_servers", Impaired,
+    TooFewRealServers, "too_few_real_servers", Impaired, [RefusesClients, Doubtful],
         "repair the real servers or the route to them, see `leasehold rs list`";
-    RealServersRecovered, "real_servers_recovered", Notice,
+    RealServersRecovered, "real_servers_recovered", Notice, [],
         "wait for the other directors' checks";
-    BindUntested, "bind_untested", Impaired,
+    BindUntested, "bind_untested", Impaired, [Pending, NeedsInterfaces],
         "wait a few seconds";
-    RoutesUnchecked, "routes_unchecked", Suspect,
+    RoutesUnchecked, "routes_unchecked", Suspect, [Pending],
         "wait a few seconds";
-    ClientNetwork, "client_network", Suspect,
+    ClientNetwork, "client_network", Suspect, [],
         "check the director's addresses, routes and firewall, and the VIP's address";
-    ClientCheckFailed, "client_check_failed", Down,
+    ClientCheckFailed, "client_check_failed", Down, [],
         "check the service, the holder's firewall and its switch port";
-    ClientCheckFailedBefore, "client_check_failed_before", Suspect,
+    ClientCheckFailedBefore, "client_check_failed_before", Suspect, [],
         "repair that director, and the condition ends once the check has passed for 60 s";
-    PingUnanswered, "ping_unanswered", Warning,
+    PingUnanswered, "ping_unanswered", Warning, [],
         "check the holder's firewall and switch port, or set `client_ping = false` if pings are \
          blocked on purpose";
-    ConntrackFull, "conntrack_full", Warning,
+    ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
-    Flapping, "flapping", Notice,
+    Flapping, "flapping", Notice, [],
         "set the `preempt_delay_ms` or the ttl that the condition gives";
-    CloudUnattached, "cloud_unattached", Warning,
+    CloudUnattached, "cloud_unattached", Warning, [RefusesClients],
         "wait for the provider, or see the holder's other conditions";
-    CloudFailed, "cloud_failed", Impaired,
+    CloudFailed, "cloud_failed", Impaired, [],
         "check the director's credentials and its route to the provider";
-    CloudUntested, "cloud_untested", Impaired,
+    CloudUntested, "cloud_untested", Impaired, [Pending],
         "wait a few seconds";
-    CloudRecovered, "cloud_recovered", Suspect,
+    CloudRecovered, "cloud_recovered", Suspect, [],
         "wait for the holder's next call";
-    CloudAttachFailed, "cloud_attach_failed", Warning,
+    CloudAttachFailed, "cloud_attach_failed", Warning, [Doubtful],
         "find the cause in the director's log, repair it, and move the instance there";
-    HolderProbeDown, "holder_probe_down", Impaired,
+    HolderProbeDown, "holder_probe_down", Impaired, [OfMember],
         "free the port, or give `--holder-probe` another address";
-    HookFailed, "hook_failed", Warning,
+    HookFailed, "hook_failed", Warning, [RefusesClients, Doubtful],
         "remove the cause, which the director's log shows, or move the instance";
-    NotifyKilled, "notify_killed", Warning,
+    NotifyKilled, "notify_killed", Warning, [],
         "raise `notify_timeout_ms` or repair the script, and then move the instance";
-    AddressConflict, "address_conflict", Warning,
+    AddressConflict, "address_conflict", Warning, [],
         "remove the address from that machine";
-    ForeignMaster, "foreign_master", Warning,
+    ForeignMaster, "foreign_master", Warning, [],
         "stop that router, or give one of the two another virtual router id";
-    TrackingWarning, "tracking_warning", Warning,
+    TrackingWarning, "tracking_warning", Warning, [Tracking, Doubtful],
         "repair the tracked item, unless only one director is meant to pass";
-    RealServerDown, "real_server_down", Warning,
+    RealServerDown, "real_server_down", Warning, [],
         "repair the real server or the route to it";
 }
 
@@ -189,11 +218,4 @@ impl Code {
         Self::TrackingPending,
         Self::NeverHolds,
     ];
-
-    /// Whether the condition is about a tracked item.
-    #[must_use]
-    pub fn is_tracking(self) -> bool {
-        Self::TRACKING_FAULTS.contains(&self)
-            || matches!(self, Self::ScriptCannotStart | Self::TrackingWarning | Self::RoleClaimed)
-    }
 }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use leasehold_model::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::{Claim, Claims, Command, Outcome, Position, State};
@@ -109,7 +110,7 @@ impl Verdict {
 
     /// What to tell the operator of the side that lost.
     #[must_use]
-    pub fn describe_loss(&self) -> String {
+    pub fn describe_loss(&self) -> Problem {
         let alternative = match self.id() {
             Some(id) => format!(
                 "to make this side serve instead, run `leasehold overrule {id}` on one of its \
@@ -119,11 +120,13 @@ impl Verdict {
                 "if the other side is lost for good, run {RECOVER_COMMANDS} on one director"
             ),
         };
-        format!(
+        let reason = format!(
             "the history has forked after a restore or a recovery, and this side has yielded to \
-             the side of {}; run `leasehold rejoin` on each member of this side, or, {alternative}",
+             the side of {}",
             self.winner.director
-        )
+        );
+        let rejoin = "run `leasehold rejoin` on each member of this side";
+        Problem::new(reason, format!("{rejoin}, or, {alternative}"))
     }
 }
 
@@ -178,7 +181,7 @@ impl State {
                     | Command::OwnRealServers { .. }
                     | Command::Discard
             );
-        let loss = || self.known_forks().loss().map(Verdict::describe_loss);
+        let loss = || self.known_forks().loss().map(|loss| loss.describe_loss().to_string());
         let Some(refusal) = (!is_allowed).then(loss).flatten() else {
             return self.change(index, at, command);
         };

@@ -4,8 +4,8 @@ use super::*;
 
 /// Runs the command that the side's condition gives.
 fn overrule(side: &mut ForkResolver) {
-    let reason = side.conditions().pop().unwrap().1.reason;
-    let (_, rest) = reason.split_once("`leasehold overrule ").expect("a command");
+    let remedy = side.conditions().pop().unwrap().1.remedy.unwrap();
+    let (_, rest) = remedy.split_once("`leasehold overrule ").expect("a command");
     let fork = ForkId::parse(rest.split_once('`').unwrap().0).unwrap();
     assert_eq!(side.commit(Command::Overrule { fork }), Outcome::Done);
 }

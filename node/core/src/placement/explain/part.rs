@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use leasehold_model::{Code, Condition};
+use leasehold_model::{Code, Condition, Tag};
 use serde::{Serialize, Serializer};
 
 use super::span;
-use crate::placement::{Candidacy, describe_bar};
+use crate::placement::{Candidacy, Rank, describe_bar};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Part {
@@ -22,14 +22,14 @@ pub struct Part {
 #[derive(Serialize)]
 struct Fields<'a> {
     conditions: &'a [Condition],
-    bars: Vec<Bar<'a>>,
+    bars: Vec<Bar>,
     configured: u8,
     delta: i16,
     effective: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     foreign: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    impaired: Option<&'a str>,
+    impaired: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     remark: Option<String>,
 }
@@ -37,16 +37,17 @@ struct Fields<'a> {
 /// A condition under the name that it had before there were codes.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Bar<'a> {
+enum Bar {
     Name(&'static str),
-    WithDetail(BTreeMap<&'static str, &'a str>),
+    WithDetail(BTreeMap<&'static str, String>),
 }
 
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "earlier releases have no name for a newer code"
 )]
-fn bar(Condition { code, subject, reason, .. }: &Condition) -> Bar<'_> {
+fn bar(condition @ Condition { code, subject, .. }: &Condition) -> Bar {
+    let reason = &condition.text();
     let (name, detail) = match code {
         Code::MemberUnreachable => return Bar::Name("unheard"),
         Code::Witness | Code::NeverHolds | Code::Drained | Code::Stopping => {
@@ -57,16 +58,17 @@ fn bar(Condition { code, subject, reason, .. }: &Condition) -> Bar<'_> {
         Code::Yielding => ("yields", reason),
         Code::ClientNetwork => ("no_way", reason),
         Code::Lagging => ("lags", reason),
-        code if code.is_tracking() => ("fault", reason),
+        code if code.has(Tag::Tracking) => ("fault", reason),
         _ => ("unable", reason),
     };
-    Bar::WithDetail([(name, detail.as_str())].into())
+    Bar::WithDetail([(name, detail.clone())].into())
 }
 
 fn serialize_candidacy<S: Serializer>(candidacy: &Candidacy, out: S) -> Result<S::Ok, S::Error> {
-    let &Candidacy { ref conditions, configured, delta, effective, ref foreign } = candidacy;
+    let &Candidacy { ref conditions, configured, ref foreign, .. } = candidacy;
+    let Rank { priority: effective, delta, .. } = candidacy.rank;
     let (bars, foreign) = (candidacy.bars().map(bar).collect(), foreign.as_deref());
-    let impaired = candidacy.impairment().map(|condition| condition.reason.as_str());
+    let impaired = candidacy.impairment().map(Condition::text);
     let remark = candidacy.remark();
     Fields { conditions, bars, configured, delta, effective, foreign, impaired, remark }
         .serialize(out)
@@ -74,7 +76,8 @@ fn serialize_candidacy<S: Serializer>(candidacy: &Candidacy, out: S) -> Result<S
 
 impl Part {
     pub(super) fn rank(&self) -> String {
-        let Candidacy { configured, delta, effective, .. } = &self.candidacy;
+        let configured = self.candidacy.configured;
+        let Rank { priority: effective, delta, .. } = self.candidacy.rank;
         match (configured, delta) {
             _ if self.candidacy.has(Code::NeverHolds) => "excluded".to_owned(),
             (0, _) => "no priority".to_owned(),
@@ -94,11 +97,11 @@ impl fmt::Display for Part {
         if let Some(foreign) = &candidacy.foreign {
             write!(f, ", receives adverts from outside the cluster: {foreign}")?;
         }
-        if candidacy.eligible() {
+        if candidacy.rank.may_hold() {
             let since = self.eligible_ms.map(|since| format!(" for {}", span(since)));
             write!(f, ", eligible{}", since.unwrap_or_default())?;
             if let Some(impairment) = candidacy.impairment() {
-                write!(f, ", but impaired: {}", impairment.reason)?;
+                write!(f, ", but impaired: {}", impairment.text())?;
             }
         } else {
             let causes = candidacy.bars().filter(|bar| !candidacy.is_consequence(bar));

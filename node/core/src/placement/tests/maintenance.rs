@@ -138,3 +138,19 @@ fn a_standbys_failure_counts_once_the_script_has_passed_on_both_for_a_while() {
         assert_eq!(verdict_on_failure(&mut world), HealthVerdict::Ok, "another command");
     }
 }
+
+#[test]
+fn the_preview_spreads_the_groups_of_a_holder_as_its_stop_would() {
+    let mut world = World::empty(3);
+    for name in ["a", "b"] {
+        let group = world.add(name, &[200, 100, 100]);
+        (group.holder, group.over) = (Some(NodeId(1)), false);
+    }
+    let preview = |world: &mut World| {
+        world.with(|_, all, slots| FailoverPreview::of(&Default::default(), all, slots, NodeId(1)))
+    };
+    let next = |name: &str, group| (Successor::Next(name.to_owned()), vec![GroupId(group)]);
+    assert_eq!(preview(&mut world).prospects, [next("ds2", 0), next("ds3", 1)]);
+    world.silence(2);
+    assert_eq!(preview(&mut world).successor_if_stopped(GroupId(0)).as_deref(), Some("ds3"));
+}

@@ -34,7 +34,7 @@ fn a_service_that_impairs_all_moves_nothing() {
     let mut world = changed();
     checks_services(&mut world, 1, true);
     assert_eq!(world.decisions(), []);
-    assert!(world.explain().contains("moves to ds2 if ds2 still ranks above the holder"));
+    assert!(world.explain().contains("moves to ds2 within 3 s, unless pending checks"));
     checks_services(&mut world, 2, true);
     assert_eq!(world.place(), Placement::default());
 }

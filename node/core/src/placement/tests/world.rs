@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_model::{
     BootNanos, Candidate, Eligibility, GroupId, Instance, NodeId, Revision, Role, Scope, Vip,
 };
-use leasehold_raft_core::state::State;
+use leasehold_raft_core::state::{ClientRecord, State};
 
 use super::super::*;
 
@@ -25,7 +25,7 @@ pub(super) struct World {
     pub(super) state: State,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) instance: Instance,
@@ -37,6 +37,9 @@ pub(super) struct Group {
     pub(super) pin: Option<NodeId>,
     pub(super) cause: Cause,
     pub(super) client_check_failures: Vec<NodeId>,
+    pub(super) client_record: Option<ClientRecord>,
+    pub(super) owner: Option<NodeId>,
+    pub(super) epoch: Epoch,
 }
 
 impl Group {
@@ -102,6 +105,9 @@ impl World {
             pin: None,
             cause: Cause::Created,
             client_check_failures: Vec::new(),
+            client_record: None,
+            owner: None,
+            epoch: Epoch(0),
         });
         self.groups.last_mut().unwrap()
     }
@@ -150,14 +156,14 @@ impl World {
                 name: &group.name,
                 members: group.members(),
                 revision: self.revision,
-                owner: None,
+                owner: group.owner,
                 holder: group.holder,
                 over: group.over,
                 handover: group.handover,
                 pin: group.pin,
-                epoch: Default::default(),
+                epoch: group.epoch,
                 client_check_failures: group.client_check_failures.clone(),
-                client_record: None,
+                client_record: group.client_record.as_ref(),
                 paused: self.state.is_paused(&group.members()),
                 cause: group.cause,
                 changed_ago: Duration::from_secs(180),

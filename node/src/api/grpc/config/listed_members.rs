@@ -1,6 +1,6 @@
 //! Compares the members in a cluster file with the cluster's members.
 
-use leasehold_model::Role;
+use leasehold_model::{Problem, Role};
 use leasehold_node_config::cluster_file::ListedMember;
 use leasehold_raft::state::{Member, State};
 
@@ -11,24 +11,26 @@ pub(super) fn not_joined<'a>(listed: &'a [ListedMember], state: &State) -> Vec<&
     listed.iter().map(|member| member.name.as_str()).filter(|name| !has_started(name)).collect()
 }
 
-/// The first difference, with its remedy.
-pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<String> {
+/// The first difference.
+pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<Problem> {
     if let Some(why) = state.members.values().find_map(|member| relisted(member, listed, state)) {
         return Some(why);
     }
     let missing = not_joined(listed, state);
     if !missing.is_empty() {
-        return Some(format!("listed in the cluster file, but not joined: {}", missing.join(", ")));
+        let missing = missing.join(", ");
+        return Some(format!("listed in the cluster file, but not joined: {missing}").into());
     }
     // If every listed host were wiped, they would found a second cluster beside this member.
     let is_listed = |name: &str| listed.iter().any(|host| host.name == name);
     let member = state.members.values().find(|member| !is_listed(&member.name))?;
-    Some(format!("the cluster file does not list {}; add it, or remove that member", member.name))
+    let why = format!("the cluster file does not list {}", member.name);
+    Some(Problem::new(why, "add it, or remove that member"))
 }
 
 /// What to do if `member` is listed with another role, or its address with a new name. A member keeps
 /// both for life, so the host must leave and join again.
-fn relisted(member: &Member, listed: &[ListedMember], state: &State) -> Option<String> {
+fn relisted(member: &Member, listed: &[ListedMember], state: &State) -> Option<Problem> {
     let Member { name, address, role, .. } = member;
     let leave = format!(
         "copy the file to every host, and run `leasehold ok-to-stop` and `leasehold leave` on {name}"
@@ -58,9 +60,9 @@ fn relisted(member: &Member, listed: &[ListedMember], state: &State) -> Option<S
     let has_other_director =
         state.members.values().any(|other| other.role == Role::Director && other.name != *name);
     let steps = if has_other_director { &steps } else { "add another director first" };
-    Some(format!(
-        "the cluster file lists {name} as {difference}; to {purpose}, {steps}; otherwise correct \
-         the file"
+    Some(Problem::new(
+        format!("the cluster file lists {name} as {difference}"),
+        format!("to {purpose}, {steps}; otherwise correct the file"),
     ))
 }
 
@@ -94,7 +96,7 @@ mod tests {
             ([("lb1", "a:1"), real[1]], "to rename it, add another director first"),
             ([real[1], real[0]], "to change its role, add another director first"),
         ] {
-            let why = member_mismatch(&hosts(listed), &state).unwrap();
+            let why = member_mismatch(&hosts(listed), &state).unwrap().to_string();
             assert!(why.contains(expected), "{why}");
         }
     }

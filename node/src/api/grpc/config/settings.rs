@@ -48,7 +48,10 @@ impl ControlService {
                  timing = \"{profile}\""
             )
         });
-        let all = profile.into_iter().chain(member_mismatch(&file.members, &self.state()));
+        let all = profile
+            .map(Into::into)
+            .into_iter()
+            .chain(member_mismatch(&file.members, &self.state()));
         all.map(|line| format!("warning: {line}")).collect()
     }
 

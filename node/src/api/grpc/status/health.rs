@@ -8,7 +8,7 @@ use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::votes;
 use leasehold_raft::clock::unix_ms;
 
-use super::presence::{NOBODY_ELIGIBLE, Presence};
+use super::presence::Presence;
 use super::view::View;
 use crate::support::utc::utc;
 
@@ -29,7 +29,8 @@ impl View {
         let reported = own.iter().flat_map(|own| own.iter()).map(|(_, own)| own.code);
         let listed = findings.iter().flat_map(|all| &all.conditions).map(|listed| listed.code);
         if reported.chain(listed).all(|code| code != Code::ForkLost)
-            && let Some(loss) = loss_condition(&presence.state.known_forks(), &presence.state)
+            && let Some(loss) =
+                loss_condition(&presence.state.known_forks(), &presence.state, &presence.closed)
         {
             found.add(Some(&self.name), [], loss);
         }
@@ -108,8 +109,8 @@ fn no_quorum(lost: &NoQuorum, presence: &Presence) -> Condition {
         (false, false) => (Severity::Down, "No VIP is served"),
     };
     let (since, voters) = (utc(lost.since_unix_ms), &lost.voters);
-    let why = format!("no quorum since {since}: {voters}. {effect}; {}", voters.remedy());
-    Condition::new(Code::NoQuorum, why).with_severity(severity)
+    let why = format!("no quorum since {since}: {voters}. {effect}");
+    Condition::new(Code::NoQuorum, why).with_remedy(voters.remedy()).with_severity(severity)
 }
 
 fn add_unserved<'a>(
@@ -121,18 +122,16 @@ fn add_unserved<'a>(
     let listed = preview.and_then(|preview| preview.findings.as_ref());
     let listed = || listed.iter().flat_map(|findings| &findings.conditions);
     for (name, group, instance, lease) in presence.instances() {
-        let Some(why) = presence.unserved(group, lease, prospects.get(&group).copied()) else {
+        // Each director's obstacle is a condition of its own.
+        let is_brief = listed().next().is_some();
+        let Some(why) = presence.unserved(group, lease, prospects.get(&group).copied(), is_brief)
+        else {
             continue;
         };
         // During a migration, the router that this instance yields to serves its clients.
         let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
             && listed()
                 .any(|other| other.code == Code::ForeignMaster && other.instances.contains(name));
-        // Each director's obstacle is a condition of its own.
-        let why = match why.contains(NOBODY_ELIGIBLE) && listed().next().is_some() {
-            true => NOBODY_ELIGIBLE,
-            false => &why,
-        };
         let condition = Condition::new(Code::InstanceUnserved, format!("nobody holds it: {why}"));
         let severity = if is_yielded { Severity::Warning } else { condition.severity };
         let since = lease.holder.is_none().then_some(lease.since_unix_ms);

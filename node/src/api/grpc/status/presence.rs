@@ -12,7 +12,7 @@ use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::view::View;
 
-pub(super) const NOBODY_ELIGIBLE: &str = "no director is eligible";
+const NOBODY_ELIGIBLE: &str = "no director is eligible";
 
 /// A snapshot of the cluster as this node sees it.
 pub(crate) struct Presence {
@@ -22,7 +22,7 @@ pub(crate) struct Presence {
     node: NodeId,
     source: Source,
     /// The groups that are left to another history.
-    closed: BTreeSet<GroupId>,
+    pub(super) closed: BTreeSet<GroupId>,
 }
 
 /// Where this node learns whether the other members are up.
@@ -148,12 +148,14 @@ impl Presence {
         !self.liveness.has_quorum && voters.is_some_and(|all| all.silent.len() > all.voters / 2)
     }
 
-    /// Why no director serves this lease; `None` if it is served.
+    /// Why no director serves this lease; `None` if it is served. A brief answer leaves out each
+    /// director's obstacle.
     pub(super) fn unserved(
         &self,
         group: GroupId,
         lease: &Lease,
         prospect: Option<&Successor>,
+        is_brief: bool,
     ) -> Option<String> {
         if self.is_served(group, lease) {
             return None;
@@ -170,6 +172,7 @@ impl Presence {
             Some(Successor::Nobody(bars)) if bars.is_empty() => {
                 "there is no other director".to_owned()
             }
+            Some(Successor::Nobody(_)) if is_brief => return Some(NOBODY_ELIGIBLE.to_owned()),
             Some(Successor::Nobody(bars)) => format!("{NOBODY_ELIGIBLE} ({bars})"),
             None => "the leader has not assigned a director; `leasehold explain` shows the reason"
                 .to_owned(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
-use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role};
+use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role, Tag};
 use leasehold_node_core::events::{NoQuorum, Outbox};
 use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
@@ -204,7 +204,7 @@ impl View {
     /// If this machine lacks the member's address: a message with the remedy.
     pub(crate) fn lost_address(&self) -> Option<String> {
         let own = self.eligibility.borrow();
-        own.conditions.find(None, Code::AddressLost).map(|lost| lost.reason.clone())
+        own.conditions.find(None, Code::AddressLost).map(|lost| lost.text())
     }
 
     fn paths(&self, state: &State) -> Vec<status::Path> {
@@ -293,21 +293,16 @@ impl View {
                 lease_ms_left: left,
                 name: name.to_owned(),
                 next,
+                next_if_stopped: outlook.and_then(|all| all.successor_if_stopped(group)),
                 no_next,
                 pin: state.pins.get(&group).map(|node| state.name_of(*node)),
                 priorities: priorities(&directors, (name, instance), outlook),
                 since_unix_ms: lease.since_unix_ms,
                 state: held.to_owned(),
                 tracking: tracking.remove(name).unwrap_or_default(),
-                unserved: presence.unserved(group, lease, prospect).or_else(|| {
-                    Some(
-                        outlook?
-                            .findings
-                            .as_ref()?
-                            .find(name, Code::CloudUnattached)?
-                            .reason
-                            .clone(),
-                    )
+                unserved: presence.unserved(group, lease, prospect, false).or_else(|| {
+                    let findings = outlook?.findings.as_ref()?;
+                    Some(findings.find(name, Code::CloudUnattached)?.reason.clone())
                 }),
                 vips,
                 vrrp: vrrp.instances.get(name).map(adverts),
@@ -327,7 +322,8 @@ impl View {
                 Some(report) => &report.eligibility,
                 None => continue,
             };
-            let tracking = report.conditions.iter().filter(|(_, found)| found.code.is_tracking());
+            let tracking =
+                report.conditions.iter().filter(|(_, found)| found.code.has(Tag::Tracking));
             for (instance, condition) in tracking {
                 let directors = all.entry(instance.unwrap_or_default().to_owned()).or_default();
                 directors.entry(member.name.clone()).or_default().push(condition.reason.clone());

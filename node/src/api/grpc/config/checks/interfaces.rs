@@ -35,7 +35,7 @@ pub(crate) fn refuse_shared<'a>(
             wire_of(instance, &member.name, report(*node).filter(has_field)?)
         });
         let interface = *interfaces.collect::<Option<Vec<_>>>()?.first()?;
-        Some(format!("{name} is shared, but {}", shared_on_link(interface).reason))
+        Some(format!("{name} is shared, but {}", shared_on_link(interface).text()))
     };
     config.instances.iter().filter(|(_, instance)| instance.shared).find_map(why)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
-use leasehold_model::{Code, Condition, Revision, Severity};
+use leasehold_model::{Code, Condition, Problem, Revision, Severity};
 use leasehold_node_core::cluster_file::Comparison;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -39,8 +39,8 @@ pub(crate) async fn run(
     let mut states = control.raft.state();
     if control.view.is_director && local.path.exists() && control.state().revision == Revision(0) {
         // `wait` must not return before the first configuration.
-        let why = "the cluster file is not applied yet; wait for this member to start";
-        report.send(Fact::ClusterFile(Some(why.to_owned())));
+        let why = "the cluster file is not applied yet";
+        report.send(Fact::ClusterFile(Some(Problem::new(why, "wait for this member to start"))));
     }
     states.wait_for(|state| control.has_started(state)).await.ok()?;
     loop {
@@ -55,7 +55,8 @@ pub(crate) async fn run(
             Err(error) => (Some(error).filter(|_| control.view.is_director), None),
         };
         let is_pending = fault.is_some();
-        report.send(Fact::ClusterFile(fault.map(|why| format!("{why:#}"))));
+        let quote = |error| Problem::new(format!("{error:#}"), "correct that on this member");
+        report.send(Fact::ClusterFile(fault.map(|error| error.downcast().unwrap_or_else(quote))));
         report.send(Fact::FileNotApplied(difference));
         let next_poll = async {
             sleep(SHORTEST_INTERVAL).await;
@@ -81,7 +82,10 @@ impl ControlService {
             let (contents, _) = compared.as_ref().map_err(|why| anyhow!("{why}"))?;
             ensure!(
                 self.raft.leadership().borrow().is_leader,
-                "the first configuration is not applied yet; wait for the leader, whose file counts"
+                Problem::new(
+                    "the first configuration is not applied yet",
+                    "wait for the leader, whose file counts"
+                )
             );
             let change = ClusterChange {
                 config: contents.config.clone(),
@@ -131,13 +135,14 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
     Some(match &reading.compared {
         Ok((_, Comparison::Matches)) => return None,
         Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),
-        Ok((_, Comparison::Outdated | Comparison::Unknown)) => condition(format!(
-            "the cluster has changed since {path} matched it; before you edit it, run `leasehold export \
-             --to-cluster-file` there"
-        ))
-        .with_severity(Severity::Notice),
+        Ok((_, Comparison::Outdated | Comparison::Unknown)) => {
+            condition(format!("the cluster has changed since {path} matched it"))
+                .with_remedy("before you edit it, run `leasehold export --to-cluster-file` there")
+                .with_severity(Severity::Notice)
+        }
         Ok((_, Comparison::Diverged | Comparison::NeverMatched)) => {
-            condition(format!("{path} differs from what runs; on that member, {EITHER_WAY}"))
+            condition(format!("{path} differs from what runs"))
+                .with_remedy(format!("on that member, {EITHER_WAY}"))
         }
         Err(why) => condition(format!("the cluster file is invalid and not applied: {why}")),
     })
@@ -149,8 +154,8 @@ fn witness_difference(reading: &Reading) -> Option<Condition> {
         reading.compared,
         Ok((_, Comparison::Matches | Comparison::Outdated | Comparison::Unknown))
     );
-    let why = "the configuration in this witness's file is not used, and differs from what runs; \
-               remove it there, and make changes on a director";
+    let why = "the configuration in this witness's file is not used, and differs from what runs";
+    let why = Problem::new(why, "remove it there, and make changes on a director");
     (!is_untouched && !is_first(reading))
         .then(|| Condition::new(Code::FileNotApplied, why).with_severity(Severity::Notice))
 }
