@@ -62,6 +62,15 @@ pub const CLIENT_RETURN_WAIT: Backoff =
 /// How long calls to a cloud provider must fail before that is a condition.
 pub const CLOUD_FAILS_AFTER: Duration = Duration::from_secs(3);
 
+/// The same for a new holder that meets a lock or a rate limit.
+pub const CLOUD_BUSY_FAILS_AFTER: Duration = Duration::from_secs(8);
+
+/// How long reads must miss a confirmed address before it counts as taken away.
+pub const CLOUD_LOST_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a new holder waits for proof that an address which the provider lists has arrived.
+pub const CLOUD_ARRIVES_WITHIN: Duration = Duration::from_secs(5);
+
 /// How long a provider may take to show an address that it has agreed to attach.
 pub const CLOUD_CONFIRMS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -177,6 +186,9 @@ mod tests {
             ),
             format!("for another {} min", minutes(CLOUD_DOUBT_LASTS)),
             format!("have failed for {} s", s(CLOUD_FAILS_AFTER)),
+            format!("is waited out for {} s", s(CLOUD_BUSY_FAILS_AFTER)),
+            format!("missed it for {} s", s(CLOUD_LOST_AFTER)),
+            format!("the API alone after {} s", s(CLOUD_ARRIVES_WITHIN)),
             format!("unconfirmed for {} s", s(CLOUD_CONFIRMS_WITHIN)),
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),

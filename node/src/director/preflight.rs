@@ -47,7 +47,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
         connectivity::preflight::probe(before, after, &name, &addresses, &links, &pace, &mut found),
-        cloud::preflight(before, after, &name, &sources),
+        cloud::preflight::probe(before, after, &name, &sources),
         client_probes::preflight(
             before,
             after,
@@ -73,7 +73,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     for (instance, why) in new {
         found.report.conditions.add(&instance, Code::BindFailed, why);
     }
-    cloud::add_preflight_results(clouds, &mut found.report);
+    cloud::preflight::add_results(clouds, &mut found);
     Ok(found)
 }
 

@@ -27,6 +27,7 @@ pub(super) fn metadata(fake: &Fake, request: &Request) -> Response {
         .as_str()
     {
         "services/domain" => "invalid".to_owned(),
+        "instance-type" => "t3.nano".to_owned(),
         "placement/region" => "eu-west-1".to_owned(),
         "iam/security-credentials/" => "director".to_owned(),
         "iam/security-credentials/director" => {
@@ -71,16 +72,23 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
     match refusal {
         Some(Refusal::Expired) => return error(400, "RequestExpired"),
         Some(Refusal::ReadOnly) => return error(403, "UnauthorizedOperation"),
+        Some(Refusal::Locked) => return error(400, "IncorrectState"),
         Some(Refusal::Throttled | Refusal::Down) => return error(503, "RequestLimitExceeded"),
         None if request.field("x-amz-security-token") != SECRET => {
             return error(401, "AuthFailure");
         }
         None => {}
     }
-    let owner = fake
-        .state()
+    let mut state = fake.state();
+    let is_stale = request.field("Action") == "DescribeAddresses"
+        && request.director == 0
+        && state.stale_reads > 0;
+    state.stale_reads -= usize::from(is_stale);
+    let owner = state
         .owner
+        .filter(|_| !is_stale)
         .map(|owner| format!("<networkInterfaceId>eni-{owner}</networkInterfaceId>"));
+    drop(state);
     let (owner, address, action) =
         (owner.unwrap_or_default(), fake.kind.address(), request.field("Action"));
     let form = attach_form(fake.kind, request.director);
@@ -98,11 +106,11 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
              <destinationCidrBlock>{address}/32</destinationCidrBlock>{owner}</item></routeSet>\
              </item></routeTableSet>"
         ),
-        "DescribeNetworkInterfaces" if fake.state().owner == Some(request.director) => format!(
-            "<networkInterfaceSet><item><privateIpAddressesSet><item><privateIpAddress>{address}\
-             </privateIpAddress></item></privateIpAddressesSet></item></networkInterfaceSet>"
-        ),
-        "DescribeNetworkInterfaces" => String::new(),
+        "DescribeNetworkInterfaces" => interfaces(fake, request),
+        "DescribeInstanceTypes" if request.field("InstanceType.1") == "t3.nano" => {
+            let room = fake.state().room.filter(|_| request.director == 1).unwrap_or(10);
+            format!("<ipv4AddressesPerInterface>{room}</ipv4AddressesPerInterface>")
+        }
         _ if !is_attach => return error(400, "InvalidParameterValue"),
         _ if request.field("DryRun") == "true" => return error(412, "DryRunOperation"),
         _ => {
@@ -111,4 +119,24 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
         }
     };
     (200, format!("<{action}Response>{result}</{action}Response>"))
+}
+
+/// The caller's interface, or those with the address. One of these is in another VPC.
+fn interfaces(fake: &Fake, request: &Request) -> String {
+    let (owner, vip) = (fake.state().owner, fake.kind.address().to_string());
+    let item = |nth: usize, subnet: &str, has_vip: bool| {
+        let secondary = if has_vip { &vip } else { "" };
+        format!(
+            "<item><networkInterfaceId>eni-{nth}</networkInterfaceId><subnetId>{subnet}</subnetId>\
+             <privateIpAddress>192.168.1.{}</privateIpAddress><privateIpAddressesSet><item>\
+             <privateIpAddress>{secondary}</privateIpAddress></item></privateIpAddressesSet></item>",
+            nth + 1
+        )
+    };
+    let items = if request.field("Filter.1.Value.1") == vip {
+        item(9, "far", true) + &owner.map(|nth| item(nth, "near", true)).unwrap_or_default()
+    } else {
+        item(request.director, "near", owner == Some(request.director))
+    };
+    format!("<networkInterfaceSet>{items}</networkInterfaceSet>")
 }

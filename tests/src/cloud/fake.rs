@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_lab::{Host, Mac};
 
@@ -24,6 +24,8 @@ pub enum Refusal {
     Throttled,
     /// The credentials allow no changes.
     ReadOnly,
+    /// Another action blocks changes.
+    Locked,
     /// The API accepts connections, and never answers.
     Down,
 }
@@ -42,12 +44,33 @@ pub struct State {
     /// How many of those have taken effect.
     pub finished: usize,
     pub is_holding_call: bool,
+    /// When the next request of ds2 passes, if it has a rate limit of one a second.
+    pub throttled_until: Option<Instant>,
+    /// AWS: how many further reads of ds1 miss the Elastic IP.
+    pub stale_reads: usize,
+    /// AWS: the metadata lists no secondary address.
+    pub is_metadata_stuck: bool,
+    /// AWS: how many addresses ds2's interface can have.
+    pub room: Option<usize>,
+    /// Hetzner: the director whose server is in another project.
+    pub outsider: Option<usize>,
+    /// Hetzner: assignments are accepted, and then fail.
+    pub actions_fail: bool,
     held_director: Option<usize>,
 }
 
 impl State {
     pub(super) fn has_had_address(&self, director: usize) -> bool {
-        self.attaches[..self.finished].contains(&director)
+        !self.is_metadata_stuck && self.attaches[..self.finished].contains(&director)
+    }
+
+    fn throttle(&mut self, director: usize) -> Option<Refusal> {
+        let until = self.throttled_until.as_mut().filter(|_| director == 1)?;
+        if Instant::now() < *until {
+            return Some(Refusal::Throttled);
+        }
+        *until = Instant::now() + Duration::from_secs(1);
+        None
     }
 }
 
@@ -123,7 +146,10 @@ impl Fake {
         let refusal = {
             let mut state = self.state();
             let refusal = state.refusals[request.director]
-                .filter(|refusal| *refusal != Refusal::ReadOnly || !is_read);
+                .filter(|refusal| {
+                    !matches!(refusal, Refusal::ReadOnly | Refusal::Locked) || !is_read
+                })
+                .or_else(|| state.throttle(request.director));
             state.requests += 1;
             state.refused += usize::from(refusal.is_some());
             refusal

@@ -1,4 +1,5 @@
-//! The fake provider as Hetzner Cloud. Its floating IP is on the second page of the list.
+//! The fake provider as Hetzner Cloud. Its floating IP is on the second page of the list. The one
+//! on the first page follows it, but its own actions never end.
 
 use std::sync::Arc;
 
@@ -18,11 +19,14 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
         None if request.field("authorization") == format!("Bearer {SECRET}") => {}
         None | Some(Refusal::Expired) => return error(401, "unauthorized"),
         Some(Refusal::ReadOnly) => return error(403, "token_readonly"),
+        Some(Refusal::Locked) => return error(423, "locked"),
         Some(Refusal::Throttled | Refusal::Down) => return error(429, "rate_limit_exceeded"),
     }
     let state = fake.state();
     let (server, accepted, finished) =
         (state.owner.map(server_id), state.attaches.len(), state.finished);
+    let outsider = state.outsider.map(|nth| format!("GET /v1/servers/{}", server_id(nth)));
+    let actions_fail = state.actions_fail;
     drop(state);
     let action = |id: usize| json!({"action": {"id": id, "status": if id <= finished { "success" } else { "running" }}});
     let page = |id: u8, ip: String, next: Option<u8>| {
@@ -32,10 +36,18 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
     let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
     let reply = match request.target.as_str() {
         "GET /v1/floating_ips" if request.field("page") == "1" => {
-            page(1, "2001:db8::/64".to_owned(), Some(2))
+            page(1, "203.0.113.9".to_owned(), Some(2))
         }
         "GET /v1/floating_ips" => page(2, fake.kind.address().to_string(), None),
-        "PUT /v1/floating_ips/2" if body == json!({}) => json!({}),
+        "PUT /v1/floating_ips/1" | "PUT /v1/floating_ips/2" if body == json!({}) => json!({}),
+        path if path.starts_with("GET /v1/servers") && Some(path) != outsider.as_deref() => {
+            json!({})
+        }
+        path if path.starts_with("GET /v1/actions") && actions_fail => {
+            json!({"action": {"status": "error", "error": {"code": "server_error"}}})
+        }
+        "POST /v1/floating_ips/1/actions/assign" => action(usize::MAX),
+        "POST /v1/floating_ips/2/actions/assign" if actions_fail => action(usize::MAX),
         "POST /v1/floating_ips/2/actions/assign" if accepted > finished => {
             return error(423, "locked");
         }

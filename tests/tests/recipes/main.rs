@@ -1,6 +1,7 @@
 //! Runs the files and client commands of docs/recipes with the real programs.
 
 mod cloud;
+mod cloud_limits;
 mod forwarding;
 mod load_balancer;
 mod moto;

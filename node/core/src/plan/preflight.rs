@@ -29,6 +29,8 @@ pub struct Findings {
     pub pools_down: BTreeMap<String, String>,
     /// The new client checks that this director could try, by instance, each with its failure.
     pub client_checks: BTreeMap<String, Option<String>>,
+    /// The added cloud addresses that are in use, each with its machine, or `None` for this one.
+    pub cloud_owners: BTreeMap<String, Option<String>>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -86,6 +88,7 @@ impl Transition<'_> {
             }
         }
         judgement.outages.extend(served.keys().filter_map(|name| failed_client_check(all, name)));
+        judgement.outages.extend(taken_from_strangers(all));
         judgement
     }
 
@@ -218,6 +221,16 @@ impl Transition<'_> {
         let line = |(why, names)| format!("warning: {}: {why}", Vec::from_iter(names).join(", "));
         lines.into_iter().map(line).collect()
     }
+}
+
+/// Attaching takes an address from whoever has it, so a mistyped one cuts another machine off.
+fn taken_from_strangers(all: &AllFindings) -> BTreeSet<String> {
+    let owners = || all.values().flat_map(|found| &found.cloud_owners);
+    let line = |(address, owner): (&String, &Option<String>)| {
+        let owner = owner.as_ref().filter(|_| !owners().any(|other| other == (address, &None)))?;
+        Some(format!("{address} would be taken from {owner}, which is not known to be a director"))
+    };
+    owners().filter_map(line).collect()
 }
 
 fn failed_client_check(all: &AllFindings, instance: &str) -> Option<String> {

@@ -1,6 +1,7 @@
 //! `doctor`: finds problems on this machine and on the network path to its peers, and suggests a
 //! remedy for each problem. The checks change nothing.
 
+mod addresses;
 mod cluster;
 pub(super) mod command;
 mod disk;
@@ -140,6 +141,8 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     let all = config.instances.values().flat_map(Instance::vips);
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
+    found.extend(addresses::permanent(&vips).await);
+    found.extend(addresses::room(&config, &settings.name));
     found.extend(neighbours::probe_vips(settings, &config, &report.status));
     found.extend(connectivity(&report.status));
     found.extend(forwarding::examine(settings, &config, &report.status).await);

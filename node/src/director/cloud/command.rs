@@ -40,21 +40,22 @@ impl Commands {
         }
         let status = self.run("check", job, &[0, ELSEWHERE]).await?;
         let location = if status == 0 { Location::Here } else { Location::Elsewhere };
-        Ok(Outcome::Read { location, pages: 1 })
+        Ok(Outcome::Read(location, 1))
     }
 
-    pub(super) async fn attach(&mut self, permit: &Permit) -> anyhow::Result<()> {
+    pub(super) async fn attach(&mut self, permit: &Permit) -> anyhow::Result<Outcome> {
         let mut job = self.job(&self.settings.attach)?;
         job.env.push(("LEASEHOLD_EPOCH".to_owned(), permit.epoch.to_string()));
         job.start_by = Some(permit.deadline()?);
-        self.run("attach", job, &[0]).await.map(drop)
+        self.run("attach", job, &[0]).await.map(|_| Outcome::Accepted)
     }
 
-    pub(super) async fn test(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn test(&mut self) -> anyhow::Result<Outcome> {
         let job = self.job(&self.settings.attach)?;
         let limit = job.timeout;
         let checked = tokio::task::spawn_blocking(move || script::check_startable(&job));
-        timeout(limit, checked).await??.context("cloud.attach can't start")
+        timeout(limit, checked).await??.context("cloud.attach can't start")?;
+        Ok(Outcome::Tested(None))
     }
 
     fn job(&self, script: &Script) -> anyhow::Result<Job> {

@@ -6,6 +6,7 @@ mod aws;
 mod command;
 mod hetzner;
 mod http;
+pub(super) mod preflight;
 mod provider;
 mod record;
 mod task;
@@ -14,22 +15,20 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures::future::join_all;
 use leasehold_dataplane::Sources;
-use leasehold_model::{AttachmentStatus, Code, Condition, Config, Eligibility, Role};
+use leasehold_model::{AttachmentStatus, Condition, Config, Role};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::attachment::{Attachment, Intervals};
-use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 
 use super::holding::Holding;
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
+pub(crate) use provider::private_vips;
 use provider::{Provider, Target};
 use record::Record;
 use task::Task;
@@ -124,46 +123,13 @@ fn reconcile(
         let attachment = Attachment::resume(status);
         after.insert(name.clone(), (attachment.status(), None));
         let (intervals, reader) = watch::channel(wanted);
-        let task = Task::new(&target, attachment, inputs.clone(), reader, statuses.clone());
-        let handle = tokio::spawn(task.run(Provider::new(target.clone(), &inputs.sources)));
+        let (instance, inputs, statuses) = (name.clone(), inputs.clone(), statuses.clone());
+        let (provider, failed_members) =
+            (Provider::new(target.clone(), &inputs.sources), [].into());
+        let task =
+            Task { instance, inputs, intervals: reader, statuses, attachment, failed_members };
+        let handle = tokio::spawn(task.run(provider));
         tasks.insert(name, RunningTask { target, intervals, handle });
     }
     statuses.send_replace(after);
-}
-
-/// The instances whose `cloud` has changed, each with the failure of its new settings.
-type PreflightResults = BTreeMap<String, Option<String>>;
-
-/// Tests the access that `after` needs, and moves nothing.
-pub(crate) async fn preflight(
-    before: &Config,
-    after: &Config,
-    name: &str,
-    sources: &Sources,
-) -> PreflightResults {
-    let (mut old, mut new) = (Target::all(before, name), Target::all(after, name));
-    new.retain(|instance, target| old.remove(instance).as_ref() != Some(target));
-    let tries = new.into_iter().map(|(instance, target)| async move {
-        let mut provider = Provider::new(target, sources);
-        let failure = match timeout(PREFLIGHT_CHECK_WITHIN, provider.read_and_test()).await {
-            Ok(result) => result.err().map(|error| format!("{error:#}")),
-            Err(_) => Some("the cloud provider did not answer in time".to_owned()),
-        };
-        (instance, failure)
-    });
-    let removed = old.into_keys().map(|instance| (instance, None));
-    join_all(tries).await.into_iter().chain(removed).collect()
-}
-
-pub(crate) fn add_preflight_results(results: PreflightResults, report: &mut Eligibility) {
-    report.conditions.retain(|instance, found| {
-        found.code != Code::CloudFailed || instance.is_none_or(|name| !results.contains_key(name))
-    });
-    for (instance, failure) in results {
-        match failure {
-            // Unlike `CloudFailed`, this counts even if every director has it.
-            Some(why) => report.conditions.add(&instance, Code::BindFailed, why),
-            None => report.attachments.entry(instance).or_default().is_tested = true,
-        }
-    }
 }

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use anyhow::{Context, ensure};
 use leasehold_dataplane::Sources;
 use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance};
-use leasehold_node_core::serving::attachment::{Call, Outcome};
+use leasehold_node_core::serving::attachment::{Call, Fault, Outcome};
 use serde::{Deserialize, Serialize};
 
-use super::aws::Aws;
+use super::aws::{Aws, is_private};
 use super::command::Commands;
 use super::hetzner::Hetzner;
 use super::http::Client;
@@ -24,6 +24,8 @@ pub(super) struct Target {
     pub(super) director: String,
     pub(super) interface: String,
     pub(super) vips: Vec<IpAddr>,
+    /// The [private VIPs](private_vips) of all instances on the interface.
+    pub(super) vips_of_interface: Vec<IpAddr>,
     pub(super) cloud: Cloud,
     /// Only the user, group and environment of commands.
     pub(super) alerts: Alerts,
@@ -50,8 +52,14 @@ impl Target {
         Addresses { provider: self.cloud.provider().to_owned(), interface, vips, resources }
     }
 
+    /// The names that its addresses can have in [`Owners`].
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.vips.iter().map(IpAddr::to_string).chain(self.addresses().resources)
+    }
+
     /// The targets of `director`, by instance.
     pub(super) fn all(config: &Config, director: &str) -> BTreeMap<String, Self> {
+        let private = private_vips(config, director);
         let target = |(name, instance): (&String, &Instance)| {
             let cloud = instance.cloud.as_deref()?.clone();
             let mut alerts = Alerts::default();
@@ -60,10 +68,12 @@ impl Target {
                     config.global.alerts.clone();
                 alerts = Alerts { script_user, script_group, script_environment, ..alerts };
             }
+            let interface = instance.interface_at(director);
             let target = Self {
                 instance: name.clone(),
                 director: director.to_owned(),
-                interface: instance.interface_at(director).to_owned(),
+                interface: interface.to_owned(),
+                vips_of_interface: private.get(interface).cloned().unwrap_or_default(),
                 vips: instance.vips().map(|vip| vip.address).collect(),
                 cloud,
                 alerts,
@@ -73,6 +83,24 @@ impl Target {
         config.instances_at(director).filter_map(target).collect()
     }
 }
+
+/// The VIPs that take up room on each of the director's interfaces in AWS.
+pub(crate) fn private_vips<'a>(
+    config: &'a Config,
+    director: &'a str,
+) -> BTreeMap<&'a str, Vec<IpAddr>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (_, instance) in config.instances_at(director) {
+        if matches!(instance.cloud.as_deref(), Some(Cloud::Aws(aws)) if is_private(aws)) {
+            let vips = instance.vips().map(|vip| vip.address);
+            all.entry(instance.interface_at(director)).or_default().extend(vips);
+        }
+    }
+    all
+}
+
+/// The addresses that are in use, each with its machine, or `None` for this one.
+pub(super) type Owners = BTreeMap<String, Option<String>>;
 
 /// The lease under which a call may move an address.
 pub(super) struct Permit {
@@ -99,7 +127,6 @@ impl Permit {
     }
 }
 
-/// An error becomes a condition, so it is one line. It quotes nothing of an API but the error code.
 pub(super) enum Provider {
     Aws(Box<Aws>),
     Hetzner(Box<Hetzner>),
@@ -123,24 +150,32 @@ impl Provider {
         &mut self,
         call: Call,
         permit: Option<&Permit>,
-    ) -> anyhow::Result<Outcome> {
-        let permit = || permit.context(LEASE_ENDED);
-        match (self, call) {
-            (Self::Aws(aws), Call::Read) => return aws.read().await,
-            (Self::Aws(aws), Call::Attach) => aws.attach(permit()?).await?,
-            (Self::Aws(aws), Call::Test) => aws.test().await?,
-            (Self::Hetzner(hetzner), Call::Read) => return hetzner.read().await,
-            (Self::Hetzner(hetzner), Call::Attach) => hetzner.attach(permit()?).await?,
-            (Self::Hetzner(hetzner), Call::Test) => hetzner.test().await?,
-            (Self::Command(commands), Call::Read) => return commands.read().await,
-            (Self::Command(commands), Call::Attach) => commands.attach(permit()?).await?,
-            (Self::Command(commands), Call::Test) => commands.test().await?,
-        }
-        Ok(Outcome::Done)
+    ) -> Result<Outcome, Fault> {
+        let permit = || permit.ok_or_else(|| Fault::new(LEASE_ENDED, None));
+        let result = match (self, call) {
+            (Self::Aws(aws), Call::Read) => aws.read().await,
+            (Self::Aws(aws), Call::Attach) => aws.attach(permit()?).await,
+            (Self::Aws(aws), Call::Test) => aws.test().await,
+            (Self::Hetzner(hetzner), Call::Read) => hetzner.read().await,
+            (Self::Hetzner(hetzner), Call::Attach) => hetzner.attach(permit()?).await,
+            (Self::Hetzner(hetzner), Call::Test) => hetzner.test().await,
+            (Self::Command(commands), Call::Read) => commands.read().await,
+            (Self::Command(commands), Call::Attach) => commands.attach(permit()?).await,
+            (Self::Command(commands), Call::Test) => commands.test().await,
+        };
+        result.map_err(fault)
     }
 
-    pub(super) async fn read_and_test(&mut self) -> anyhow::Result<()> {
-        self.call(Call::Read, None).await?;
-        self.call(Call::Test, None).await.map(drop)
+    /// Call this after a read.
+    pub(super) async fn owners(&mut self) -> Result<Owners, Fault> {
+        match self {
+            Self::Aws(aws) => aws.owners().await.map_err(fault),
+            Self::Hetzner(hetzner) => Ok(hetzner.owners()),
+            Self::Command(_) => Ok(Owners::new()),
+        }
     }
+}
+
+fn fault(error: anyhow::Error) -> Fault {
+    error.downcast().unwrap_or_else(|error| Fault::new(format!("{error:#}"), None))
 }

@@ -10,7 +10,7 @@ use leasehold_raft::state::EventKind;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::provider::{Permit, Provider, Target};
+use super::provider::{Permit, Provider};
 use super::{Inputs, Statuses};
 
 /// Each pause is longer by up to this time, so that tasks and directors do not call in step.
@@ -20,33 +20,15 @@ const JITTER: Duration = Duration::from_millis(100);
 const EXPIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Task {
-    instance: String,
-    inputs: Inputs,
-    intervals: watch::Receiver<Intervals>,
-    statuses: watch::Sender<Statuses>,
-    attachment: Attachment,
-    failed_members: BTreeSet<NodeId>,
+    pub(super) instance: String,
+    pub(super) inputs: Inputs,
+    pub(super) intervals: watch::Receiver<Intervals>,
+    pub(super) statuses: watch::Sender<Statuses>,
+    pub(super) attachment: Attachment,
+    pub(super) failed_members: BTreeSet<NodeId>,
 }
 
 impl Task {
-    pub(super) fn new(
-        target: &Target,
-        attachment: Attachment,
-        inputs: Inputs,
-        intervals: watch::Receiver<Intervals>,
-        statuses: watch::Sender<Statuses>,
-    ) -> Self {
-        let failed_members = BTreeSet::new();
-        Self {
-            instance: target.instance.clone(),
-            inputs,
-            intervals,
-            statuses,
-            attachment,
-            failed_members,
-        }
-    }
-
     pub(super) async fn run(mut self, mut provider: Provider) {
         loop {
             let permit = self.permit();
@@ -69,7 +51,7 @@ impl Task {
                 () = self.lease_differs_from(lease) => continue,
                 result = provider.call(call, permit.as_ref()) => result,
             };
-            let outcome = result.unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
+            let outcome = result.unwrap_or_else(Outcome::Failed);
             log(&self.instance, call, &outcome);
             // If the process was frozen, the outcome says nothing about the time of the lease.
             if self.permit().map(|permit| permit.epoch) == lease
@@ -135,7 +117,7 @@ fn log(instance: &str, call: Call, outcome: &Outcome) {
         (Call::Attach, Outcome::Failed(why)) => {
             tracing::info!(%instance, "could not attach the addresses: {why}")
         }
-        (Call::Attach, _) => {
+        (Call::Attach, Outcome::Accepted) => {
             tracing::info!(%instance, "the provider has accepted the call to attach")
         }
         _ => tracing::debug!(%instance, ?call, ?outcome, "called the provider"),

@@ -1,8 +1,9 @@
 //! One director against a model of the provider.
 
-use leasehold_model::{AwsSettings, Cloud, Config, HetznerSettings, Instance};
+use leasehold_model::{AwsSettings, Cloud, Code, Config, HetznerSettings, Instance, Severity};
 
 use super::*;
+use crate::timers::CLOUD_DOUBT_LASTS;
 
 const LEASE: Option<Epoch> = Some(Epoch(7));
 
@@ -14,6 +15,11 @@ struct Director {
     /// Further addresses, which stay here.
     others_here: usize,
     failing: &'static [Call],
+    is_busy: bool,
+    /// Under a rate limit, when the next request passes. One passes every 3 s.
+    throttled_until: Option<BootNanos>,
+    /// Outcomes that replace the true ones, the last first.
+    scripted: Vec<(Call, Outcome)>,
     ignores_attach: bool,
     pages: u32,
     losses: usize,
@@ -41,16 +47,8 @@ impl Director {
             && at <= until
         {
             self.now = self.now.max(at);
-            let outcome = match call {
-                _ if self.failing.contains(&call) => Outcome::Failed("refused".to_owned()),
-                Call::Read => Outcome::Read {
-                    location: Location::of((!self.is_here).into(), 1 + self.others_here),
-                    pages: self.pages,
-                },
-                Call::Attach | Call::Test => Outcome::Done,
-            };
-            self.is_here |=
-                call == Call::Attach && outcome == Outcome::Done && !self.ignores_attach;
+            let outcome = self.answer(call);
+            self.is_here |= outcome == Outcome::Accepted && !self.ignores_attach;
             self.losses +=
                 usize::from(self.attachment.handle_outcome(call, outcome, self.now, self.now));
             calls.push(call);
@@ -58,6 +56,31 @@ impl Director {
         }
         self.now = until;
         calls
+    }
+
+    fn answer(&mut self, call: Call) -> Outcome {
+        if let Some((_, outcome)) = self.scripted.pop_if(|(scripted, _)| *scripted == call) {
+            return outcome;
+        }
+        if self.throttled_until.is_some_and(|until| self.now < until) {
+            return refusal(true);
+        }
+        self.throttled_until = self.throttled_until.map(|_| self.now.after(Duration::from_secs(3)));
+        let location = Location::of((!self.is_here).into(), 1 + self.others_here);
+        match call {
+            _ if self.failing.contains(&call) => refusal(self.is_busy),
+            Call::Read => Outcome::Read(location, self.pages),
+            Call::Attach => Outcome::Accepted,
+            Call::Test => Outcome::Tested(None),
+        }
+    }
+
+    fn script_reads(&mut self, location: Location, count: usize) {
+        self.scripted = vec![(Call::Read, Outcome::Read(location, 1)); count];
+    }
+
+    fn is_attached(&self) -> bool {
+        self.attachment.lease().is_some_and(|epoch| self.attachment.status().confirms(epoch))
     }
 
     fn severity(&self) -> Severity {
@@ -69,18 +92,22 @@ impl Director {
     }
 }
 
+fn refusal(is_busy: bool) -> Outcome {
+    Outcome::Failed(Fault { is_busy, ..Fault::new("refused", None) })
+}
+
 #[test]
 fn only_a_holder_attaches_and_it_repairs_a_late_call() {
     let mut director = Director::new(None);
     assert_eq!(director.run(79), [Call::Read, Call::Test]);
     director.attachment.handle_lease(LEASE, director.now);
     assert_eq!(director.run(0), [Call::Read, Call::Attach, Call::Read]);
-    assert!(director.attachment.is_attached() && !director.attachment.status().is_settled);
+    assert!(director.is_attached() && !director.attachment.status().is_settled);
     director.run(30);
     assert!(director.attachment.status().is_settled);
     director.is_here = false;
     director.attachment.handle_member_back(director.now);
-    director.run(1);
+    director.run(2);
     assert_eq!((director.is_here, director.losses), (true, 1));
     director.is_here = false;
     director.attachment.handle_lease(None, director.now);
@@ -103,7 +130,7 @@ fn an_outage_of_the_provider_never_ranks_a_standby_above_the_holder() {
                     director.run(1);
                 }
                 assert!(holder.severity() <= standby.severity(), "{offset} {length} {second}");
-                assert!(holder.attachment.is_attached());
+                assert!(holder.is_attached());
             }
             assert_eq!((holder.code(), standby.code()), (None, None));
         }
@@ -162,8 +189,8 @@ fn a_director_that_has_only_some_addresses_reports_them_unconfirmed() {
 fn a_call_without_effect_is_repeated_and_then_counts_as_a_failure() {
     let mut director = Director { ignores_attach: true, ..Director::new(LEASE) };
     let attaches = director.run(29).into_iter().filter(|call| *call == Call::Attach).count();
-    assert!((2..8).contains(&attaches), "{attaches}");
-    assert_eq!((director.code(), director.attachment.is_attached()), (None, false));
+    assert!((2..=10).contains(&attaches), "{attaches}");
+    assert_eq!((director.code(), director.is_attached()), (None, false));
     director.run(31);
     assert_eq!(director.code(), Some(Code::CloudFailed));
 }
@@ -198,4 +225,108 @@ fn polling_takes_at_most_a_tenth_of_the_allowance_even_beside_a_flapping_member(
             assert_eq!(percent, 9, "{cloud:?} {instances} {directors}");
         }
     }
+}
+
+#[test]
+fn under_a_rate_limit_the_next_request_that_passes_attaches() {
+    for first_passes_in in [0, 3] {
+        let throttled_until = Some(BootNanos(0).after(Duration::from_secs(first_passes_in)));
+        let mut director = Director { throttled_until, ..Director::new(LEASE) };
+        director.run(4);
+        assert!(director.is_here);
+        director.run(3);
+        assert_eq!((director.is_attached(), director.code()), (true, None));
+    }
+}
+
+#[test]
+fn a_lock_is_waited_out_and_then_fails_and_reads_go_on() {
+    let mut director = Director { failing: &[Call::Attach], is_busy: true, ..Director::new(LEASE) };
+    assert!(!director.run(7)[1..].contains(&Call::Read));
+    assert_eq!(director.code(), None);
+    director.run(2);
+    assert_eq!(director.code(), Some(Code::CloudFailed));
+    assert!(director.run(3600).len() < 1000);
+    director.is_here = true;
+    director.run(15);
+    assert_eq!((director.is_attached(), director.code()), (true, None));
+}
+
+#[test]
+fn waiting_behind_the_directors_own_calls_is_no_failure() {
+    let outcome = |nth| (Call::Attach, if nth % 10 == 0 { Outcome::Queued } else { refusal(true) });
+    let mut director =
+        Director { scripted: (0..200).map(outcome).collect(), ..Director::new(LEASE) };
+    for _ in 0..60 {
+        director.run(1);
+        assert_eq!(director.code(), None);
+    }
+    assert!(director.is_attached());
+}
+
+#[test]
+fn calls_that_fail_after_they_were_accepted_count_as_one_failure() {
+    let outcome =
+        |nth| (Call::Attach, if nth % 2 == 0 { refusal(false) } else { Outcome::Accepted });
+    let scripted = (0..20).map(outcome).collect();
+    let mut director = Director { scripted, ignores_attach: true, ..Director::new(LEASE) };
+    director.run(10);
+    assert_eq!(director.code(), Some(Code::CloudFailed));
+}
+
+#[test]
+fn reads_must_miss_the_addresses_for_a_second_to_count_as_a_loss() {
+    let mut director = Director::new(LEASE);
+    director.run(0);
+    for (misses, losses) in [(1, 0), (4, 0), (4, 0), (5, 1)] {
+        director.script_reads(Location::Elsewhere, misses);
+        assert!(!director.run(30).contains(&Call::Attach));
+        assert_eq!((director.losses, director.is_attached()), (losses, true), "{misses}");
+    }
+}
+
+#[test]
+fn addresses_that_the_provider_only_lists_are_confirmed_later_and_stay_so() {
+    let mut director = Director::new(LEASE);
+    director.script_reads(Location::Arriving, 1000);
+    assert!(!director.run(4)[2..].contains(&Call::Attach) && !director.is_attached());
+    director.run(2);
+    assert!(director.is_attached());
+    director.run(100);
+    assert_eq!(director.losses, 0);
+}
+
+#[test]
+fn only_a_lease_that_reopens_with_its_epoch_stays_confirmed() {
+    for (lease, is_attached) in [(LEASE, true), (Some(Epoch(8)), false)] {
+        let mut director = Director::new(LEASE);
+        director.run(20);
+        director.attachment.handle_lease(None, director.now);
+        director.attachment.handle_lease(lease, director.now);
+        assert_eq!(
+            (director.is_attached(), director.run(0).is_empty()),
+            (is_attached, is_attached)
+        );
+    }
+}
+
+#[test]
+fn a_warning_counts_against_a_standby_until_its_next_test() {
+    for (lease, code) in [(None, Some(Code::CloudAttachFailed)), (LEASE, None)] {
+        let scripted = vec![(Call::Test, Outcome::Tested(Some(Fault::new("no room", None))))];
+        let mut director = Director { scripted, ..Director::new(lease) };
+        director.run(79);
+        assert_eq!((director.code(), director.severity()), (code, Severity::Warning));
+        director.run(1);
+        assert_eq!(director.code(), None);
+    }
+}
+
+#[test]
+fn a_holder_that_a_stale_read_has_confirmed_attaches_once_reads_disagree() {
+    let read = |nth: usize| (Call::Read, Outcome::Read(Location::of(nth % 2, 1), 1));
+    let mut director = Director { scripted: (0..=8).map(read).collect(), ..Director::new(LEASE) };
+    assert!(director.run(2).contains(&Call::Attach));
+    assert!(!director.run(60).contains(&Call::Attach));
+    assert_eq!((director.is_here, director.losses), (true, 0));
 }
