@@ -47,6 +47,9 @@ pub struct Args {
     /// Test membership: add the operator's shutdowns, wipes, restores and `recover` to the faults.
     #[arg(long, conflicts_with = "placement")]
     members: bool,
+    /// Test addresses in a cloud, whose provider has late, lost, stale and refused calls.
+    #[arg(long, conflicts_with_all = ["placement", "members", "quorum"])]
+    cloud: bool,
     /// Repeat this act of the operator, instead of drawing from all.
     #[arg(long, requires = "members")]
     act: Option<Act>,
@@ -113,6 +116,7 @@ pub fn main(args: &Args) -> ExitCode {
         plant: args.plant,
         tests_placement: args.placement,
         tests_members: args.members,
+        tests_cloud: args.cloud,
         act: args.act,
     };
     let begun = Instant::now();
@@ -153,8 +157,9 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.longest_heal as f64 / 1e9,
         outcome.hash,
     ));
-    if args.members {
-        let tally = outcome.tally().into_iter().filter(|(what, _)| SHOWN.contains(what));
+    if args.members || args.cloud {
+        let is_shown = |what: &str| SHOWN.contains(&what) || what.starts_with("cloud_");
+        let tally = outcome.tally().into_iter().filter(|(what, _)| is_shown(what));
         let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
         print_line(&format!("  {}", counts.join(", ")));
     }
@@ -182,6 +187,7 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--profile").arg(args.profile.to_string());
         command.arg("--keep").arg(&args.keep);
         command.args(args.placement.then_some("--placement"));
+        command.args(args.cloud.then_some("--cloud"));
         command.args(args.witness.then_some("--witness"));
         command.args(args.quorum.as_ref().map(|quorum| format!("--quorum={quorum}")));
         command.args(option("act", args.act)).args(option("plant", args.plant));

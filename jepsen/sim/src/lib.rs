@@ -2,6 +2,7 @@
 //! simulated clock, network, disk and kernel. One seed determines the whole run.
 
 mod clock;
+mod cloud;
 mod command;
 mod daemon;
 mod disk;

@@ -33,6 +33,10 @@ pub enum Plant {
     LateServicesAlwaysReported,
     /// With --placement: members claim that the client check has passed on every new holder.
     EveryMoveHelps,
+    /// With --cloud: a holder's reads always show its confirmed address.
+    LateCallUnseen,
+    /// With --cloud: a rate limit looks like any other failure, so each retry begins with a read.
+    RateLimitUnknown,
     /// With --members: an empty host takes a host that does not answer for empty.
     UnreachableCountsAsEmpty,
     /// With --members: the founder makes the quorum dynamic, although no operator has asked for that.

@@ -3,6 +3,7 @@
 
 mod acts;
 mod client_checks;
+mod cloud;
 mod faults;
 mod forks;
 mod healing;
@@ -18,6 +19,7 @@ use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_random::Random;
 
+use crate::cloud::Provider;
 use crate::host::{Host, Site};
 use crate::nemesis::Bounds;
 use crate::network::{Call, Moved, Network, Packet, framed};
@@ -49,6 +51,7 @@ pub struct Settings {
     pub plant: Option<Plant>,
     pub tests_placement: bool,
     pub tests_members: bool,
+    pub tests_cloud: bool,
     /// The only act of a run that tests members.
     pub act: Option<Act>,
 }
@@ -142,11 +145,13 @@ impl Simulation {
         let stream = |purpose| Random::for_purpose(settings.seed, purpose);
         let world = Shared::new(hosts, settings.plant, Trace::new(scratch));
         world.lock().tests_placement = settings.tests_placement || settings.checks_clients();
+        world.lock().cloud = settings.tests_cloud.then(|| Provider::new(stream(3)));
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
         // host's first run only joins.
-        let can_be_old = !tests_members && !settings.is_dynamic && !shape.is_pair();
+        let can_be_old =
+            !tests_members && !settings.tests_cloud && !settings.is_dynamic && !shape.is_pair();
         let old_runs = match plant {
             Some(Plant::NoWaitAfterElection) => u64::MAX,
             Some(_) | None => 2 * u64::from(seed.is_multiple_of(4) && can_be_old),
@@ -200,6 +205,9 @@ impl Simulation {
         }
         if self.settings.tests_placement {
             return self.test_placement();
+        }
+        if self.settings.tests_cloud {
+            return self.test_cloud();
         }
         self.heal_and_judge(None)?;
         while self.now < self.settings.span {

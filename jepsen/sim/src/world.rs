@@ -10,6 +10,7 @@ use leasehold_node_core::member::CLOSED;
 use serde_json::{Value, json};
 
 use crate::clock::Clock;
+use crate::cloud::Provider;
 use crate::plant::Plant;
 use crate::trace::Trace;
 
@@ -96,6 +97,7 @@ pub(crate) struct World {
     plant: Option<Plant>,
     /// The run injects faults of machines instead of faults of daemons and the network.
     pub(crate) tests_placement: bool,
+    pub(crate) cloud: Option<Provider>,
     /// For each group: the latest epoch under which a host opened its fence, and that host.
     pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
@@ -120,6 +122,7 @@ impl Shared {
             violation: None,
             plant,
             tests_placement: false,
+            cloud: None,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
             forks: None,

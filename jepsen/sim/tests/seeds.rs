@@ -99,6 +99,24 @@ fn planted_placement_bugs_are_found() {
     }
 }
 
+#[test]
+fn cloud_addresses_come_to_their_holders_after_each_fault_of_the_provider() {
+    let run = simulate(&["--cloud", "--seed", "2", "--hours", "0"]);
+    let events = ["late", "lost", "stale", "refused", "denied", "throttled"];
+    let has_all = events.iter().all(|event| text(&run).contains(&format!(" cloud_{event}: ")));
+    assert!(run.status.success() && has_all, "{}", text(&run));
+}
+
+#[test]
+fn planted_cloud_bugs_are_found() {
+    for (plant, round) in
+        [("rate-limit-unknown", "during Throttled"), ("late-call-unseen", "lacks its address")]
+    {
+        let run = simulate(&["--cloud", "--seed", "2", "--hours", "1", "--plant", plant]);
+        assert!(!run.status.success() && text(&run).contains(round), "{}", text(&run));
+    }
+}
+
 /// Runs three seeds with `--members`, by default one in each shape. Each of `events` must occur.
 fn assert_passes_with(options: &[&str], events: &[&str]) {
     let run = simulate(&[&["--members", "--seeds", "3", "--hours", "0.008"], options].concat());

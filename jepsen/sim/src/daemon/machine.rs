@@ -62,6 +62,10 @@ pub(super) async fn run(
             report.clone(),
         ));
     }
+    if is_director && parts.world.lock().cloud.is_some() {
+        let (desired, liveness) = (desired.subscribe(), liveness.subscribe());
+        tokio::spawn(super::attachments::run(parts.clone(), desired, liveness, report.clone()));
+    }
     tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {

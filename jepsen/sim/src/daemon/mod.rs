@@ -2,6 +2,7 @@
 //! machine.
 
 pub(crate) mod ancestry;
+mod attachments;
 mod client_probes;
 pub(crate) mod joining;
 pub(crate) mod keys;

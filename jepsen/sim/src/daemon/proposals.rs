@@ -292,6 +292,7 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let tests_placement = parts.world.lock().tests_placement;
     let mut config = match parts.moved {
         _ if tests_placement => placement_document(number),
+        _ if parts.world.lock().cloud.is_some() => cloud_document(number),
         Moved(0) => document(number),
         Moved(_) => copy_document(number, parts.ledger().copy_contests),
     }?;
@@ -395,6 +396,21 @@ fn placement_document(number: u64) -> Result<Config, String> {
             .insert(name.to_owned(), Weight { weight: Some(weight), reverse: false });
     }
     Ok(config)
+}
+
+/// The configuration in a cloud. VI_1 is in AWS and prefers the first host. VI_2 is at Hetzner.
+fn cloud_document(number: u64) -> Result<Config, String> {
+    let instance = |vrid: u64, provider: &str| {
+        json!({
+            "virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": [vip(vrid)],
+            "cloud": {provider: {}},
+        })
+    };
+    let mut instances = json!({"VI_1": instance(1, "aws"), "VI_2": instance(2, "hetzner")});
+    instances["VI_1"]["director"] = json!({"host-0": {"priority": 150}});
+    let text =
+        json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
+    serde_json::from_value(text).map_err(|error| error.to_string())
 }
 
 fn vip(last: u64) -> serde_json::Value {

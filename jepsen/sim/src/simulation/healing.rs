@@ -271,7 +271,7 @@ impl Simulation {
         self.drain_for(handicap);
     }
 
-    fn drain_for(&self, handicap: Option<&Handicap>) {
+    pub(super) fn drain_for(&self, handicap: Option<&Handicap>) {
         for host in 0..self.hosts.len() {
             let is_drained = handicap.is_some_and(|handicap| handicap.drains(host));
             self.ask_all(OperatorRequest::Drain(host, is_drained));
