@@ -11,6 +11,9 @@ use super::server::{Request, Response};
 const ALLOCATION: &str = "eipalloc-0123456789abcdef0";
 const TABLE: &str = "rtb-0123456789abcdef0";
 
+/// By director: ds1 has a further private address, which never moves.
+const FIXED: [&str; 2] = ["192.168.1.101", ""];
+
 pub(super) fn metadata(fake: &Fake, request: &Request) -> Response {
     let director = request.director;
     if request.target == "PUT /latest/api/token"
@@ -38,7 +41,7 @@ pub(super) fn metadata(fake: &Fake, request: &Request) -> Response {
         "own/subnet-ipv4-cidr-block" => "192.168.1.0/24".to_owned(),
         // The metadata goes on listing an address that has left.
         "own/local-ipv4s" if fake.state().has_had_address(director) => {
-            format!("192.168.1.{}\n{}", director + 1, fake.kind.address())
+            format!("192.168.1.{}\n{}\n{}", director + 1, fake.kind.address(), FIXED[director])
         }
         "own/local-ipv4s" => format!("192.168.1.{}", director + 1),
         _ => return (404, String::new()),
@@ -125,10 +128,12 @@ pub(super) fn api(fake: &Arc<Fake>, request: &Request, refusal: Option<Refusal>)
 fn interfaces(fake: &Fake, request: &Request) -> String {
     let (owner, vip) = (fake.state().owner, fake.kind.address().to_string());
     let item = |nth: usize, subnet: &str, has_vip: bool| {
+        let fixed = FIXED.get(nth).unwrap_or(&"");
         let secondary = if has_vip { &vip } else { "" };
         format!(
             "<item><networkInterfaceId>eni-{nth}</networkInterfaceId><subnetId>{subnet}</subnetId>\
              <privateIpAddress>192.168.1.{}</privateIpAddress><privateIpAddressesSet><item>\
+             <privateIpAddress>{fixed}</privateIpAddress></item><item>\
              <privateIpAddress>{secondary}</privateIpAddress></item></privateIpAddressesSet></item>",
             nth + 1
         )

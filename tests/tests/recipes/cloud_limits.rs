@@ -111,11 +111,10 @@ fn a_standby_without_room_for_all_vips_is_no_spare() -> Result<()> {
     let second = web[web.find("[instance").expect("an instance")..].replace(".web", ".db");
     let second = second.replace("= 51", "= 52").replace(".100", ".101");
     site.cluster.apply("toml", &(web + &second))?;
-    let reason = "web would go down: ds2: eth0 has room for 2 addresses, and needs 3";
+    let reason = "would go down: ds2: eth0 has room for 2 addresses, and needs 3";
     let answer = || site.cli("ok-to-stop ds1").unwrap_or_else(|error| format!("{error:#}"));
     site.cluster.eventually("the objection", answer, |answer| answer.contains(reason))?;
-    let doctor = site.cli("doctor").unwrap_or_else(|error| format!("{error:#}"));
-    assert!(doctor.contains("must allow 2 VIPs on eth0"), "{doctor}");
+    site.cluster.eventually_prints(0, &["doctor"], "must allow 2 VIPs on eth0")?;
     Ok(())
 }
 
