@@ -98,7 +98,7 @@ impl<'a> Board<'a> {
         let order = |(node, rank): &(NodeId, &Rank)| {
             (
                 *pin == Some(*node) && rank.is_ready(),
-                Reverse(rank.health),
+                rank.soundness(),
                 !rank.failed_client_check,
                 rank.fitness(),
                 *holder == Some(*node),

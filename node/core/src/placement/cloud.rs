@@ -33,11 +33,13 @@ pub(super) fn is_settled(holder: &Director<'_>, slot: &Slot<'_>) -> bool {
 /// What a director's report says of its access to the provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Access {
-    pub(super) fails: bool,
+    fails: bool,
     /// It has failed for so long that the other directors have tried since.
     keeps_failing: bool,
     /// It is the holder, and the provider has not confirmed that it has the addresses.
-    pub(super) is_unattached: bool,
+    is_unattached: bool,
+    /// Its calls fail, and it is not a holder that is known to have the addresses.
+    pub(super) cannot_attach: bool,
     /// Its calls have only just recovered, or it is passed over for repeated failures to attach.
     pub(super) failed_lately: bool,
     /// It is a spare again after such failures, though it is not known to be repaired.
@@ -60,7 +62,8 @@ impl Access {
                 _ => {}
             }
         }
-        access
+        let needs_calls = is_unattached || slot.holder != Some(director.node);
+        Self { cannot_attach: access.fails && needs_calls, ..access }
     }
 }
 

@@ -141,10 +141,9 @@ impl Round<'_> {
         }
         let pin = slot.pin.filter(|pin| board.is_ready(index, *pin));
         let is_free = pin.is_none() || self.placer.has_worsened(board, index, holder);
-        let cannot_attach = own.access.is_unattached && own.access.fails;
         let healthier = board.best(index, |node, rival| {
-            rival.health < own.health
-                && (is_free || (cannot_attach && !rival.access.fails))
+            rival.soundness() > own.soundness()
+                && (is_free || (own.access.cannot_attach && !rival.access.cannot_attach))
                 && board.may_take_back(index, node, &own)
         });
         if let Some(to) = healthier {
@@ -164,7 +163,7 @@ impl Round<'_> {
         for (node, rival) in all.filter(|(_, rival)| rival.fitness() > own.fitness()) {
             let hindrance = if is_pinned {
                 Hindrance::Pinned
-            } else if !slot.preempt() && rival.health == own.health {
+            } else if !slot.preempt() && rival.soundness() == own.soundness() {
                 Hindrance::PreemptionOff
             } else if slot.paused && (rival.has_lost_link || !own.has_lost_link) {
                 continue;

@@ -46,8 +46,11 @@ impl Health {
     }
 }
 
-/// The key by which eligible directors rank: the better health, then the higher priority.
-pub(crate) type Fitness = (Reverse<Health>, u8);
+/// The better health, and then the ability to get a cloud's addresses. Greater is better.
+pub(crate) type Soundness = Reverse<(Health, bool)>;
+
+/// The key by which eligible directors rank: soundness, then priority.
+pub(crate) type Fitness = (Soundness, u8);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rank {
@@ -107,13 +110,18 @@ impl Rank {
         self.health < Health::NotReady
     }
 
+    pub(super) fn soundness(&self) -> Soundness {
+        Reverse((self.health, self.access.cannot_attach))
+    }
+
     pub(crate) fn fitness(&self) -> Fitness {
         // A failure that was measured ranks below other suspicions.
-        (Reverse(self.health), if self.access.failed_lately { 0 } else { self.priority })
+        (self.soundness(), if self.access.failed_lately { 0 } else { self.priority })
     }
 
     /// Whether health or tracking speaks for this director rather than for `other`.
     pub(super) fn is_favoured_over(&self, other: &Self) -> bool {
-        self.health < other.health || (self.fitness() > other.fitness() && self.delta > other.delta)
+        self.soundness() > other.soundness()
+            || (self.fitness() > other.fitness() && self.delta > other.delta)
     }
 }

@@ -76,7 +76,6 @@ impl Commands {
         {
             return Ok(status);
         }
-        // A semicolon would begin the remedy.
-        bail!("cloud.{setting} {ended}{}", details.replace(';', ","))
+        bail!("cloud.{setting} {ended}{details}")
     }
 }

@@ -97,7 +97,7 @@ impl Task {
             return;
         }
         if let Some(failure) = status.1.as_ref().filter(|found| found.code == Code::CloudFailed) {
-            tracing::warn!(instance = %self.instance, "{}", failure.reason);
+            tracing::warn!(instance = %self.instance, "{}", failure.text());
         }
         self.statuses.send_modify(|all| drop(all.insert(self.instance.clone(), status)));
     }

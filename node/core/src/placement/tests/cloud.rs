@@ -46,12 +46,16 @@ fn a_served_instance_moves_only_to_a_director_with_tested_access() {
 }
 
 #[test]
-fn a_standby_that_has_only_just_recovered_does_not_preempt() {
+fn a_standby_that_has_only_just_recovered_replaces_only_an_unconfirmed_holder() {
     let mut world = attached();
     world.groups[0].instance.directors.entry("ds2".to_owned()).or_default().priority = Some(254);
     loses_access(&mut world, 1);
     loses_access(&mut world, 3);
     world.report(2).conditions.add("web", Code::CloudRecovered, "just now");
+    assert_eq!(world.decisions(), []);
+    status(&mut world, 1).is_confirmed = false;
+    assert_eq!(world.decisions(), handover(2, Cause::Unserviceable));
+    world.held_by(2);
     assert_eq!(world.decisions(), []);
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
-use proptest::test_runner::TestRunner;
+use proptest::test_runner::{RngSeed, TestRunner};
 
 use super::generate::any_scenario;
 use super::world::LEADER;
@@ -126,6 +126,9 @@ fn the_generator_gives_every_condition_and_every_cause_of_a_move() {
 }
 
 proptest! {
+    // PROPTEST_CASES and PROPTEST_RNG_SEED give other clusters.
+    #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..<_>::default() })]
+
     /// With constant reports, placement converges within a few moves per group plus the delays.
     /// After that it makes no further decision, however much time passes.
     #[test]

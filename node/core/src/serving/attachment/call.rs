@@ -70,7 +70,7 @@ impl Fault {
 
     #[must_use]
     pub fn condition(&self, code: Code) -> Condition {
-        Condition::new(code, self.to_string())
+        Condition { remedy: self.remedy.map(str::to_owned), ..Condition::new(code, &self.reason) }
     }
 }
 
