@@ -188,11 +188,13 @@ impl<'a> Comparison<'a> {
                 false => (Health::Suspect, lack.condition()),
             };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
-            // A director that is still checking ranks lower, except for groups that it holds.
-            let why = "it has not checked its routes and links yet";
-            let unchecked = (ways.looking && !holds)
-                .then(|| (Health::Suspect, Condition::new(Code::RoutesUnchecked, why)));
-            Some(lacks.map(judge).max().max(unchecked))
+            let worst = lacks.map(judge).max();
+            // A standby that is still checking ranks lower, unless it is known to be cut off.
+            if ways.looking && !holds && !matches!(worst, Some((Health::Ineligible, _))) {
+                let why = "it has not checked its routes and links yet";
+                return Some(Some((Health::Suspect, Condition::new(Code::RoutesUnchecked, why))));
+            }
+            Some(worst)
         };
         let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
         if !self.links.is_empty() {

@@ -204,7 +204,7 @@ impl Setup {
                 world.report(2).conditions.add(name, Code::RoleClaimed, "has the role");
             }
             Kind::Shared => group.instance.shared = true,
-            Kind::Checked => group.instance.client_check = Some(ClientCheck::Port(80).into()),
+            Kind::Checked => group.instance.client_check = Some(ClientCheck::Port(80)),
             Kind::InCloud => {
                 group.instance.cloud = Some(Cloud::Aws(AwsSettings::default()).into());
                 for node in 1..=MEMBERS {
