@@ -1,7 +1,7 @@
 //! Tests addresses in a cloud. Each round gives the provider one kind of fault, and moves the
 //! instances until that fault has struck. Then each address must come to its holder.
 
-use leasehold_model::Code;
+use leasehold_model::{Code, Severity};
 use serde_json::json;
 
 use super::healing::address;
@@ -122,6 +122,7 @@ impl Simulation {
         let mut world = self.site.world.lock();
         let all = world.provider().addresses.iter();
         let mut conditions = all.filter_map(|address| address.reports.get(&host)?.1.as_ref());
-        conditions.all(|found| found.code != Code::CloudFailed)
+        conditions
+            .all(|found| found.severity < Severity::Suspect || found.code == Code::CloudRecovered)
     }
 }

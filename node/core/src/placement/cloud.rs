@@ -38,7 +38,7 @@ pub(super) struct Access {
     keeps_failing: bool,
     /// It is the holder, and the provider has not confirmed that it has the addresses.
     is_unattached: bool,
-    /// Its calls fail, and it is not a holder that is known to have the addresses.
+    /// It is an unconfirmed holder whose calls fail, or a standby that fails, is untested or is passed over.
     pub(super) cannot_attach: bool,
     /// Its calls have only just recovered, or it is passed over for repeated failures to attach.
     pub(super) failed_lately: bool,
@@ -50,7 +50,9 @@ impl Access {
     /// A report has each stage of a failure as a code and a severity.
     pub(super) fn of(director: &Director<'_>, slot: &Slot<'_>) -> Self {
         let Some(report) = slot.report_of(director) else { return Self::default() };
-        let is_unattached = slot.holder == Some(director.node) && !is_attached(director, slot);
+        let holds = slot.holder == Some(director.node);
+        let mut is_doubted = statuses(director, slot).any(|status| !status.is_tested);
+        let is_unattached = holds && !is_attached(director, slot);
         let mut access = Self { is_unattached, ..Self::default() };
         for found in slot.members.iter().flat_map(|(name, _)| report.conditions.of(Some(name))) {
             match (found.code, found.severity) {
@@ -58,12 +60,14 @@ impl Access {
                 (Code::CloudFailed, _) => (access.fails, access.keeps_failing) = (true, true),
                 (Code::CloudAttachFailed, Severity::Notice) => access.failed_long_ago = true,
                 (Code::CloudAttachFailed, Severity::Warning) => {}
-                (Code::CloudAttachFailed | Code::CloudRecovered, _) => access.failed_lately = true,
+                (Code::CloudAttachFailed, _) => (access.failed_lately, is_doubted) = (true, true),
+                (Code::CloudRecovered, _) => access.failed_lately = true,
                 _ => {}
             }
         }
-        let needs_calls = is_unattached || slot.holder != Some(director.node);
-        Self { cannot_attach: access.fails && needs_calls, ..access }
+        let cannot_attach =
+            if holds { access.fails && is_unattached } else { access.fails || is_doubted };
+        Self { cannot_attach, ..access }
     }
 }
 

@@ -1,7 +1,6 @@
 //! Checks the VIPs against this machine's own addresses, and its room for more.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use leasehold_dataplane::address::Addresses;
 use leasehold_model::Config;
@@ -9,8 +8,11 @@ use leasehold_model::Config;
 use super::Finding;
 use crate::director::cloud::private_vips;
 
-/// Names the VIPs that another program has configured, as the images of clouds do.
-pub(super) async fn permanent(vips: &BTreeSet<IpAddr>) -> Option<Finding> {
+/// Names the VIPs in a cloud that another program has configured, as the providers' images do.
+pub(super) async fn permanent(config: &Config) -> Option<Finding> {
+    let in_cloud = config.instances.values().filter(|instance| instance.cloud.is_some());
+    let vips =
+        BTreeSet::from_iter(in_cloud.flat_map(|instance| instance.vips()).map(|vip| vip.address));
     let mut all = Addresses::open().ok()?.read().await.ok()?;
     all.retain(|bound| bound.own && vips.contains(&bound.address));
     let names = all.iter().map(|bound| format!("{} on {}", bound.address, bound.interface));

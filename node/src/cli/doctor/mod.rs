@@ -141,7 +141,7 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     let all = config.instances.values().flat_map(Instance::vips);
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
-    found.extend(addresses::permanent(&vips).await);
+    found.extend(addresses::permanent(&config).await);
     found.extend(addresses::room(&config, &settings.name));
     found.extend(neighbours::probe_vips(settings, &config, &report.status));
     found.extend(connectivity(&report.status));

@@ -31,7 +31,7 @@ use crate::support::paced::Paced;
 pub(crate) use provider::private_vips;
 use provider::{Provider, Target};
 use record::Record;
-use task::Task;
+use task::{Context, Task};
 
 #[derive(Clone)]
 pub(crate) struct Inputs {
@@ -49,7 +49,7 @@ type Statuses = BTreeMap<String, (AttachmentStatus, Option<Condition>)>;
 
 struct RunningTask {
     target: Target,
-    intervals: watch::Sender<Intervals>,
+    context: watch::Sender<Context>,
     handle: JoinHandle<()>,
 }
 
@@ -108,9 +108,12 @@ fn reconcile(
         tasks.extract_if(.., |name, task| targets.get(name) != Some(&task.target)).collect();
     let (before, mut after) = (statuses.borrow().clone(), Statuses::new());
     for (name, target) in targets {
-        let wanted = Intervals::of(&target.cloud, config, directors);
+        let wanted = Context {
+            intervals: Intervals::of(&target.cloud, config, directors),
+            vips_of_interface: target.vips_of_interface(config),
+        };
         if let Some(task) = tasks.get(&name) {
-            task.intervals.send_replace(wanted);
+            task.context.send_replace(wanted);
             after.insert(name.clone(), before[&name].clone());
             continue;
         }
@@ -122,14 +125,13 @@ fn reconcile(
         let status = known.unwrap_or(AttachmentStatus { epoch, ..AttachmentStatus::default() });
         let attachment = Attachment::resume(status);
         after.insert(name.clone(), (attachment.status(), None));
-        let (intervals, reader) = watch::channel(wanted);
+        let (context, reader) = watch::channel(wanted);
         let (instance, inputs, statuses) = (name.clone(), inputs.clone(), statuses.clone());
         let (provider, failed_members) =
             (Provider::new(target.clone(), &inputs.sources), [].into());
-        let task =
-            Task { instance, inputs, intervals: reader, statuses, attachment, failed_members };
+        let task = Task { instance, inputs, context: reader, statuses, attachment, failed_members };
         let handle = tokio::spawn(task.run(provider));
-        tasks.insert(name, RunningTask { target, intervals, handle });
+        tasks.insert(name, RunningTask { target, context, handle });
     }
     statuses.send_replace(after);
 }

@@ -23,13 +23,11 @@ pub(crate) async fn probe(
     sources: &Sources,
 ) -> BTreeMap<String, Tried> {
     let (mut old, mut new) = (Target::all(before, name), Target::all(after, name));
-    let known = &old.values().flat_map(Target::names).collect();
-    new.retain(|instance, target| {
-        let vips_of_interface = target.vips_of_interface.clone();
-        old.remove(instance).is_none_or(|old| Target { vips_of_interface, ..old } != *target)
-    });
+    let known = &Target::with_excluded(before, name).values().flat_map(Target::names).collect();
+    new.retain(|instance, target| old.remove(instance).as_ref() != Some(target));
     let tries = new.into_iter().map(|(instance, target)| async move {
-        let tried = timeout(PREFLIGHT_CHECK_WITHIN, try_target(target, known, sources)).await;
+        let tried =
+            timeout(PREFLIGHT_CHECK_WITHIN, try_target(target, after, known, sources)).await;
         let late = |_| Err(Fault::new("the cloud provider did not answer in time", None));
         (instance, tried.unwrap_or_else(late))
     });
@@ -37,11 +35,17 @@ pub(crate) async fn probe(
     join_all(tries).await.into_iter().chain(removed).collect()
 }
 
-async fn try_target(target: Target, known: &BTreeSet<String>, sources: &Sources) -> Tried {
+async fn try_target(
+    target: Target,
+    config: &Config,
+    known: &BTreeSet<String>,
+    sources: &Sources,
+) -> Tried {
     let added = Vec::from_iter(target.names().filter(|name| !known.contains(name)));
+    let vips = target.vips_of_interface(config);
     let (mut provider, mut warnings) = (Provider::new(target, sources), Vec::new());
-    provider.call(Call::Read, None).await?;
-    if let Outcome::Tested(Some(warning)) = provider.call(Call::Test, None).await? {
+    provider.call(Call::Read, None, &vips).await?;
+    if let Outcome::Tested(Some(warning)) = provider.call(Call::Test, None, &vips).await? {
         warnings.push(warning.to_string());
     }
     let owners = if added.is_empty() { Ok(Owners::new()) } else { provider.owners().await };

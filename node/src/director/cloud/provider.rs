@@ -24,8 +24,6 @@ pub(super) struct Target {
     pub(super) director: String,
     pub(super) interface: String,
     pub(super) vips: Vec<IpAddr>,
-    /// The [private VIPs](private_vips) of all instances on the interface.
-    pub(super) vips_of_interface: Vec<IpAddr>,
     pub(super) cloud: Cloud,
     /// Only the user, group and environment of commands.
     pub(super) alerts: Alerts,
@@ -57,9 +55,20 @@ impl Target {
         self.vips.iter().map(IpAddr::to_string).chain(self.addresses().resources)
     }
 
+    /// The [private VIPs](private_vips) of all instances on its interface.
+    pub(super) fn vips_of_interface(&self, config: &Config) -> Vec<IpAddr> {
+        private_vips(config, &self.director).remove(&*self.interface).unwrap_or_default()
+    }
+
     /// The targets of `director`, by instance.
     pub(super) fn all(config: &Config, director: &str) -> BTreeMap<String, Self> {
-        let private = private_vips(config, director);
+        let mut all = Self::with_excluded(config, director);
+        config.never_held_by(director).into_iter().for_each(|name| drop(all.remove(name)));
+        all
+    }
+
+    /// Like [`all`](Self::all), with the instances that `director` never holds.
+    pub(super) fn with_excluded(config: &Config, director: &str) -> BTreeMap<String, Self> {
         let target = |(name, instance): (&String, &Instance)| {
             let cloud = instance.cloud.as_deref()?.clone();
             let mut alerts = Alerts::default();
@@ -68,19 +77,17 @@ impl Target {
                     config.global.alerts.clone();
                 alerts = Alerts { script_user, script_group, script_environment, ..alerts };
             }
-            let interface = instance.interface_at(director);
             let target = Self {
                 instance: name.clone(),
                 director: director.to_owned(),
-                interface: interface.to_owned(),
-                vips_of_interface: private.get(interface).cloned().unwrap_or_default(),
+                interface: instance.interface_at(director).to_owned(),
                 vips: instance.vips().map(|vip| vip.address).collect(),
                 cloud,
                 alerts,
             };
             Some((name.clone(), target))
         };
-        config.instances_at(director).filter_map(target).collect()
+        config.instances.iter().filter_map(target).collect()
     }
 }
 
@@ -150,12 +157,13 @@ impl Provider {
         &mut self,
         call: Call,
         permit: Option<&Permit>,
+        vips_of_interface: &[IpAddr],
     ) -> Result<Outcome, Fault> {
         let permit = || permit.ok_or_else(|| Fault::new(LEASE_ENDED, None));
         let result = match (self, call) {
             (Self::Aws(aws), Call::Read) => aws.read().await,
             (Self::Aws(aws), Call::Attach) => aws.attach(permit()?).await,
-            (Self::Aws(aws), Call::Test) => aws.test().await,
+            (Self::Aws(aws), Call::Test) => aws.test(vips_of_interface).await,
             (Self::Hetzner(hetzner), Call::Read) => hetzner.read().await,
             (Self::Hetzner(hetzner), Call::Attach) => hetzner.attach(permit()?).await,
             (Self::Hetzner(hetzner), Call::Test) => hetzner.test().await,

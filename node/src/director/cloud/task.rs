@@ -1,6 +1,7 @@
 //! Makes the calls that one instance's [`Attachment`] asks for.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
@@ -19,10 +20,16 @@ const JITTER: Duration = Duration::from_millis(100);
 /// How often to look at a lease whose deadline has passed. Its renewal wakes nobody.
 const EXPIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// What depends on the other instances, and changes without a restart of the task.
+pub(super) struct Context {
+    pub(super) intervals: Intervals,
+    pub(super) vips_of_interface: Vec<IpAddr>,
+}
+
 pub(super) struct Task {
     pub(super) instance: String,
     pub(super) inputs: Inputs,
-    pub(super) intervals: watch::Receiver<Intervals>,
+    pub(super) context: watch::Receiver<Context>,
     pub(super) statuses: watch::Sender<Statuses>,
     pub(super) attachment: Attachment,
     pub(super) failed_members: BTreeSet<NodeId>,
@@ -30,18 +37,23 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) async fn run(mut self, mut provider: Provider) {
+        let mut vips = self.context.borrow().vips_of_interface.clone();
         loop {
             let permit = self.permit();
             let lease = permit.as_ref().map(|permit| permit.epoch);
             self.update(lease);
+            if vips != self.context.borrow().vips_of_interface {
+                vips.clone_from(&self.context.borrow().vips_of_interface);
+                self.attachment.repeat_test(boot_now());
+            }
             let ((call, at), begun) = (self.attachment.next_call(), boot_now());
             if begun < at {
-                let (mut liveness, mut intervals) =
-                    (self.inputs.liveness.clone(), self.intervals.clone());
+                let (mut liveness, mut context) =
+                    (self.inputs.liveness.clone(), self.context.clone());
                 tokio::select! {
                     () = self.lease_differs_from(lease) => {}
                     Ok(()) = liveness.changed() => {}
-                    Ok(()) = intervals.changed() => {}
+                    Ok(()) = context.changed() => {}
                     () = sleep(at.since(begun) + JITTER.mul_f32(rand::random())) => {}
                 }
                 continue;
@@ -49,7 +61,7 @@ impl Task {
             let result = tokio::select! {
                 biased;
                 () = self.lease_differs_from(lease) => continue,
-                result = provider.call(call, permit.as_ref()) => result,
+                result = provider.call(call, permit.as_ref(), &vips) => result,
             };
             let outcome = result.unwrap_or_else(Outcome::Failed);
             log(&self.instance, call, &outcome);
@@ -84,7 +96,7 @@ impl Task {
     /// Passes the latest inputs to the attachment, and publishes its status.
     fn update(&mut self, lease: Option<Epoch>) {
         let now = boot_now();
-        self.attachment.handle_intervals(*self.intervals.borrow_and_update(), now);
+        self.attachment.handle_intervals(self.context.borrow_and_update().intervals, now);
         self.attachment.handle_lease(lease, now);
         let failed = self.inputs.liveness.borrow_and_update().failed.keys().copied().collect();
         if !self.failed_members.is_subset(&failed) {

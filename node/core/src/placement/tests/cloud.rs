@@ -160,4 +160,7 @@ fn without_a_provider_a_pin_outranks_the_record_of_the_addresses() {
     assert_eq!(world.decisions(), handover(2, Cause::Moved));
     world.held_by(2);
     assert_eq!(world.decisions(), []);
+    world.report(1).conditions.remove(&[Code::CloudFailed]);
+    status(&mut world, 1).is_tested = false;
+    assert_eq!(world.decisions(), [], "the former holder has restarted");
 }

@@ -36,7 +36,7 @@ pub(super) struct Failure {
 }
 
 impl Access {
-    /// Returns how often the call had failed before.
+    /// Returns how often the call had failed before. The quick tries during a lock do not count.
     pub(super) fn handle_failure(
         &mut self,
         (call, fault): (Call, Fault),
@@ -44,11 +44,15 @@ impl Access {
         took: Duration,
         now: BootNanos,
     ) -> u32 {
+        let is_patient = fault.is_busy && matches!(phase, Phase::Attaching(_));
         let known = self.failures.get(&call);
         let (retries, first, longest_call) = known.map_or((0, now, took), |known| {
-            (known.retries.saturating_add(1), known.first, known.longest_call.max(took))
+            (
+                known.retries.saturating_add((!is_patient).into()),
+                known.first,
+                known.longest_call.max(took),
+            )
         });
-        let is_patient = fault.is_busy && matches!(phase, Phase::Attaching(_));
         let limit = if is_patient { CLOUD_BUSY_FAILS_AFTER } else { CLOUD_FAILS_AFTER };
         let is_lasting = now.since(first) >= limit || known.is_some_and(|known| known.is_lasting);
         let failure = Failure { fault, retries, first, last: now, longest_call, is_lasting };

@@ -69,6 +69,11 @@ impl Attachment {
         self.handle_intervals(self.intervals, now);
     }
 
+    /// Something has changed on which the test depends.
+    pub fn repeat_test(&mut self, now: BootNanos) {
+        self.test_at = now;
+    }
+
     /// A member is heard again. If it was frozen, it may now finish a call.
     pub fn handle_member_back(&mut self, now: BootNanos) {
         let quiet_until = now.after(self.interval_of(Call::Read) * INTERVALS_PER_RETURN);
@@ -95,6 +100,7 @@ impl Attachment {
         if self.lease().is_none() && !matches!(outcome, Outcome::Failed(_)) {
             self.access.expire(now);
         }
+        let has_read = matches!(outcome, Outcome::Read(..));
         match outcome {
             Outcome::Read(location, pages) => {
                 self.pages = pages;
@@ -112,7 +118,7 @@ impl Attachment {
         }
         let Phase::Attached(attached) = &self.phase else { return false };
         self.status.is_settled |= now.since(attached.since) >= SETTLES_AFTER;
-        let (epoch, is_lost) = (attached.epoch, call == Call::Read && attached.is_lost(now));
+        let (epoch, is_lost) = (attached.epoch, has_read && attached.is_lost(now));
         if is_lost {
             (self.phase, self.read_at) = (Phase::Attaching(Attaching::new(epoch, now)), now);
             self.set_status(Some(epoch), false);

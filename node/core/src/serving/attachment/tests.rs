@@ -330,3 +330,21 @@ fn a_holder_that_a_stale_read_has_confirmed_attaches_once_reads_disagree() {
     assert!(!director.run(60).contains(&Call::Attach));
     assert_eq!((director.is_here, director.losses), (true, 0));
 }
+
+#[test]
+fn an_error_after_a_lock_is_retried_at_once() {
+    let mut director = Director::new(LEASE);
+    director.scripted = (0..8).map(|nth| (Call::Attach, refusal(nth > 0))).collect();
+    director.run(3);
+    assert!(director.is_here);
+}
+
+#[test]
+fn failed_reads_do_not_confirm_a_stale_read() {
+    let mut director = Director::new(LEASE);
+    director.run(60);
+    director.scripted = vec![(Call::Read, refusal(false)); 4];
+    director.scripted.push((Call::Read, Outcome::Read(Location::Elsewhere, 1)));
+    director.run(60);
+    assert_eq!((director.scripted.len(), director.losses), (0, 0));
+}

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{AwsSettings, BootNanos, Network};
 use leasehold_node_core::serving::attachment::{Fault, Location, Outcome};
-use leasehold_node_core::timers::CLOUD_CONFIRMS_WITHIN;
+use leasehold_node_core::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_DOUBT_LASTS};
 use roxmltree::Node;
 
 use super::http::Client;
@@ -31,6 +31,8 @@ pub(super) struct Aws {
     expects_until: BootNanos,
     /// How many addresses the instance type allows on an interface.
     room: Option<usize>,
+    /// A role that may not ask for it would otherwise be refused in every test.
+    reads_room_at: BootNanos,
 }
 
 /// What one call attaches.
@@ -62,8 +64,8 @@ impl Resource {
 impl Aws {
     pub(super) fn new(settings: AwsSettings, target: Target, client: Client) -> Self {
         let api = Api::new(settings.urls.clone(), target.interface.clone(), client);
-        let (missing, expects_until, room) = Default::default();
-        Self { settings, target, api, missing, had_all: true, expects_until, room }
+        let (missing, expects_until, room, reads_room_at) = Default::default();
+        Self { settings, target, api, missing, had_all: true, expects_until, room, reads_room_at }
     }
 
     pub(super) async fn read(&mut self) -> anyhow::Result<Outcome> {
@@ -91,7 +93,7 @@ impl Aws {
         Ok(Outcome::Accepted)
     }
 
-    pub(super) async fn test(&mut self) -> anyhow::Result<Outcome> {
+    pub(super) async fn test(&mut self, vips_of_interface: &[IpAddr]) -> anyhow::Result<Outcome> {
         let machine = self.api.machine().await?;
         if self.settings.elastic_ip.is_none() {
             let (id, reply) = (&machine.interface_id, self.describe_interface(&machine).await?);
@@ -99,7 +101,7 @@ impl Aws {
             if is_private(&self.settings) {
                 self.check_subnet(&machine).await?;
                 let assigned = private_addresses(parse(&reply)?.root());
-                return self.check_room(&machine, &assigned).await;
+                return self.check_room(vips_of_interface, &machine, &assigned).await;
             }
             let (why, remedy) =
                 (format!("{id} drops routed traffic"), "turn its source/destination check off");
@@ -196,6 +198,10 @@ impl Aws {
             };
         }
         let location = Location::of(missing.len(), vips.len());
+        if self.had_all && self.expects_until > BootNanos(0) {
+            // If this reply is stale, the next read must ask the API again.
+            self.expects_until = boot_now().after(CLOUD_CONFIRMS_WITHIN);
+        }
         self.had_all = missing.is_empty();
         let missing = Resource::PrivateAddresses(Vec::from_iter(missing));
         self.missing = Vec::from_iter((!self.had_all).then_some(missing));
@@ -223,12 +229,17 @@ impl Aws {
     /// Fails if this instance's VIPs do not fit, and warns if those of all instances do not.
     async fn check_room(
         &mut self,
+        vips_of_interface: &[IpAddr],
         own: &Machine,
         has: &BTreeSet<IpAddr>,
     ) -> anyhow::Result<Outcome> {
         let with = |vips: &[IpAddr]| BTreeSet::from_iter(has.iter().chain(vips)).len();
-        let (alone, all) = (with(&self.target.vips), with(&self.target.vips_of_interface));
-        if self.room.is_none() && all > LEAST_ROOM.max(has.len()) {
+        let (alone, all) = (with(&self.target.vips), with(vips_of_interface));
+        if self.room.is_none()
+            && all > LEAST_ROOM.max(has.len())
+            && boot_now() >= self.reads_room_at
+        {
+            self.reads_room_at = boot_now().after(CLOUD_DOUBT_LASTS);
             self.room = self.read_room(own).await;
         }
         let (name, room) = (&self.target.interface, self.room.unwrap_or(usize::MAX));
