@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{Flow, Key, Loads, Table, unservable};
 use leasehold_model::Protocol;
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_netfilter::conntrack::{
     ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Tuple,
 };
@@ -19,6 +19,8 @@ use netlink_packet_netfilter::{
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use tokio::sync::watch;
+
+use crate::netfilter::request;
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Periodic searches use at most `1 / SEARCH_SHARE` of a processor.
@@ -154,34 +156,4 @@ fn parse(tuple: &[Tuple]) -> Option<(Protocol, SocketAddr, SocketAddr)> {
         _ => return None,
     };
     Some((protocol, (from, from_port).into(), (to, to_port).into()))
-}
-
-/// Sends `message`, and passes each reply to `handle` until the kernel is done.
-fn request(
-    socket: &Socket,
-    message: NetfilterMessage,
-    flags: u16,
-    mut handle: impl FnMut(NetfilterMessage) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut message = NetlinkMessage::from(message);
-    message.header.flags = NLM_F_REQUEST | flags;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    socket.send(&bytes, 0)?;
-    loop {
-        let (datagram, _) = socket.recv_from_full()?;
-        let mut rest = datagram.as_slice();
-        while !rest.is_empty() {
-            let reply = NetlinkMessage::deserialize(rest).map_err(io::Error::other)?;
-            rest = rest.get(reply.header.length as usize..).unwrap_or_default();
-            if let NetlinkPayload::Error(error) = &reply.payload
-                && error.code.is_some()
-            {
-                return Err(error.to_io());
-            }
-            let NetlinkPayload::InnerMessage(inner) = reply.payload else { return Ok(()) };
-            handle(inner)?;
-        }
-    }
 }

@@ -22,6 +22,7 @@ mod kernel;
 pub mod link_socket;
 pub mod links;
 pub mod macvlan;
+mod netfilter;
 mod netlink;
 mod netlink_batch;
 pub mod nftables;

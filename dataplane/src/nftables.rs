@@ -13,6 +13,7 @@ use leasehold_dataplane_core::service::{
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
 use crate::conntrack::Conntrack;
+use crate::netfilter::ruleset_generation;
 use crate::run::{LIMIT, run};
 
 const PROGRAM: &str = "nft";
@@ -40,11 +41,18 @@ const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// The most `nft` runs used to find refused services. This finds about three among a thousand.
 const TRIES: usize = 40;
 
+/// An unchanged table is listed only for its counters: for at most `1 / COUNTING_SHARE` of the time.
+const COUNTING_SHARE: u32 = 100;
+
 /// The nftables backend of this network namespace.
 #[derive(Debug)]
 pub struct Nftables {
     /// The services last applied, and the output of `nft list` right after that.
     applied: Option<(Table, String)>,
+    /// The generation of the ruleset in which the table was last found as applied.
+    verified: Option<u32>,
+    counters_due: Instant,
+    listing_took: Duration,
     /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
     conntrack: Conntrack,
@@ -72,6 +80,9 @@ impl Nftables {
         nft(&["list", "tables"], "")?;
         Ok(Self {
             applied: None,
+            verified: None,
+            counters_due: Instant::now(),
+            listing_took: Duration::ZERO,
             refused: BTreeMap::new(),
             conntrack: Conntrack::spawn().map_err(NftError::Run)?,
             connections: Counters::new(),
@@ -125,7 +136,7 @@ impl Nftables {
     /// # Errors
     /// If `nft` fails.
     pub fn clear(&mut self) -> Result<(), NftError> {
-        self.applied = None;
+        (self.applied, self.verified) = (None, None);
         if list(TABLE)?.is_empty() {
             return Ok(());
         }
@@ -165,20 +176,25 @@ impl Nftables {
 
     /// Makes the kernel's table equal to `table`.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
+        let generation = ruleset_generation();
+        let is_applied = self.applied.as_ref().map_or(table.is_empty(), |(is, _)| is == table);
+        let needs_counters = !table.is_empty() && Instant::now() >= self.counters_due;
+        if is_applied && generation.is_some() && generation == self.verified && !needs_counters {
+            return Ok(());
+        }
         // At a takeover there is nothing to compare or to count, and no time to lose.
         let is_takeover =
             !table.is_empty() && self.applied.as_ref().is_none_or(|(is, _)| is.is_empty());
         let mut change = None;
         if !is_takeover {
             let actual = self.read()?;
-            match &self.applied {
-                None if actual.is_empty() => return Ok(()),
-                Some((is, listed)) if *listed == actual && is == table => return Ok(()),
-                Some((is, listed)) if *listed == actual => {
-                    change = ruleset_change(TABLE, is, table)
-                }
-                None | Some(_) => {}
+            let is_intact = actual == self.applied.as_ref().map_or("", |(_, listed)| listed);
+            if is_intact && is_applied {
+                self.verified = generation;
+                return Ok(());
             }
+            let intact = self.applied.as_ref().filter(|_| is_intact);
+            change = intact.and_then(|(is, _)| ruleset_change(TABLE, is, table));
         }
         // Writing the whole table does not depend on its contents, so it may work if a change fails.
         let changed = change.map(|change| nft(&["-f", "-"], &change));
@@ -202,7 +218,11 @@ impl Nftables {
 
     /// Adds up the counters, and returns the kernel's table without them.
     fn read(&mut self) -> Result<String, NftError> {
+        let begun = Instant::now();
         let (text, counters) = split_counters(&list(TABLE)?);
+        // Go by the quicker of two listings, so that a single stall does not stop the counters.
+        let before = std::mem::replace(&mut self.listing_took, begun.elapsed());
+        self.counters_due = begun + before.min(self.listing_took) * COUNTING_SHARE;
         for (server, count) in &counters {
             let before = self.counted.get(server).copied().unwrap_or(0);
             *self.connections.entry(*server).or_default() += count.saturating_sub(before);

@@ -2,6 +2,7 @@
 
 use leasehold_dataplane_core::service::PacketRules;
 
+use crate::netfilter::ruleset_generation;
 use crate::nftables::{NftError, list, nft};
 use crate::{Owned, ServiceRecord};
 
@@ -11,6 +12,8 @@ const TABLE: &str = "leasehold-rules";
 pub struct RuleTable {
     /// The chains last applied, and the output of `nft list` right after that.
     applied: Option<(String, String)>,
+    /// The generation of the ruleset in which the table was last found as applied.
+    verified: Option<u32>,
 }
 
 impl RuleTable {
@@ -32,10 +35,12 @@ impl RuleTable {
             }
             return Ok(());
         }
+        let generation = ruleset_generation();
         if let Some((applied, listed)) = &self.applied
             && *applied == chains
-            && *listed == list(TABLE)?
+            && ((generation.is_some() && generation == self.verified) || *listed == list(TABLE)?)
         {
+            self.verified = generation;
             return Ok(());
         }
         record.note_or_warn(Owned::RuleTable, true);

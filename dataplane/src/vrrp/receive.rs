@@ -6,9 +6,9 @@ use std::os::fd::AsRawFd;
 
 use leasehold_dataplane_core::vrrp::{LONGEST, Malformed, PROTOCOL, PROTOCOL_AH, Received};
 use nix::errno::Errno;
-use nix::net::if_::if_indextoname;
 use nix::sys::socket::sockopt::{Ipv4PacketInfo, Ipv6RecvPacketInfo, RcvBufForce};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt};
+use rustix::net::netdevice::index_to_name;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -134,7 +134,7 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
         return Ok(None);
     }
     let index = info.and_then(|info| u32::try_from(info.ipi_ifindex).ok());
-    Ok(index.and_then(|index| arrival(index, packet)))
+    Ok(index.and_then(|index| arrival(socket, index, packet)))
 }
 
 fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
@@ -157,12 +157,12 @@ fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
     let (Some(source), Some(info), Some(hops)) = (source, info, hops) else { return Ok(None) };
     let destination = info.ipi6_addr.s6_addr.into();
     let packet = Received::ipv6(source, destination, hops, bytes);
-    Ok(arrival(info.ipi6_ifindex, Ok(packet)))
+    Ok(arrival(socket, info.ipi6_ifindex, Ok(packet)))
 }
 
-fn arrival(index: u32, packet: Result<Received, Malformed>) -> Option<Arrival> {
+fn arrival(socket: &Socket, index: u32, packet: Result<Received, Malformed>) -> Option<Arrival> {
     // Discard the packet if its interface has been deleted since.
-    let interface = if_indextoname(index).ok()?.into_string().ok()?;
+    let interface = index_to_name(socket, index).ok()?;
     Some(Arrival { interface, index, packet })
 }
 

@@ -7,9 +7,10 @@ use std::os::fd::AsRawFd;
 use leasehold_dataplane_core::vrrp::{Advert, Envelope, PROTOCOL, TTL, encode};
 use nix::errno::Errno;
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrIn, SockaddrIn6, sendmsg};
+use rustix::net::netdevice::name_to_index;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
-use super::{VrrpError, index_of};
+use super::VrrpError;
 use crate::control_traffic::prioritise;
 
 /// Options for sending an instance's adverts.
@@ -70,7 +71,8 @@ impl Transmitter {
         advert: &Advert,
         options: SendOptions,
     ) -> Result<(), VrrpError> {
-        let index = index_of(interface)?;
+        let index = name_to_index(&self.v4, interface)
+            .map_err(|_| VrrpError::NoInterface { name: interface.to_owned() })?;
         self.set_loop_back(options.loop_back);
         // Skip the identification 0, which the kernel would replace.
         self.id = self.id.checked_add(1).unwrap_or(1);

@@ -79,12 +79,13 @@ pub async fn reconcile(raft: RaftNode) {
         if taken {
             continue;
         }
+        let is_leader = leadership.borrow().is_leader;
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             changed = liveness.changed() => if changed.is_err() { return },
             // Poll, because no event signals that a learner has caught up.
-            () = raft.pause(POLL_INTERVAL) => {}
+            () = raft.pause(POLL_INTERVAL), if is_leader => {}
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 
+use leasehold_dataplane::links::Link;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Epoch, GroupId};
 use leasehold_node_core::events::NoQuorum;
@@ -14,7 +14,7 @@ use leasehold_node_core::renewals::{Liveness, PathStatus};
 use leasehold_node_core::tracking::Facts;
 use tokio::sync::watch;
 
-use crate::director::adverts::Farewell;
+use crate::director::adverts::Farewells;
 use crate::director::health::summary::Reasons;
 use crate::director::holding::Holding;
 use crate::director::lease::Lateness;
@@ -48,8 +48,10 @@ pub(super) struct Channels {
     pub(super) taken: Latest<BTreeMap<GroupId, Epoch>>,
     /// kernel → vrrp: the VIPs that another program on this machine has bound.
     pub(super) claims: Latest<BTreeSet<IpAddr>>,
+    /// kernel → vrrp: the interfaces of this machine.
+    pub(super) interfaces: Latest<BTreeMap<String, Link>>,
     /// vrrp → lease: the adverts that the guard sends if the daemon dies.
-    pub(super) farewells: Latest<Arc<Vec<Farewell>>>,
+    pub(super) farewells: Latest<Farewells>,
     /// tracking → health: the numbers read from tracked files.
     pub(super) numbers: Latest<Numbers>,
     /// health → services, status: which real servers pass their checks.

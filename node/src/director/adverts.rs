@@ -13,7 +13,8 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_dataplane::vrrp::{SendOptions, source_of};
 use leasehold_model::{
-    Auth, AuthHmac, AuthType, Config, Family, ForeignMaster, Global, Instance, VrrpVersion,
+    Auth, AuthHmac, AuthType, Config, Family, ForeignMaster, Global, GroupId, Instance, SharedMap,
+    VrrpVersion,
 };
 use leasehold_node_core::placement;
 use serde::{Deserialize, Serialize};
@@ -233,6 +234,9 @@ impl AdvertParams {
     }
 }
 
+/// The farewells of each open group.
+pub(crate) type Farewells = SharedMap<GroupId, Vec<Farewell>>;
+
 /// An advert of priority 0 that is still to be sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Farewell {
@@ -254,12 +258,6 @@ pub(crate) struct Farewell {
 }
 
 impl Farewell {
-    /// Whether both are equal, ignoring the sequence number.
-    pub(crate) fn eq_ignoring_sequence(&self, farewell: &Self) -> bool {
-        let sequence = self.sequence;
-        *self == Self { sequence, ..farewell.clone() }
-    }
-
     pub(crate) fn advert(&self, unix: Duration) -> Advert {
         let mut sequence = wire::Sequence::default();
         sequence.observe(self.sequence);

@@ -29,6 +29,7 @@ use crate::member::dial::Dialer;
 use crate::member::own_address;
 use crate::support::paced::{Paced, paced};
 use crate::support::status;
+use crate::support::wake;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -240,7 +241,7 @@ impl Reconciler {
                     // The requester may have stopped waiting.
                     let _ = answer.send(self.listen(address).await);
                 }
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = wake::at_next_poll(POLL_INTERVAL) => {}
             }
         }
     }

@@ -10,6 +10,7 @@ use leasehold_raft::state::State;
 
 use super::address;
 use crate::member::dial::Dialer;
+use crate::support::wake;
 
 /// Expiry is years away, but an operator who replaces the CA waits for the renewal.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,7 +34,7 @@ pub(super) async fn renew_when_due(
             }
             has_warned = result.is_err();
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wake::at_next_poll(POLL_INTERVAL).await;
     }
 }
 

@@ -20,11 +20,11 @@ use rustix::net::{SendFlags, sendto};
 use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::dial::Dialer;
 use super::listen;
 use crate::support::paced::paced;
+use crate::support::wake;
 
 /// How often the peers' addresses are read again, if the log does not change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -206,8 +206,9 @@ async fn publish_peers(raft: RaftNode, dialer: Arc<Dialer>, paths: watch::Sender
                 paths.send_modify(|all| drop(all.insert(node, found)));
             }
         }
-        if let Ok(Err(_)) = timeout(POLL_INTERVAL, state.changed()).await {
-            return;
+        tokio::select! {
+            changed = state.changed() => if changed.is_err() { return },
+            () = wake::at_next_poll(POLL_INTERVAL) => {}
         }
     }
 }

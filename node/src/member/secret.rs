@@ -10,6 +10,7 @@ use leasehold_node_lease::ReportSender;
 use leasehold_raft::identity::{Error, Settings, SharedSecret};
 
 use super::cluster_file::ClusterFile;
+use crate::support::wake;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -23,7 +24,7 @@ pub(crate) async fn watch(cluster_file: PathBuf, settings: Settings, report: Rep
         {
             tracing::warn!("{}", fault.text());
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wake::at_next_poll(POLL_INTERVAL).await;
     }
 }
 

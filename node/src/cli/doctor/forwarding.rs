@@ -71,7 +71,7 @@ fn held(settings: &Settings, status: &Status) -> BTreeSet<IpAddr> {
 /// Finds forward chains whose policy is drop. If such a chain has rules, the finding is only a
 /// warning, because this check does not evaluate rules.
 fn firewalls() -> Vec<Finding> {
-    let chains = match firewall::forward_drops() {
+    let chains = match firewall::Firewall::default().forward_drops() {
         Ok(chains) => chains,
         Err(error) => {
             return vec![Finding::warning(

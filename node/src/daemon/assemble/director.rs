@@ -53,6 +53,7 @@ impl Daemon {
             bound: channels.bound.writer(),
             taken: channels.taken.writer(),
             claims: channels.claims.writer(),
+            interfaces: channels.interfaces.writer(),
             reporter: self.reporter.clone(),
             orders: self.orders.clone(),
         };
@@ -77,6 +78,7 @@ impl Daemon {
             leadership: self.raft.leadership(),
             open: channels.open.reader(),
             claims: channels.claims.reader(),
+            interfaces: channels.interfaces.reader(),
             report: self.report.clone(),
             vrrp: channels.vrrp.writer(),
             farewells: channels.farewells.writer(),

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use futures::FutureExt;
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::links::Link;
+use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::{
     Bound, ClientRoutes, RoutingProblem, neighbour_address, remote_address,
 };
@@ -37,9 +38,11 @@ pub(super) fn needs(config: &Config, director: &str) -> Needs {
     needs
 }
 
-/// This machine's addresses. A holder may have thousands, so they are read only after a change.
-pub(super) struct KnownAddresses {
+/// This machine's interfaces and addresses. There may be thousands, so they are read only after a
+/// change.
+pub(super) struct KnownNetwork {
     watch: Watch,
+    links: Option<Arc<BTreeMap<String, Link>>>,
     last_read: Option<AddressSummary>,
 }
 
@@ -51,20 +54,27 @@ struct AddressSummary {
     taken: BTreeSet<IpAddr>,
 }
 
-impl KnownAddresses {
+impl KnownNetwork {
     pub(super) fn open() -> Result<Self, DataplaneError> {
-        Ok(Self { watch: Watch::open()?, last_read: None })
+        Ok(Self { watch: Watch::open()?, links: None, last_read: None })
     }
 
     pub(super) fn handle_new_needs(&mut self) {
         self.last_read = None;
     }
 
-    async fn read(
+    pub(super) async fn links(
         &mut self,
-        needs: &Needs,
         addresses: &Addresses,
-    ) -> Result<&AddressSummary, DataplaneError> {
+    ) -> Result<Arc<BTreeMap<String, Link>>, DataplaneError> {
+        self.forget_changed();
+        match &self.links {
+            Some(known) => Ok(known.clone()),
+            None => Ok(self.links.insert(links::list(addresses.handle()).await?.into()).clone()),
+        }
+    }
+
+    fn forget_changed(&mut self) {
         while let Some(event) = tokio::task::coop::unconstrained(self.watch.next()).now_or_never() {
             let is_bound = |address| {
                 self.last_read.as_ref().is_some_and(|known| known.bound.contains(&address))
@@ -73,7 +83,18 @@ impl KnownAddresses {
             if !is_renewal {
                 self.last_read = None;
             }
+            if matches!(event, Event::Link { .. } | Event::Resync) {
+                self.links = None;
+            }
         }
+    }
+
+    async fn read(
+        &mut self,
+        needs: &Needs,
+        addresses: &Addresses,
+    ) -> Result<&AddressSummary, DataplaneError> {
+        self.forget_changed();
         let summary = match self.last_read.take() {
             Some(known) => known,
             None => {
@@ -93,7 +114,7 @@ impl KnownAddresses {
 pub(super) async fn check(
     needs: &Needs,
     addresses: &Addresses,
-    known: &mut KnownAddresses,
+    known: &mut KnownNetwork,
     links: &BTreeMap<String, Link>,
     before: &[ConnectivityFault],
 ) -> Result<Vec<ConnectivityFault>, DataplaneError> {

@@ -18,9 +18,10 @@ use std::sync::Arc;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::firewall::Firewall;
 use leasehold_dataplane::frame::{Hello, mark_of};
 use leasehold_dataplane::hello::{HelloSocket, ReceivedHello};
-use leasehold_dataplane::links::{self, Link};
+use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::source_of;
 use leasehold_model::{
@@ -45,7 +46,7 @@ use crate::director::services::forwarding;
 use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
 use crate::support::wake;
-use client_routes::{KnownAddresses, Needs};
+use client_routes::{KnownNetwork, Needs};
 use probes::Probes;
 
 /// Addresses and routes are checked once in this many rounds.
@@ -69,8 +70,8 @@ pub(crate) struct Inputs {
 /// is left out of the comparison.
 pub(crate) async fn run(inputs: Inputs) {
     let opened = HelloSocket::open()
-        .and_then(|socket| Ok((socket, Addresses::open()?, KnownAddresses::open()?)));
-    let (socket, addresses, known_addresses) = match opened {
+        .and_then(|socket| Ok((socket, Addresses::open()?, KnownNetwork::open()?)));
+    let (socket, addresses, network) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             inputs.report.send(Fact::Connectivity(None));
@@ -91,7 +92,7 @@ pub(crate) async fn run(inputs: Inputs) {
         inputs,
         socket,
         addresses,
-        known_addresses,
+        network,
         hello,
         rounds: 0,
         caught_up: None,
@@ -102,6 +103,7 @@ pub(crate) async fn run(inputs: Inputs) {
         needs: Needs::new(),
         route_faults: Vec::new(),
         fault_ages: FaultAges::default(),
+        firewall: Firewall::default(),
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
         monitors: BTreeMap::new(),
@@ -122,7 +124,7 @@ struct ConnectivityThread {
     inputs: Inputs,
     socket: HelloSocket,
     addresses: Addresses,
-    known_addresses: KnownAddresses,
+    network: KnownNetwork,
     hello: Hello,
     rounds: u32,
     /// The first round that checked an up-to-date configuration.
@@ -136,6 +138,7 @@ struct ConnectivityThread {
     /// The addresses and routes that the last check found missing.
     route_faults: Vec<ConnectivityFault>,
     fault_ages: FaultAges,
+    firewall: Firewall,
     /// The interfaces that the instances need on this director.
     interfaces: BTreeSet<String>,
     /// The interfaces of instances with `dont_track_primary`. Hellos are sent on them only so that
@@ -199,7 +202,7 @@ impl ConnectivityThread {
         // Keep sending hellos after an error, or other directors would report this director as
         // unreachable.
         let followed = self.handle_config().await;
-        let links = links::list(self.addresses.handle()).await?;
+        let links = self.network.links(&self.addresses).await?;
         // Update the revision only once per round, or each change of the configuration would
         // trigger a report.
         self.connectivity.revision = self.revision;
@@ -268,7 +271,7 @@ impl ConnectivityThread {
         self.groups = state.groups.clone();
         let name = self.inputs.name.as_str();
         self.needs = client_routes::needs(&self.config, name);
-        self.known_addresses.handle_new_needs();
+        self.network.handle_new_needs();
         self.gateways.handle_config(&self.config, name);
         self.census.handle_config(&self.config, self.revision, name);
         self.sources.clear();
@@ -277,7 +280,7 @@ impl ConnectivityThread {
         let untracked =
             self.config.instances.values().filter(|instance| instance.dont_track_primary);
         self.untracked = untracked.map(|instance| instance.interface_at(name).to_owned()).collect();
-        let links = links::list(self.addresses.handle()).await?;
+        let links = self.network.links(&self.addresses).await?;
         self.reconcile_monitors(&links);
         // Send a hello at once. After a restart, the other directors consider this director
         // unreachable until they receive a hello. With a pace, a burst of changes must not do so.
@@ -304,16 +307,15 @@ impl ConnectivityThread {
         // Clear the faults first, so that this director reports none if the check itself fails.
         let before = std::mem::take(&mut self.route_faults);
         self.connectivity.lacks.clear();
-        let known = &mut self.known_addresses;
+        let known = &mut self.network;
         self.route_faults =
             client_routes::check(&self.needs, &self.addresses, known, links, &before).await?;
         self.connectivity.lacks.extend(self.route_faults.iter().cloned());
         self.connectivity.lacks.extend(client_routes::link_down_faults(&self.needs, links));
         self.connectivity.lacks.extend(self.gateways.faults(&self.config, &self.inputs.name));
         let state = self.inputs.state.borrow().clone();
-        self.connectivity
-            .lacks
-            .extend(forwarding::filtered(&state.balanced_config(), &self.inputs.name));
+        let (config, name) = (state.balanced_config(), &self.inputs.name);
+        self.connectivity.lacks.extend(forwarding::filtered(&mut self.firewall, &config, name));
         self.fault_ages.date(&mut self.connectivity.lacks, self.revision, boot_now());
         Ok(())
     }

@@ -13,6 +13,7 @@ use leasehold_node_lease::holding::Order;
 
 use super::ConnectivityThread;
 use super::probes::Results;
+use crate::support::wake;
 
 impl ConnectivityThread {
     /// Passes this round's hellos and replies to the census, and queues the probes that it wants.
@@ -49,12 +50,7 @@ impl ConnectivityThread {
     /// clusters use. If all VIPs of a lease are blocked, surrenders the lease, so that this
     /// director's adverts and notifications don't claim that it is master.
     pub(super) fn report_other_clusters(&mut self) {
-        let clearance = self.census.clearance();
-        self.inputs.clearance.send_if_modified(|before| {
-            let differs = *before != clearance;
-            *before = clearance;
-            differs
-        });
+        wake::if_changed(&self.inputs.clearance, self.census.clearance());
         let now = self.census.report();
         let before = std::mem::replace(&mut self.other_clusters, now.clone());
         if before != now {

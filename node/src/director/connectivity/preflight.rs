@@ -62,7 +62,7 @@ pub(crate) async fn probe(
         gateways.handle_round(|link, address| Some(!silent.contains(&(link.to_owned(), address))));
     }
     let needs = client_routes::needs(after, name);
-    let known = &mut client_routes::KnownAddresses::open()?;
+    let known = &mut client_routes::KnownNetwork::open()?;
     let mut faults = client_routes::check(&needs, addresses, known, links, &[]).await?;
     faults.extend(client_routes::link_down_faults(&needs, links));
     faults.extend(gateways.faults(after, name));

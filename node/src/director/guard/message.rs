@@ -1,8 +1,7 @@
 //! Messages from the daemon to its guard, sent as one JSON line each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -19,11 +18,13 @@ pub(crate) enum Line {
     Beat,
     /// A new heartbeat timeout, sent when the timing changes.
     HungAfter(Duration),
-    /// This variant and the next two each replace one part of the [`Cleanup`]. They are separate so
-    /// that thousands of VIPs need not be sent again whenever a lease moves.
+    /// This variant and the next each replace one part of the [`Cleanup`].
     Vips(BTreeSet<IpAddr>),
-    Leases(Leases),
-    Farewells(Arc<Vec<Farewell>>),
+    Cluster(Cluster),
+    /// This variant and the next name only the groups that have changed, so that a move costs the same
+    /// among thousands. `None` removes a group.
+    Held(Vec<(GroupId, Option<Epoch>)>),
+    Farewells(Vec<(GroupId, Option<Vec<Farewell>>)>),
     /// The daemon has cleaned up and is stopping normally.
     Goodbye,
 }
@@ -33,16 +34,25 @@ pub(crate) enum Line {
 pub(crate) struct Cleanup {
     /// Every address that the daemon may bind.
     pub(crate) vips: BTreeSet<IpAddr>,
-    pub(crate) leases: Leases,
+    /// All leases that the log grants to this node, whether or not the daemon has opened them.
+    pub(crate) held: BTreeMap<GroupId, Epoch>,
+    pub(crate) cluster: Cluster,
     /// The adverts of priority 0 to send.
-    pub(crate) farewells: Arc<Vec<Farewell>>,
+    pub(crate) farewells: BTreeMap<GroupId, Vec<Farewell>>,
 }
 
-/// The leases to release, and the peers to notify.
+pub(crate) fn apply<T>(all: &mut BTreeMap<GroupId, T>, changes: Vec<(GroupId, Option<T>)>) {
+    for (group, value) in changes {
+        match value {
+            Some(value) => all.insert(group, value),
+            None => all.remove(&group),
+        };
+    }
+}
+
+/// The peers to notify.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Leases {
-    /// All leases that the log grants to this node, whether or not the daemon has opened them.
-    pub(crate) held: Vec<(GroupId, Epoch)>,
+pub(crate) struct Cluster {
     /// This daemon is the Raft leader.
     pub(crate) leading: bool,
     /// The other members.

@@ -30,7 +30,6 @@ use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_s
 
 pub(crate) use lock::wait_for_predecessor;
 
-use crate::director::adverts::Farewell;
 use crate::support::paths::services_journal;
 use message::{Cleanup, Line};
 use watchdog::Watchdog;
@@ -151,8 +150,9 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
                 Line::Beat => {}
                 Line::HungAfter(limit) => timeout = poll_timeout(limit)?,
                 Line::Vips(vips) => cleanup.vips = vips,
-                Line::Leases(leases) => cleanup.leases = leases,
-                Line::Farewells(farewells) => cleanup.farewells = farewells,
+                Line::Cluster(cluster) => cleanup.cluster = cluster,
+                Line::Held(changes) => message::apply(&mut cleanup.held, changes),
+                Line::Farewells(changes) => message::apply(&mut cleanup.farewells, changes),
                 Line::Goodbye => return Ok(End::Stopped),
             }
         }
@@ -189,7 +189,7 @@ fn finish(
     runtime.block_on(async {
         let results = match gate {
             // A witness has no addresses and no leases.
-            None if cleanup.vips.is_empty() && cleanup.leases.held.is_empty() => {
+            None if cleanup.vips.is_empty() && cleanup.held.is_empty() => {
                 disarm(watchdog);
                 report::notify_peers(identity, cleanup).await
             }
@@ -197,13 +197,13 @@ fn finish(
                 unbind(None, cleanup).await?;
                 disarm(watchdog);
                 clear(services)?;
-                send_farewells(&cleanup.farewells);
+                send_farewells(cleanup);
                 report::notify_peers(identity, cleanup).await
             }
             Some(gate) => {
                 gate.close_all().context("guard: closing the fence")?;
                 disarm(watchdog);
-                send_farewells(&cleanup.farewells);
+                send_farewells(cleanup);
                 // The fence is closed, so it is safe to release the leases before unbinding, which
                 // may be slow.
                 let results = report::notify_peers(identity, cleanup).await;
@@ -213,7 +213,7 @@ fn finish(
             }
         };
         tracing::warn!(
-            leases = cleanup.leases.held.len(),
+            leases = cleanup.held.len(),
             "the daemon died or hung, and the guard has cleaned up after it"
         );
         for (peer, outcome) in results {
@@ -236,11 +236,11 @@ fn finish(
 }
 
 /// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.
-fn send_farewells(farewells: &[Farewell]) {
+fn send_farewells(cleanup: &Cleanup) {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     // If the socket can't be opened, the VRRP routers fall back on their timeout.
     let Ok(mut transmitter) = Transmitter::open() else { return };
-    for farewell in farewells {
+    for farewell in cleanup.farewells.values().flatten() {
         let advert = farewell.advert(unix);
         let _ = transmitter.send(
             &farewell.interface,

@@ -1,21 +1,21 @@
 //! The daemon's end of the pipe to its guard.
 
 use std::collections::BTreeSet;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use leasehold_model::{BootNanos, NodeId, Zoned};
+use leasehold_model::{BootNanos, GroupId, NodeId, SharedMap, Zoned};
 use leasehold_raft::Peer;
 use leasehold_raft::lease::Timing;
-use leasehold_raft::state::{Member, State};
+use leasehold_raft::state::{Lease, Member, State};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::Settings;
-use super::message::{Leases, Line};
-use crate::director::adverts::Farewell;
+use super::message::{Cluster, Line};
+use crate::director::adverts::Farewells;
 
 /// The pipe's capacity: enough for the leases of all groups, so a write need not wait for the
 /// guard.
@@ -36,10 +36,11 @@ pub(crate) struct GuardPipe {
 struct SentState {
     hung_after: Duration,
     vips: Arc<BTreeSet<Zoned>>,
-    leases: Leases,
-    /// The log index that `leases` reflects.
+    leases: SharedMap<GroupId, Lease>,
+    cluster: Cluster,
+    /// The log index that `leases` and `cluster` reflect.
     applied: u64,
-    farewells: Arc<Vec<Farewell>>,
+    farewells: Farewells,
 }
 
 /// Starts the guard. Returns the pipe, for the lease thread, and the child process to wait for.
@@ -79,32 +80,34 @@ impl GuardPipe {
         state: &State,
         vips: &Arc<BTreeSet<Zoned>>,
         leading: bool,
-        farewells: Arc<Vec<Farewell>>,
+        farewells: Farewells,
     ) {
         // Send the VIPs first: the guard must not release a lease without unbinding its addresses.
         if !Arc::ptr_eq(&self.sent.vips, vips) {
             self.sent.vips = vips.clone();
             self.write(&Line::Vips(vips.iter().map(|vip| vip.address).collect()));
         }
-        if (self.sent.applied, self.sent.leases.leading) != (state.applied, leading) {
+        if (self.sent.applied, self.sent.cluster.leading) != (state.applied, leading) {
             self.sent.applied = state.applied;
-            let mine = state.leases.iter().filter(|(_, lease)| lease.holder == Some(self.node));
-            let held = mine.map(|(group, lease)| (*group, lease.epoch)).collect();
             let others = state.members.iter().filter(|(id, _)| **id != self.node);
             let peer = |member: &Member| Peer {
                 name: member.name.clone(),
                 address: member.address.clone(),
             };
             let peers = others.map(|(id, member)| (*id, peer(member))).collect();
-            let leases = Leases { held, leading, peers };
-            if leases != self.sent.leases {
-                self.sent.leases = leases.clone();
-                self.write(&Line::Leases(leases));
+            let cluster = Cluster { leading, peers };
+            if cluster != self.sent.cluster {
+                self.sent.cluster = cluster.clone();
+                self.write(&Line::Cluster(cluster));
+            }
+            let own = |lease: &Lease| (lease.holder == Some(self.node)).then_some(lease.epoch);
+            if let Some(changes) = changes(&mut self.sent.leases, state.leases.clone(), own) {
+                self.write(&Line::Held(changes));
             }
         }
-        if !Arc::ptr_eq(&self.sent.farewells, &farewells) {
-            self.sent.farewells = farewells.clone();
-            self.write(&Line::Farewells(farewells));
+        if let Some(changes) = changes(&mut self.sent.farewells, farewells, |all| Some(all.clone()))
+        {
+            self.write(&Line::Farewells(changes));
         }
     }
 
@@ -152,8 +155,16 @@ impl GuardPipe {
     }
 }
 
-impl std::fmt::Debug for GuardPipe {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GuardPipe").field("pipe", &self.pipe.as_raw_fd()).finish_non_exhaustive()
-    }
+/// Replaces `sent`, and returns the groups whose `part` differs, if there are any.
+fn changes<V: Clone + Eq, T: PartialEq>(
+    sent: &mut SharedMap<GroupId, V>,
+    new: SharedMap<GroupId, V>,
+    part: impl Fn(&V) -> Option<T>,
+) -> Option<Vec<(GroupId, Option<T>)>> {
+    let before = std::mem::replace(sent, new);
+    let changes = sent.since(&before).filter_map(|(group, was, is)| {
+        let is = is.and_then(&part);
+        (was.and_then(&part) != is).then_some((*group, is))
+    });
+    Some(Vec::from_iter(changes)).filter(|changes| !changes.is_empty())
 }

@@ -35,12 +35,12 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
-    let asked = Arc::new(AtomicBool::new(!cleanup.leases.leading));
-    for (node, Peer { name, address }) in cleanup.leases.peers.iter().cloned() {
+    let asked = Arc::new(AtomicBool::new(!cleanup.cluster.leading));
+    for (node, Peer { name, address }) in cleanup.cluster.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
-            released: cleanup.leases.held.iter().copied().map(lease_name).collect(),
-            was_leader: cleanup.leases.leading,
+            released: cleanup.held.clone().into_iter().map(lease_name).collect(),
+            was_leader: cleanup.cluster.leading,
             stand_for_election: false,
         };
         let call = notify_peer(dialer.clone(), node, address, request, asked.clone());
@@ -53,7 +53,7 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
         }
     };
     let _ = tokio::time::timeout(LIMIT, all).await;
-    for (_, peer) in &cleanup.leases.peers {
+    for (_, peer) in &cleanup.cluster.peers {
         let timed_out = || Err(anyhow!("no reply within {LIMIT:?}"));
         if !results.iter().any(|(name, _)| *name == peer.name) {
             results.push((peer.name.clone(), timed_out()));

@@ -17,6 +17,7 @@ use leasehold_raft::state::Cause;
 
 use super::KernelThread;
 use super::pending_work::{changed, to_reannounce};
+use crate::support::wake;
 
 /// The maximum number of this machine's own addresses in a report.
 const MAX_OWN_ADDRESSES: usize = 32;
@@ -122,6 +123,7 @@ impl KernelThread {
     /// Reads the links, and reports which are up. Returns whether any link has changed.
     pub(super) async fn reread_links(&mut self) -> anyhow::Result<bool> {
         let links = links::list(self.kernel.addresses.handle()).await?;
+        wake::if_changed(&self.inputs.interfaces, links.clone());
         let up: BTreeSet<String> =
             links.iter().filter(|(_, link)| link.up).map(|(name, _)| name.clone()).collect();
         let alone = links.iter().filter(|(_, link)| !link.has_neighbours);

@@ -16,6 +16,8 @@ use leasehold_node_core::member::yields;
 use leasehold_node_core::serving::Pass;
 use tokio::sync::watch;
 
+use crate::support::wake;
+
 pub(super) struct Claims {
     /// The VIPs that the other program has bound, published to the vrrp thread.
     published: watch::Sender<BTreeSet<IpAddr>>,
@@ -62,11 +64,7 @@ impl Claims {
             Arc::make_mut(&mut audit.vips).remove(vip);
         }
         let claimed = bound.iter().map(|entry| entry.address).collect();
-        self.published.send_if_modified(|published| {
-            let differs = *published != claimed;
-            *published = claimed;
-            differs
-        });
+        wake::if_changed(&self.published, claimed);
         unfenced
     }
 

@@ -88,6 +88,7 @@ pub(crate) struct Inputs {
     pub(crate) taken: watch::Sender<BTreeMap<GroupId, Epoch>>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
+    pub(crate) interfaces: watch::Sender<BTreeMap<String, Link>>,
     /// The initial timing. The thread replaces it when the log sets another.
     pub(crate) timing: Timing,
     pub(crate) sources: Sources,
@@ -249,7 +250,7 @@ impl KernelThread {
         if self.serving.needs_pass() {
             self.pass().await?;
         } else {
-            self.inputs.programmed.send_replace(self.serving.desired().serial);
+            wake::if_changed(&self.inputs.programmed, self.serving.desired().serial);
         }
         if !self.ability.has_checked(&self.serving.desired().state.config) {
             self.report_eligibility();

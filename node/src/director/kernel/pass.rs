@@ -11,6 +11,7 @@ use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::{Pass, PassOutcome};
 
 use super::{KernelThread, repairs};
+use crate::support::wake;
 
 impl KernelThread {
     /// Passes the latest inputs to [`Serving`](leasehold_node_core::serving::Serving).
@@ -121,7 +122,7 @@ impl KernelThread {
             // An address that moved to another group must not keep the old lease's lifetime.
             self.refresh_all().await;
         }
-        self.inputs.programmed.send_replace(desired.serial);
+        wake::if_changed(&self.inputs.programmed, desired.serial);
         // Remove groups only on success: after a failure, old addresses may still be bound.
         let unbound = pass.groups.iter().filter(|group| !has_vips(desired, **group));
         self.publish_bound(|groups| unbound.for_each(|group| _ = groups.remove(group)));

@@ -8,7 +8,6 @@ mod lateness;
 mod suspend;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::{FenceError, Gate, boot_now};
@@ -19,7 +18,7 @@ use leasehold_node_core::member::{
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use tokio::sync::watch;
 
-use crate::director::adverts::Farewell;
+use crate::director::adverts::Farewells;
 use crate::director::guard;
 use crate::director::guard::pipe::GuardPipe;
 use crate::member::datagrams::Sockets;
@@ -38,7 +37,7 @@ pub(crate) struct Machine {
     pub(crate) gate: Option<Gate>,
     pub(crate) guard: GuardPipe,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
-    pub(crate) farewells: watch::Receiver<Arc<Vec<Farewell>>>,
+    pub(crate) farewells: watch::Receiver<Farewells>,
     pub(crate) desired: watch::Sender<Desired>,
     pub(crate) handover: watch::Sender<Handover>,
     pub(crate) open: watch::Sender<OpenLeases>,

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use leasehold_dataplane::firewall::{Dropping, Firewall};
 use leasehold_dataplane::service::Key;
-use leasehold_dataplane::{firewall, sysctl};
+use leasehold_dataplane::sysctl;
 use leasehold_model::{
     Config, ConnectivityFault, Family, Forward, GroupId, RealServer, VirtualServer,
 };
@@ -16,6 +17,7 @@ use leasehold_raft::state::State;
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     polled_at: Option<Instant>,
+    firewall: Firewall,
     /// By address family: why this machine does not forward packets.
     obstacles: BTreeMap<Family, String>,
     groups: BTreeMap<GroupId, String>,
@@ -33,7 +35,7 @@ impl Forwarding {
             return self.groups.clear();
         }
         if self.polled_at.is_none_or(|at| at.elapsed() >= SETTINGS_POLL_INTERVAL) {
-            self.obstacles = obstacles();
+            self.obstacles = obstacles(&mut self.firewall);
             self.polled_at = Some(Instant::now());
         }
         let groups =
@@ -66,9 +68,13 @@ impl Forwarding {
 /// Returns a fault for each NAT network whose forward chain has the policy `drop`. Docker and ufw
 /// set this policy. The chain's rules may still accept the traffic, so the fault counts against a
 /// director only if some other director is free of this fault.
-pub(crate) fn filtered(config: &Config, director: &str) -> Vec<ConnectivityFault> {
+pub(crate) fn filtered(
+    firewall: &mut Firewall,
+    config: &Config,
+    director: &str,
+) -> Vec<ConnectivityFault> {
     let nat = || config.virtual_servers.iter().filter(|server| translates(server));
-    let chains = if nat().next().is_some() { dropping_chains() } else { Vec::new() };
+    let chains = if nat().next().is_some() { dropping_chains(firewall) } else { Vec::new() };
     if chains.is_empty() {
         return Vec::new();
     }
@@ -98,15 +104,15 @@ fn translates(server: &VirtualServer) -> bool {
     server.real_servers.iter().any(nat)
 }
 
-fn dropping_chains() -> Vec<firewall::Dropping> {
-    firewall::forward_drops().unwrap_or_else(|error| {
+fn dropping_chains(firewall: &mut Firewall) -> Vec<Dropping> {
+    firewall.forward_drops().unwrap_or_else(|error| {
         tracing::debug!(%error, "could not read the firewall's forward chains");
         Vec::new()
     })
 }
 
-fn obstacles() -> BTreeMap<Family, String> {
-    let chains = dropping_chains();
+fn obstacles(firewall: &mut Firewall) -> BTreeMap<Family, String> {
+    let chains = dropping_chains(firewall);
     let obstacle = |family| {
         if let Some(setting) = sysctl::no_forwarding(family) {
             return Some((family, format!("{setting} is 0")));

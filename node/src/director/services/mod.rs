@@ -58,6 +58,7 @@ pub(crate) async fn run(inputs: Inputs) {
         balanced: Default::default(),
         retired: true,
         health_at: Instant::now(),
+        has_new_health: false,
         periodic: PeriodicSchedule::new(Instant::now()),
         probes: ServiceProbes::default(),
         inputs,
@@ -77,13 +78,13 @@ struct Services {
     retired: bool,
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
+    has_new_health: bool,
     periodic: PeriodicSchedule,
 }
 
 impl Services {
     async fn run(&mut self) {
         loop {
-            let rested = Instant::now() >= self.health_at;
             tokio::select! {
                 biased;
                 changed = self.inputs.desired.changed() => {
@@ -94,12 +95,17 @@ impl Services {
                     if changed.is_err() { return }
                     self.retire();
                 }
-                changed = self.inputs.health.changed(), if rested => {
+                changed = self.inputs.health.changed(), if !self.has_new_health => {
                     if changed.is_err() { return }
-                    self.reconcile();
+                    self.has_new_health = true;
                 }
-                () = tokio::time::sleep_until(self.health_at), if !rested => {}
-                () = tokio::time::sleep_until(self.periodic.due) => self.reconcile(),
+                () = tokio::time::sleep_until(self.health_at), if self.has_new_health => self.reconcile(),
+                () = tokio::time::sleep_until(self.periodic.due) => {
+                    self.reconcile();
+                    if self.inputs.servers.is_unused(&self.applied.0.state.config) {
+                        self.periodic.rest(Instant::now());
+                    }
+                }
             }
         }
     }
@@ -107,6 +113,8 @@ impl Services {
     /// Reconciles the services, then lets the kernel thread bind their addresses.
     fn reconcile(&mut self) {
         let begun = Instant::now();
+        self.has_new_health = false;
+        self.periodic.end_rest(begun + MIN_RECONCILE_INTERVAL);
         let mut desired = self.inputs.desired.borrow_and_update().clone();
         self.use_balanced_config(&mut desired.state);
         let health = self.inputs.health.borrow_and_update().clone();

@@ -13,11 +13,23 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 pub(super) struct PeriodicSchedule {
     pub(super) due: Instant,
     last_duration: Duration,
+    is_resting: bool,
 }
 
 impl PeriodicSchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { due: now, last_duration: Duration::ZERO }
+        Self { due: now, last_duration: Duration::ZERO, is_resting: false }
+    }
+
+    /// Takes the longest pause, because there is nothing to repair.
+    pub(super) fn rest(&mut self, now: Instant) {
+        (self.due, self.is_resting) = (now + MAX_PAUSE, true);
+    }
+
+    pub(super) fn end_rest(&mut self, by: Instant) {
+        if std::mem::take(&mut self.is_resting) {
+            self.due = self.due.min(by);
+        }
     }
 
     /// Goes by the quicker of the last two reconciles, so that a single stall puts off no repair.

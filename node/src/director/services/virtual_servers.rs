@@ -75,6 +75,13 @@ impl VirtualServers {
         })
     }
 
+    /// Whether neither `config` nor the kernel has anything for a load balancer.
+    pub(crate) fn is_unused(&self, config: &Config) -> bool {
+        config.virtual_servers.is_empty()
+            && config.global.lvs_sync_daemon.is_none()
+            && self.journal.keys().is_empty()
+    }
+
     /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether
     /// they have changed.
     pub(crate) fn put_rules(&mut self, desired: &Desired, is_periodic: bool) -> bool {

@@ -2,22 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::LeaseState;
-use leasehold_model::{BootNanos, Epoch, GroupId, SharedMap};
+use leasehold_model::{Epoch, GroupId, SharedMap};
+use leasehold_node_core::member::OpenLeases;
 use leasehold_raft::state::Lease;
 
 use super::VrrpThread;
 use super::routers::Instance;
-use crate::director::adverts::Farewell;
-
-/// The guard gets all farewells anew after each change. A long list waits, so that it does not delay
-/// the move that has changed it: by this time for each [`FAREWELLS_PER_DELAY`] leases.
-const FAREWELLS_DELAY: Duration = Duration::from_millis(5);
-const FAREWELLS_PER_DELAY: usize = 64;
 
 /// What was last passed to the routers.
 pub(super) struct Seen {
@@ -78,37 +71,23 @@ impl VrrpThread {
             self.routers.handle_claims(&seen.claims, now);
         }
         self.carry_out();
-        if before.is_none_or(|before| before.open != seen.open) {
-            let batches = u32::try_from(open.len() / FAREWELLS_PER_DELAY).unwrap_or(u32::MAX);
-            self.farewells_due.get_or_insert(now.after(FAREWELLS_DELAY * batches));
-        }
+        self.publish_farewells(changed.as_ref(), &open);
         self.seen = Some(seen);
-        self.publish_farewells(now);
     }
 
-    /// Publishes the farewells of the open leases, if that is due.
-    pub(super) fn publish_farewells(&mut self, now: BootNanos) {
-        if self.farewells_due.take_if(|due| *due <= now).is_none() {
-            return;
-        }
-        let open = self.inputs.open.borrow().clone();
-        let mine = self.routers.all().iter().filter(|instance| open.contains_key(&instance.group));
-        let farewells: Vec<Farewell> = mine
-            .filter_map(|instance| instance.adverts.farewell(instance.sequence.highest()))
-            .collect();
-        self.inputs.farewells.send_if_modified(|published| {
-            let differs = !same(published, &farewells);
-            if differs {
-                *published = Arc::new(farewells);
+    /// Updates the farewells of the `changed` groups, or else of all.
+    fn publish_farewells(&self, changed: Option<&BTreeSet<GroupId>>, open: &OpenLeases) {
+        // Edit a copy, because the lease thread must not wait for the channel.
+        let mut all = self.inputs.farewells.borrow().clone();
+        let every_group = || all.keys().chain(open.keys()).copied().collect();
+        let farewell = |instance: &Instance| instance.adverts.farewell(instance.sequence.highest());
+        for group in changed.cloned().unwrap_or_else(every_group) {
+            let instances = self.routers.indices(group).map(|index| &self.routers.all()[index]);
+            match open.contains_key(&group) {
+                true => all.insert(group, instances.filter_map(farewell).collect()),
+                false => all.remove(&group),
             }
-            differs
-        });
+        }
+        self.inputs.farewells.send_replace(all);
     }
-}
-
-/// Compares two lists, ignoring sequence numbers. The numbers rise with every advert, and the guard
-/// computes its own sequence numbers.
-fn same(old: &[Farewell], new: &[Farewell]) -> bool {
-    old.len() == new.len()
-        && old.iter().zip(new).all(|(before, after)| before.eq_ignoring_sequence(after))
 }

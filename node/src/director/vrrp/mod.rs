@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::links::Link;
 use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Config, Eligibility, ForeignRouter, GroupId, NodeId};
@@ -26,7 +27,7 @@ use leasehold_raft::node::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
 
-use crate::director::adverts::{AdvertParams, Farewell, Sources};
+use crate::director::adverts::{AdvertParams, Farewells, Sources};
 use crate::support::paced::Paced;
 use crate::support::wake;
 use leases::Seen;
@@ -34,10 +35,8 @@ use routers::{Instance, Routers};
 
 pub(crate) use view::{InstanceView, VrrpView};
 
-const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
-
-/// How often the counters are published for `status`.
-const SHOW_EVERY: Duration = Duration::from_secs(1);
+/// The pause before a socket, a multicast group, a source address or a key file is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) struct Inputs {
     pub(crate) node: NodeId,
@@ -50,13 +49,14 @@ pub(crate) struct Inputs {
     pub(crate) orders: mpsc::Sender<Order>,
     /// Addresses that another program of this machine serves.
     pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
+    pub(crate) interfaces: watch::Receiver<BTreeMap<String, Link>>,
     /// To the kernel thread: instances to announce again, after an advert of lower priority.
     pub(crate) reannounce: mpsc::Sender<String>,
     /// To the notify thread: instances that received an advert of lower priority.
     pub(crate) lower_adverts: mpsc::Sender<String>,
     pub(crate) vrrp: watch::Sender<VrrpView>,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
-    pub(crate) farewells: watch::Sender<Arc<Vec<Farewell>>>,
+    pub(crate) farewells: watch::Sender<Farewells>,
 }
 
 /// Runs until the daemon closes the input channels.
@@ -81,9 +81,8 @@ pub(crate) async fn run(inputs: Inputs) {
         joined: BTreeSet::new(),
         built_from: None,
         seen: None,
-        farewells_due: None,
+        retry_at: None,
         is_start_applied: false,
-        unknown: BTreeMap::new(),
         foreigners: BTreeMap::new(),
         is_unreported: false,
         reported_at: None,
@@ -94,7 +93,7 @@ pub(crate) async fn run(inputs: Inputs) {
 /// Waits before a socket is opened again. Not fatal: leases do not depend on adverts.
 async fn pause(error: &VrrpError) {
     tracing::warn!(%error, "can't send or receive VRRP adverts; retrying");
-    tokio::time::sleep(OPEN_AGAIN_AFTER).await;
+    tokio::time::sleep(RETRY_AFTER).await;
 }
 
 struct VrrpThread {
@@ -108,11 +107,10 @@ struct VrrpThread {
     built_from: Option<BuiltFrom>,
     /// `None` if the routers are new.
     seen: Option<Seen>,
-    farewells_due: Option<BootNanos>,
+    retry_at: Option<BootNanos>,
     /// Until this start is applied, the routers have the leases of the last run, and take a newer
     /// holder for a foreign master.
     is_start_applied: bool,
-    unknown: BTreeMap<Reason, u64>,
     /// Foreign masters by instance. `is_unreported` is set while a change has not been reported.
     foreigners: BTreeMap<String, ForeignRouter>,
     is_unreported: bool,
@@ -140,19 +138,11 @@ impl BuiltFrom {
 
 impl VrrpThread {
     async fn run(&mut self) {
-        let mut show = tokio::time::interval(SHOW_EVERY);
-        show.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.reconcile();
         loop {
             let report_at =
                 self.reported_at.filter(|_| self.is_unreported).map(|at| at.after(REPORT_INTERVAL));
-            let due = self
-                .routers
-                .poll_timeout()
-                .into_iter()
-                .chain(report_at)
-                .chain(self.farewells_due)
-                .min();
+            let due = self.routers.poll_timeout().into_iter().chain(report_at).min();
             tokio::select! {
                 biased;
                 changed = self.inputs.open.changed() => {
@@ -179,7 +169,6 @@ impl VrrpThread {
                 () = wake::at_boot(due) => {
                     self.routers.handle_timeout(boot_now());
                     self.carry_out();
-                    self.publish_farewells(boot_now());
                 }
                 arrival = self.receiver.receive() => match arrival {
                     Ok(arrival) => {
@@ -188,12 +177,13 @@ impl VrrpThread {
                     }
                     Err(error) => self.open_again(&error).await,
                 },
-                _ = show.tick() => {
-                    self.listen_again();
+                Ok(()) = self.inputs.interfaces.changed() => self.listen_again(),
+                () = wake::at_boot(self.retry_at) => {
                     if self.is_incomplete() {
                         self.reconcile();
                     }
-                    self.show();
+                    self.retry_at = None;
+                    self.listen_again();
                 }
             }
         }
@@ -218,7 +208,7 @@ impl VrrpThread {
         let state = self.inputs.state.borrow_and_update().clone();
         let report = self.reported.borrow_and_update().clone();
         let known = self.built_from.as_ref().is_some_and(|followed| followed.is(&state, &report));
-        if !known || self.is_incomplete() {
+        if !known || (self.retry_at.is_some() && self.is_incomplete()) {
             let followed = BuiltFrom {
                 config: state.config.clone(),
                 groups: state.groups.clone(),
@@ -265,9 +255,13 @@ impl VrrpThread {
             });
         }
         // Instances that left the configuration stop being master.
+        let removed: BTreeSet<String> = before.keys().cloned().collect();
         self.routers = Routers::new(before.into_values().collect());
         self.routers.handle_standings(None, |_| LeaseState::Nobody, now);
         self.carry_out();
+        self.inputs
+            .vrrp
+            .send_modify(|view| view.instances.retain(|name, _| !removed.contains(name)));
         let heard = self.foreigners.len();
         self.foreigners.retain(|name, _| own.contains_key(&**name));
         self.is_unreported |= self.foreigners.len() != heard;
@@ -295,22 +289,24 @@ impl VrrpThread {
 
     /// Rejoins the multicast groups on interfaces that were missing or have been recreated.
     fn listen_again(&mut self) {
-        for error in self.receiver.refresh() {
+        let errors = self.receiver.refresh();
+        if !errors.is_empty() || self.is_incomplete() {
+            self.retry_at.get_or_insert(boot_now().after(RETRY_AFTER));
+        }
+        for error in errors {
             tracing::debug!(%error, "can't join the VRRP multicast group yet");
         }
     }
 
     fn handle_arrival(&mut self, arrival: &Arrival) {
-        let packet = match &arrival.packet {
-            Ok(packet) => packet,
-            Err(malformed) => {
-                *self.unknown.entry((*malformed).into()).or_default() += 1;
+        let reason = match &arrival.packet {
+            Ok(packet) if self.routers.handle_packet(&arrival.interface, packet, boot_now()) => {
                 return;
             }
+            Ok(_) => Reason::VridUnknown,
+            Err(malformed) => (*malformed).into(),
         };
-        if !self.routers.handle_packet(&arrival.interface, packet, boot_now()) {
-            *self.unknown.entry(Reason::VridUnknown).or_default() += 1;
-        }
+        self.inputs.vrrp.send_modify(|view| *view.unknown.entry(reason).or_default() += 1);
     }
 
     /// Executes the routers' pending commands.
@@ -321,9 +317,10 @@ impl VrrpThread {
             self.check_foreign_master(*index);
         }
         self.report();
-        for index in dirty {
-            self.execute_commands(index);
+        for index in &dirty {
+            self.execute_commands(*index);
         }
+        self.show(&dirty);
     }
 
     fn execute_commands(&mut self, index: usize) {
@@ -407,9 +404,10 @@ impl VrrpThread {
         self.inputs.report.send(Fact::ForeignRouters(self.foreigners.clone()));
     }
 
-    fn show(&self) {
+    /// Publishes the counters of these routers for `status`.
+    fn show(&self, indices: &BTreeSet<usize>) {
         let now = boot_now();
-        let instances = self.routers.all().iter().map(|instance| {
+        let instances = indices.iter().map(|index| &self.routers.all()[*index]).map(|instance| {
             let view = InstanceView {
                 sent: instance.sent,
                 heard: instance.router.counters.received,
@@ -423,11 +421,6 @@ impl VrrpThread {
             };
             (instance.name.clone(), view)
         });
-        let view = VrrpView { instances: instances.collect(), unknown: self.unknown.clone() };
-        self.inputs.vrrp.send_if_modified(|shown| {
-            let differs = *shown != view;
-            *shown = view;
-            differs
-        });
+        self.inputs.vrrp.send_modify(|view| view.instances.extend(instances));
     }
 }

@@ -64,6 +64,11 @@ impl Routers {
         &self.all
     }
 
+    /// The places of the group's instances in [`all`](Self::all).
+    pub(super) fn indices(&self, group: GroupId) -> impl Iterator<Item = usize> {
+        self.groups.range((group, 0)..=(group, usize::MAX)).map(|(_, index)| *index)
+    }
+
     pub(super) fn take(&mut self) -> Vec<Instance> {
         std::mem::take(self).all
     }
@@ -87,9 +92,8 @@ impl Routers {
         mut standing: impl FnMut(&mut Instance) -> LeaseState,
         now: BootNanos,
     ) {
-        let of_group = |group: &GroupId| self.groups.range((*group, 0)..=(*group, usize::MAX));
         let indices: Vec<usize> = match only {
-            Some(groups) => groups.iter().flat_map(of_group).map(|(_, index)| *index).collect(),
+            Some(groups) => groups.iter().flat_map(|group| self.indices(*group)).collect(),
             None => (0..self.all.len()).collect(),
         };
         for index in indices {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_node_core::timing_measurement::{MEASURE_EVERY, TimingMeasurement, Tuner};
 use leasehold_proto::control::{Done, SetTimingRequest};
 use leasehold_raft::lease::{Timing, UnknownProfile};
-use leasehold_raft::state::{Command, TimingSource};
+use leasehold_raft::state::{Command, State, TimingSource};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
@@ -107,11 +107,11 @@ fn asked_timing(request: &SetTimingRequest) -> Result<Option<Timing>, Status> {
 
 /// With automatic timing, the leader measures periodically and changes to the recommended profile.
 pub(crate) async fn tune(control: ControlService) {
-    let mut tuner = Tuner::default();
-    loop {
+    let (mut tuner, mut states) = (Tuner::default(), control.raft.state());
+    let is_auto = |state: &State| state.retimed.is_some_and(|retimed| retimed.auto);
+    while states.wait_for(|state| is_auto(state)).await.is_ok() {
         sleep(MEASURE_EVERY).await;
-        let is_auto = control.state().retimed.is_some_and(|retimed| retimed.auto);
-        if !is_auto || !control.raft.leadership().borrow().is_leader {
+        if !is_auto(&control.state()) || !control.raft.leadership().borrow().is_leader {
             tuner = Tuner::default();
             continue;
         }
