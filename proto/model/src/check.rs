@@ -4,8 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::is_default;
 use crate::track::Weight;
-use crate::virtual_server::{Script, default_one, is_not, is_one, is_zero};
+use crate::virtual_server::{Script, default_one, is_one};
 
 /// One health check of one real server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,10 +32,10 @@ pub struct Check {
     #[serde(default = "default_one", skip_serializing_if = "is_one")]
     pub rise: u32,
     /// The check counts as failed until its first success.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub alpha: bool,
     /// Log every failure, not only those that change the server's state.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub log_all_failures: bool,
 }
 
@@ -68,16 +69,7 @@ impl CheckKind {
     /// The settings of a `FILE_CHECK`; `None` for other kinds.
     #[must_use]
     pub fn file(&self) -> Option<&FileCheck> {
-        match self {
-            Self::File(file) => Some(file),
-            Self::Tcp
-            | Self::Http(_)
-            | Self::Smtp(_)
-            | Self::Dns(_)
-            | Self::Udp(_)
-            | Self::Ping
-            | Self::Misc(_) => None,
-        }
+        if let Self::File(file) = self { Some(file) } else { None }
     }
 }
 
@@ -227,13 +219,13 @@ pub struct Pattern {
     /// Options are inline flags, such as `(?i)`.
     pub regex: String,
     /// `regex_no_match`: the check passes if the body does not match.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub no_match: bool,
     /// The match begins at this byte or later.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub min_offset: u32,
     /// The match begins before this byte. 0: no limit.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub max_offset: u32,
 }
 
@@ -295,7 +287,7 @@ pub struct UdpReply {
     /// The expected prefix, one hexadecimal digit per entry; `None` matches any digit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub begins: Vec<Option<u8>>,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub min_length: u32,
     pub max_length: u32,
 }
@@ -309,7 +301,7 @@ pub struct MiscCheck {
     pub timeout_ms: Option<u32>,
     /// An exit status from 2 to 255 also passes, and sets the server's weight to the status minus
     /// 2.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub dynamic: bool,
 }
 
@@ -322,8 +314,4 @@ pub struct FileCheck {
     /// number but 0 fails the check.
     #[serde(default, skip_serializing_if = "is_default")]
     pub weight: Weight,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

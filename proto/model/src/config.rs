@@ -75,7 +75,7 @@ pub struct Global {
     pub gna_interval_us: Option<u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub alerts: Alerts,
-    #[serde(skip_serializing_if = "Dataplane::is_auto")]
+    #[serde(skip_serializing_if = "is_default")]
     pub dataplane: Dataplane,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lvs_sync_daemon: Option<SyncDaemon>,
@@ -113,7 +113,7 @@ pub struct Instance {
     pub preempt: bool,
     /// How long a director of higher priority must have been eligible before it preempts, in
     /// milliseconds, 0 to 1000000.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub preempt_delay_ms: u32,
     /// Whether the instance may move between directors of equal priority, to even out their leases.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
@@ -206,7 +206,7 @@ pub struct Vip {
     /// IPv4 only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broadcast: Option<Ipv4Addr>,
-    #[serde(default, skip_serializing_if = "Scope::is_global")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub scope: Scope,
 }
 
@@ -219,12 +219,6 @@ pub enum Scope {
     Site,
     Link,
     Host,
-}
-
-impl Scope {
-    fn is_global(&self) -> bool {
-        *self == Self::Global
-    }
 }
 
 /// VRRPv2 authentication, as in keepalived.
@@ -449,7 +443,4 @@ fn is_yes(value: &bool) -> bool {
 }
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-fn is_zero(value: &u32) -> bool {
-    *value == 0
 }

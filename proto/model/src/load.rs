@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::is_default;
+
 /// The kernel subsystem that forwards packets to real servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -14,13 +16,6 @@ pub enum Dataplane {
     Auto,
     Ipvs,
     Nftables,
-}
-
-impl Dataplane {
-    #[must_use]
-    pub fn is_auto(&self) -> bool {
-        *self == Self::Auto
-    }
 }
 
 /// IPVS connection synchronization between directors (`lvs_sync_daemon`).
@@ -35,7 +30,7 @@ pub struct SyncDaemon {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     /// The sync id; receivers ignore messages with another id.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub id: u8,
     /// The maximum message size in bytes. Default: derived from the interface's MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,8 +66,4 @@ pub struct LvsTimeouts {
     pub tcpfin: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<u32>,
-}
-
-fn is_zero(value: &u8) -> bool {
-    *value == 0
 }

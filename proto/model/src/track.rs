@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::is_default;
 use crate::notify::Notify;
-use crate::virtual_server::Script;
+use crate::virtual_server::{Script, default_one};
 
 /// The items that an instance or sync group tracks, by name. With weight 0, a failed item is a
 /// fault and the instance moves to another director.
@@ -233,10 +234,4 @@ impl SyncGroup {
 
 fn second() -> u32 {
     1000
-}
-fn default_one() -> u32 {
-    1
-}
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
+use crate::config::is_default;
 use crate::port_set::PortRange;
 use crate::sorted::Keyed;
 
@@ -35,12 +36,12 @@ pub struct VirtualServer {
     #[serde(default)]
     pub lb_kind: Forward,
     /// With NAT, real servers see the holder's address in place of the client's.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub source_nat: bool,
     #[serde(default, skip_serializing_if = "SchedulerFlags::is_none")]
     pub flags: SchedulerFlags,
     /// One-packet scheduling: each datagram is scheduled separately. UDP only.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ops: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<Persistence>,
@@ -48,26 +49,26 @@ pub struct VirtualServer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
     /// A real server counts as down until it has passed a check.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub alpha: bool,
     /// Also run `notify_down` and `quorum_down` when a director stops serving the virtual server.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub omega: bool,
     /// A real server that fails keeps its entry, with weight 0.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub inhibit_on_failure: bool,
     /// The total weight of healthy real servers that the service needs; 1 or more.
     #[serde(default = "default_one", skip_serializing_if = "is_one")]
     pub quorum: u32,
     /// The quorum is gained at `quorum + hysteresis` and lost below `quorum - hysteresis`.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub hysteresis: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_up: Option<Box<Script>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_down: Option<Box<Script>>,
     /// Pause the health checks on directors that do not hold the VIP.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ha_suspend: bool,
     /// Mail when the quorum is gained or lost. Default: [`crate::Alerts::smtp_alert_checker`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -242,7 +243,7 @@ pub struct SorryServer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
     /// Keep the sorry server in the kernel's table, with weight 0, while it is not needed.
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub inhibit: bool,
 }
 
@@ -263,22 +264,22 @@ pub struct RealServer {
     /// With port 0, packets keep the destination port that the client used.
     pub address: SocketAddr,
     /// 0 to 65535. A server with weight 0 gets no new connections.
-    #[serde(default = "weight_one", skip_serializing_if = "is_weight_one")]
+    #[serde(default = "default_one", skip_serializing_if = "is_one")]
     pub weight: u16,
     /// The forwarding method. Default: that of the virtual server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub source_nat: bool,
     /// Above this number of connections the server gets no new ones; 0: no limit.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub uthreshold: u32,
     /// Below this number the server gets new connections again; 0: three quarters of `uthreshold`.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub lthreshold: u32,
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub inhibit_on_failure: bool,
-    #[serde(default, skip_serializing_if = "is_not")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub alpha: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
@@ -355,6 +356,12 @@ impl Family {
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::Inet } else { Self::Inet6 }
+    }
+
+    /// The prefix length of a single address.
+    #[must_use]
+    pub fn longest_prefix(self) -> u8 {
+        if self == Self::Inet { 32 } else { 128 }
     }
 }
 
@@ -465,22 +472,10 @@ fn exact<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<
     Box::<[T]>::deserialize(from).map(Vec::from)
 }
 
-pub(crate) fn default_one() -> u32 {
-    1
-}
-fn weight_one() -> u16 {
-    1
+pub(crate) fn default_one<T: From<u8>>() -> T {
+    T::from(1)
 }
 // serde's `skip_serializing_if` passes a reference.
-pub(crate) fn is_one(value: &u32) -> bool {
-    *value == 1
-}
-fn is_weight_one(value: &u16) -> bool {
-    *value == 1
-}
-pub(crate) fn is_zero(value: &u32) -> bool {
-    *value == 0
-}
-pub(crate) fn is_not(value: &bool) -> bool {
-    !*value
+pub(crate) fn is_one<T: From<u8> + PartialEq>(value: &T) -> bool {
+    *value == T::from(1)
 }

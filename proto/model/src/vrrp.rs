@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::AuthHmac;
+use crate::config::is_default;
 
 /// The priority of an address owner (RFC 9568, 5.2.4). Tracking does not change it.
 pub const OWNER: u8 = 255;
@@ -38,7 +39,7 @@ pub struct Adverts {
     /// The checksum of VRRPv3 over IPv4 leaves out the pseudo-header.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub v3_checksum_as_v2: bool,
-    #[serde(skip_serializing_if = "ForeignMaster::is_warn")]
+    #[serde(skip_serializing_if = "is_default")]
     pub foreign_master: ForeignMaster,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_hmac: Option<AuthHmac>,
@@ -53,12 +54,6 @@ pub enum ForeignMaster {
     Warn,
     /// Act like a VRRP router: give up the instance while a master of higher priority is heard.
     Yield,
-}
-
-impl ForeignMaster {
-    fn is_warn(&self) -> bool {
-        *self == Self::Warn
-    }
 }
 
 /// When gratuitous ARP and unsolicited neighbour advertisements are sent.

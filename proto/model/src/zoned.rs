@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::is_default;
+
 /// An IP address. An IPv6 link-local address also identifies its link.
 ///
 /// Routers often have the same link-local address, such as `fe80::1`, on every VLAN. RFC 4007
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Zoned {
     pub address: IpAddr,
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub zone: u32,
 }
 
@@ -40,11 +42,6 @@ fn is_link_local(address: IpAddr) -> bool {
 #[must_use]
 pub fn zone_of(interface: &str) -> u32 {
     crate::fnv1a(interface).max(1)
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]
-fn is_zero(zone: &u32) -> bool {
-    *zone == 0
 }
 
 #[cfg(test)]

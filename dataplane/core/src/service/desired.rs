@@ -58,10 +58,7 @@ pub fn desired(
 }
 
 fn settings(server: &VirtualServer, family: Family) -> Settings {
-    let longest = match family {
-        Family::Inet => 32,
-        Family::Inet6 => 128,
-    };
+    let longest = family.longest_prefix();
     Settings {
         scheduler: Scheduler::name(server.lb_algo).to_owned(),
         flags: server.flags,
