@@ -61,3 +61,12 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
     }
     Ok(words)
 }
+
+/// Reads the words that turn a setting on or off.
+pub(crate) fn switch(word: &str) -> Option<bool> {
+    match word {
+        "on" | "true" | "yes" => Some(true),
+        "off" | "false" | "no" => Some(false),
+        _ => None,
+    }
+}

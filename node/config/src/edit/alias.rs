@@ -2,6 +2,7 @@
 
 use super::Noun;
 use super::schema::{self, Kind, Table};
+use crate::words::switch;
 
 /// How the value of an alias becomes the value of its setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,11 +111,7 @@ impl Change {
             Self::Same => Ok(value.to_owned()),
             Self::Milliseconds => fraction(value, 3).ok_or("expected seconds, such as 3 or 0.5"),
             Self::Microseconds => fraction(value, 6).ok_or("expected seconds, such as 0.01"),
-            Self::Not => match value {
-                "true" | "yes" | "on" => Ok("false".to_owned()),
-                "false" | "no" | "off" => Ok("true".to_owned()),
-                _ => Err("expected true or false"),
-            },
+            Self::Not => switch(value).map(|on| (!on).to_string()).ok_or("expected true or false"),
         }
     }
 }

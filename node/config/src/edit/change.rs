@@ -61,13 +61,11 @@ fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
 fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
     match &edit.names {
         Names::Server { server, word } => change_server(edit, config, server, *word),
-        Names::Real { server, word, real, real_word } => {
-            change_real(edit, config, (server, *word), (real, *real_word))
-        }
+        Names::Real { server, real, word } => change_real(edit, config, server, real, *word),
         Names::Instance { name, word } => change_instance(edit, config, name, *word),
         Names::Global => {
             let global = Config { global: config.global.clone(), ..Config::default() };
-            let mut tree = part(&global, "global")?.unwrap_or_else(Node::empty);
+            let mut tree = part(&global, "global")?;
             edit.put(&mut tree, &schema::GLOBAL)?;
             let done = "the global settings are changed".to_owned();
             edit.read(config, Part::Global, &tree, done)
@@ -167,8 +165,9 @@ fn change_server(
 fn change_real(
     edit: &Edit,
     config: &Config,
-    (asked, _): (&str, usize),
-    (real, real_word): (&str, usize),
+    asked: &str,
+    real: &str,
+    real_word: usize,
 ) -> Result<Edited, Refused> {
     let (at, server) = server_of(config, asked)?;
     let name = server.name();
@@ -238,8 +237,7 @@ fn change_instance(
         (Verb::Set, Some(instance)) => {
             let instances = [(name.to_owned(), instance.clone())].into();
             let alone = Config { instances, ..Config::default() };
-            let mut all = part(&alone, "instance")?.unwrap_or_else(Node::empty);
-            let own = all.get_mut(name).map(|node| node.clone());
+            let own = part(&alone, "instance")?.get(name).cloned();
             (own.unwrap_or_else(Node::empty), "changed")
         }
     };
@@ -283,17 +281,16 @@ fn server_of<'a>(config: &'a Config, asked: &str) -> Result<(usize, &'a VirtualS
     Ok((at.unwrap_or_default(), server))
 }
 
-fn server_tree(server: VirtualServer) -> Result<Node, Refused> {
+pub(super) fn server_tree(server: VirtualServer) -> Result<Node, Refused> {
     let alone = Config { virtual_servers: vec![server].into(), ..Config::default() };
-    let mut all = part(&alone, "virtual_server")?;
-    let first = all.as_mut().and_then(Node::items_mut).and_then(Vec::pop);
+    let first = part(&alone, "virtual_server")?.items_mut().and_then(Vec::pop);
     Ok(first.unwrap_or_else(Node::empty))
 }
 
 /// Converts the top-level section `name` of a configuration to a tree.
-fn part(alone: &Config, name: &str) -> Result<Option<Node>, Refused> {
+pub(super) fn part(alone: &Config, name: &str) -> Result<Node, Refused> {
     let all = tree::document(&document::to_toml(alone)).map_err(|why| Refused(vec![why]))?;
-    Ok(all.get(name).cloned())
+    Ok(all.get(name).cloned().unwrap_or_else(Node::empty))
 }
 
 /// Replaces `part` with its newly read value. Returns the new configuration and the path to the

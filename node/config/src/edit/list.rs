@@ -2,11 +2,11 @@
 
 use leasehold_model::{Config, VirtualServer};
 
+use super::change::{part, server_tree};
 use super::render::inline;
 use super::schema::{self, Kind, Plain, Short, Table};
-use super::tree::{self, Node, Value};
+use super::tree::{Node, Value};
 use super::{Noun, value};
-use crate::document;
 
 /// A virtual server, a real server or an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,49 +29,37 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
         Noun::Instance => {
             let alone = Config { instances: config.instances.clone(), ..Config::default() };
             let all = part(&alone, "instance");
-            let Some(Value::Table(all)) = all.map(|node| node.value) else { return Vec::new() };
+            let Ok(Value::Table(all)) = all.map(|node| node.value) else { return Vec::new() };
             let listed = all.into_iter().map(|(name, node)| Listed {
                 name: shell_word(&name),
-                arguments: words(&schema::INSTANCE, &node, &[]),
+                arguments: parts("", &schema::INSTANCE, &node, &[]),
                 real_servers: Vec::new(),
             });
             listed.collect()
         }
         Noun::Global => {
             let alone = Config { global: config.global.clone(), ..Config::default() };
-            let node = part(&alone, "global").unwrap_or_else(Node::empty);
-            let arguments = words(&schema::GLOBAL, &node, &[]);
+            let node = part(&alone, "global").unwrap_or_else(|_| Node::empty());
+            let arguments = parts("", &schema::GLOBAL, &node, &[]);
             vec![Listed { name: "global".to_owned(), arguments, real_servers: Vec::new() }]
         }
     }
 }
 
 fn server(virtual_server: &VirtualServer) -> Listed {
-    let alone =
-        Config { virtual_servers: vec![virtual_server.clone()].into(), ..Config::default() };
-    let mut all = part(&alone, "virtual_server");
-    let node = all.as_mut().and_then(Node::items_mut).and_then(Vec::pop);
-    let mut node = node.unwrap_or_else(Node::empty);
+    let mut node = server_tree(virtual_server.clone()).unwrap_or_else(|_| Node::empty());
     let real = node.get_mut("real_server").and_then(Node::items_mut).map(std::mem::take);
     let below = real.into_iter().flatten().map(|real| Listed {
         name: real.get("address").and_then(Node::as_text).unwrap_or_default().to_owned(),
-        arguments: words(&schema::REAL, &real, &["address"]),
+        arguments: parts("", &schema::REAL, &real, &["address"]),
         real_servers: Vec::new(),
     });
     let skipped = ["address", "fwmark", "family", "group", "protocol", "real_server"];
     Listed {
         name: virtual_server.name(),
         real_servers: below.collect(),
-        arguments: words(&schema::SERVER, &node, &skipped),
+        arguments: parts("", &schema::SERVER, &node, &skipped),
     }
-}
-
-fn part(alone: &Config, name: &str) -> Option<Node> {
-    tree::document(&document::to_toml(alone)).ok()?.get(name).cloned()
-}
-
-fn words(table: &'static Table, node: &Node, skipped: &[&str]) -> Vec<String> {
-    parts("", table, node, skipped)
 }
 
 /// The arguments for one setting. Uses the short form if parsing it gives the same value, and TOML

@@ -53,11 +53,11 @@ pub struct Edit {
     arguments: Vec<String>,
 }
 
-/// The object to change, and the indices of the arguments that name it.
+/// The object to change, and the index of the argument that names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
     Server { server: String, word: usize },
-    Real { server: String, word: usize, real: String, real_word: usize },
+    Real { server: String, real: String, word: usize },
     Instance { name: String, word: usize },
     Global,
 }

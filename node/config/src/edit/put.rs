@@ -1,7 +1,6 @@
 //! Applies one assignment of the command line to the tree.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::net::IpAddr;
 
 use leasehold_model::{Instance, Route, Rule};
@@ -88,9 +87,7 @@ fn enter(
         }
         Kind::Map(inner) => {
             let (own, rest) = rest.split_first().ok_or("the name of an entry is missing")?;
-            let Value::Table(map) = &mut child.value else {
-                return Err(format!("{name} is not a table"));
-            };
+            let map = child.table_mut().ok_or_else(|| format!("{name} is not a table"))?;
             enter(map, own, inner, rest, assignment)?;
         }
         Kind::Plain(_) | Kind::List(_) => return Err(format!("{name} has no nested settings")),
@@ -103,17 +100,7 @@ fn enter(
 
 /// The forwarding method, unless it is a tunnel.
 fn direct(forward: Option<&Node>) -> Option<String> {
-    match forward.map(|node| &node.value) {
-        None => Some("NAT".to_owned()),
-        Some(Value::Text(kind)) => (kind != "TUN").then(|| kind.clone()),
-        Some(
-            Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_)
-            | Value::Table(_),
-        ) => None,
-    }
+    forward.map_or(Some("NAT"), Node::as_text).filter(|kind| *kind != "TUN").map(str::to_owned)
 }
 
 /// Removes a table that is empty after a key was unset. Keeps an empty table that has a meaning,
@@ -168,36 +155,15 @@ fn finish(
 }
 
 fn add(map: &mut BTreeMap<String, Node>, name: &str, new: Node) -> Result<(), String> {
-    let mut before = match map.entry(name.to_owned()) {
-        Entry::Vacant(vacant) => {
-            let listed = matches!(new.value, Value::List(_) | Value::Table(_));
-            return if listed {
-                vacant.insert(new);
-                Ok(())
-            } else {
-                Err(no_list(name))
-            };
+    match (map.get_mut(name).map(|before| &mut before.value), new.value) {
+        (Some(Value::List(items)), Value::List(more)) => items.extend(more),
+        (Some(Value::Table(entries)), Value::Table(more)) => entries.extend(more),
+        (None, value @ (Value::List(_) | Value::Table(_))) => {
+            map.insert(name.to_owned(), Node { value, word: new.word });
         }
-        Entry::Occupied(before) => before,
-    };
-    match (&mut before.get_mut().value, new.value) {
-        (Value::List(items), Value::List(more)) => items.extend(more),
-        (Value::Table(entries), Value::Table(more)) => entries.extend(more),
-        (
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_)
-            | Value::Table(_),
-            _,
-        ) => return Err(no_list(name)),
+        _ => return Err(format!("{name} is not a list; use {name}=VALUE to set it")),
     }
     Ok(())
-}
-
-fn no_list(name: &str) -> String {
-    format!("{name} is not a list; use {name}=VALUE to set it")
 }
 
 fn remove(
@@ -226,15 +192,7 @@ fn remove(
             let first = gone.keys().next().map_or("", String::as_str);
             return Err(format!("{first} is not in {name}"));
         }
-        (
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_)
-            | Value::Table(_),
-            _,
-        ) => return Err(format!("{name} is not a list; use {name}= to unset it")),
+        _ => return Err(format!("{name} is not a list; use {name}= to unset it")),
     }
     if !is_empty(&before) {
         map.insert(name.to_owned(), before);
@@ -301,16 +259,7 @@ fn item<'n, 'p>(
 ) -> Result<(&'n mut Node, &'p [String]), String> {
     let items = node.items_mut().ok_or_else(|| format!("{name} is not a list"))?;
     let (first, rest) = path.split_first().ok_or("the name of a setting is missing")?;
-    let own = match table.short {
-        Short::Identity(own) => Some(own),
-        Short::Never
-        | Short::Value(_)
-        | Short::ValueOrEmpty(_)
-        | Short::Boolean
-        | Short::Forward
-        | Short::Vip
-        | Short::Weight => None,
-    };
+    let own = if let Short::Identity(own) = table.short { Some(own) } else { None };
     let count = items.len();
     let (at, rest) = if let Ok(at) = first.parse::<usize>() {
         (at, rest)
@@ -384,28 +333,12 @@ fn table_of<'n>(
                 return Err(format!("{kind} does not use a tunnel; tunnel settings require TUN"));
             }
             (Short::Forward, _) => tunnel(),
-            (
-                Short::Never
-                | Short::Value(_)
-                | Short::ValueOrEmpty(_)
-                | Short::Boolean
-                | Short::Identity(_)
-                | Short::Vip
-                | Short::Weight,
-                _,
-            ) => Node::empty(),
+            _ => Node::empty(),
         };
         now.mark(word.unwrap_or(assignment.word));
         *node = now;
     }
-    match &mut node.value {
-        Value::Table(map) => Ok(map),
-        Value::Text(_)
-        | Value::Number(_)
-        | Value::Boolean(_)
-        | Value::Other(_)
-        | Value::List(_) => Err("the setting is not a table".to_owned()),
-    }
+    node.table_mut().ok_or_else(|| "the setting is not a table".to_owned())
 }
 
 /// The long form of `TUN`.

@@ -56,47 +56,24 @@ impl Node {
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Self> {
-        match &self.value {
-            Value::Table(table) => table.get(name),
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_) => None,
-        }
+        let Value::Table(table) = &self.value else { return None };
+        table.get(name)
     }
 
     pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Self> {
-        match &mut self.value {
-            Value::Table(table) => table.get_mut(name),
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_) => None,
-        }
+        self.table_mut()?.get_mut(name)
+    }
+
+    pub(super) fn table_mut(&mut self) -> Option<&mut BTreeMap<String, Self>> {
+        if let Value::Table(table) = &mut self.value { Some(table) } else { None }
     }
 
     pub(super) fn items_mut(&mut self) -> Option<&mut Vec<Self>> {
-        match &mut self.value {
-            Value::List(items) => Some(items),
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::Table(_) => None,
-        }
+        if let Value::List(items) = &mut self.value { Some(items) } else { None }
     }
 
     pub(super) fn as_text(&self) -> Option<&str> {
-        match &self.value {
-            Value::Text(text) => Some(text),
-            Value::Number(_)
-            | Value::Boolean(_)
-            | Value::Other(_)
-            | Value::List(_)
-            | Value::Table(_) => None,
-        }
+        if let Value::Text(text) = &self.value { Some(text) } else { None }
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::alias;
 use super::schema::{Kind, Plain, Short, Table};
 use super::tree::{self, Node, Value};
+use crate::words::switch;
 
 /// # Errors
 /// If the text fits no form of `kind`.
@@ -27,23 +28,13 @@ fn of_plain(kind: Plain, text: &str) -> Node {
         Plain::Text | Plain::Line => plain(text),
         Plain::Upper => Node::text(&text.to_uppercase()),
         Plain::Lower => Node::text(&text.to_lowercase()),
-        Plain::BooleanOrText => match boolean(text).value {
-            Value::Boolean(boolean) => Node::new(Value::Boolean(boolean)),
-            Value::Text(_)
-            | Value::Number(_)
-            | Value::Other(_)
-            | Value::List(_)
-            | Value::Table(_) => plain(text),
-        },
+        Plain::BooleanOrText if switch(text).is_some() => boolean(text),
+        Plain::BooleanOrText => plain(text),
     }
 }
 
 fn boolean(text: &str) -> Node {
-    match text {
-        "true" | "yes" | "on" => Node::new(Value::Boolean(true)),
-        "false" | "no" | "off" => Node::new(Value::Boolean(false)),
-        other => Node::text(other),
-    }
+    switch(text).map_or_else(|| Node::text(text), |is_on| Node::new(Value::Boolean(is_on)))
 }
 
 fn number(text: &str) -> Node {

@@ -233,7 +233,7 @@ impl Parser {
     }
 
     fn names(&mut self) -> Result<Names, Usage> {
-        let plain = std::mem::take(&mut self.plain);
+        let mut plain = std::mem::take(&mut self.plain);
         match self.noun {
             Noun::Global => match plain.first() {
                 Some((word, _)) => {
@@ -254,10 +254,10 @@ impl Parser {
                 Ok(Names::Server { server, word })
             }
             Noun::RealServer => {
-                let (real, plain) = self.real_named(plain)?;
-                let (server, word) = self.server_named(plain)?;
-                let (real, real_word) = real;
-                Ok(Names::Real { server, word, real, real_word })
+                let missing = "give the virtual server, and then the real server: ADDRESS:PORT";
+                let real = self.real.take().or_else(|| plain.pop());
+                let (real, word) = real.ok_or_else(|| Usage(missing.to_owned()))?;
+                Ok(Names::Real { server: self.server_named(plain)?.0, real, word })
             }
         }
     }
@@ -281,17 +281,6 @@ impl Parser {
                 if self.noun == Noun::RealServer { " before the real server" } else { "" }
             ))),
         }
-    }
-
-    fn real_named(&mut self, mut plain: Vec<Name>) -> Result<(Name, Vec<Name>), Usage> {
-        let real = match self.real.take() {
-            Some(real) => Some(real),
-            None => plain.pop(),
-        };
-        let real = real.ok_or_else(|| {
-            Usage("give the virtual server, and then the real server: ADDRESS:PORT".to_owned())
-        })?;
-        Ok((real, plain))
     }
 }
 
