@@ -24,7 +24,7 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
     }
     if let (Some(persistence), Some(family)) = (&mut server.persistence, family) {
         persistence.granularity =
-            persistence.granularity.filter(|prefix| *prefix != longest(family));
+            persistence.granularity.filter(|prefix| *prefix != family.longest_prefix());
     }
     let (kind, alpha, inhibit) = (server.lb_kind, server.alpha, server.inhibit_on_failure);
     if let Some(sorry) = &mut server.sorry_server {
@@ -156,14 +156,6 @@ fn merged(ranges: &[(u16, u16)]) -> Vec<(u16, u16)> {
         }
     }
     merged
-}
-
-/// The prefix length of a single address.
-pub(crate) fn longest(family: Family) -> u8 {
-    match family {
-        Family::Inet => 32,
-        Family::Inet6 => 128,
-    }
 }
 
 /// Converts a netmask to a prefix length: 24 for `255.255.255.0`.

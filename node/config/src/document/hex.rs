@@ -4,14 +4,8 @@ use leasehold_model::Digest;
 
 /// Parses pairs of hexadecimal digits, optionally separated by spaces. The wildcard `X` is `None`.
 pub(crate) fn nibbles(text: &str) -> Option<Vec<Option<u8>>> {
-    let mut all = Vec::new();
-    for word in text.split_whitespace() {
-        if word.chars().count() % 2 != 0 {
-            return None;
-        }
-        all.extend(word.chars().map(nibble).collect::<Option<Vec<_>>>()?);
-    }
-    Some(all)
+    let has_whole_bytes = text.split_whitespace().all(|word| word.len().is_multiple_of(2));
+    loose_nibbles(text).filter(|_| has_whole_bytes)
 }
 
 /// Parses like keepalived's `read_hex_str`: a single digit at the end of a word is a whole byte.

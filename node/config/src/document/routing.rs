@@ -155,7 +155,7 @@ pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
                 route.via = line.value("an IP address", parsed);
             }
             "src" => route.src = line.value("an IP address", parsed),
-            "dev" | "oif" => route.dev = line.value("an interface", name),
+            "dev" | "oif" => route.dev = line.value("an interface", parsed),
             "table" => route.table = line.value("a routing table number", table),
             "metric" | "priority" | "preference" => {
                 route.metric = line.value("a number", parsed);
@@ -220,8 +220,8 @@ pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
             "inet" => {}
             "inet6" => v6 = true,
             "to" => rule.to = line.value("a network", destination).flatten(),
-            "iif" | "dev" => rule.iif = line.value("an interface", name),
-            "oif" => rule.oif = line.value("an interface", name),
+            "iif" | "dev" => rule.iif = line.value("an interface", parsed),
+            "oif" => rule.oif = line.value("an interface", parsed),
             "fwmark" => {
                 let masked = words.get(line.next).is_some_and(|word| word.contains('/'));
                 if masked {
@@ -293,10 +293,6 @@ fn parsed<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 
-fn name(text: &str) -> Option<String> {
-    Some(text.to_owned())
-}
-
 /// Parses a routing table's number, or one of the three built-in names. Other names are refused
 /// because they differ between machines.
 pub(crate) fn table(text: &str) -> Option<u32> {
@@ -315,7 +311,7 @@ fn mark(text: &str) -> Option<u32> {
     }
 }
 
-fn scope(text: &str) -> Option<Scope> {
+pub(crate) fn scope(text: &str) -> Option<Scope> {
     match text {
         "global" | "0" => Some(Scope::Global),
         "site" | "200" => Some(Scope::Site),

@@ -39,13 +39,7 @@ impl Tracked {
 
     /// The name of this kind of object in messages.
     pub(crate) fn noun(self) -> &'static str {
-        match self {
-            Self::Interface => "interface",
-            Self::Script => "script",
-            Self::Endpoint => "endpoint",
-            Self::Process => "process",
-            Self::File => "file",
-        }
+        self.setting().trim_start_matches("track_")
     }
 
     /// The keyword that defines an object of this kind in a keepalived.conf.

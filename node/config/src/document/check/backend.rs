@@ -45,14 +45,12 @@ impl Check {
                 let message = "lvs_timeouts has no effect with nftables";
                 let hint = "set the conntrack timeouts instead, such as \
                      net.netfilter.nf_conntrack_tcp_timeout_established";
-                check.at("lvs_timeouts", |check| check.warn(message, hint));
+                check.warn_at("lvs_timeouts", message, hint);
             }
         });
-        for (index, server) in config.virtual_servers.iter().enumerate() {
-            self.at_path(&["virtual_server", &index.to_string()], |check| {
-                check.nftables_server(config, server);
-            });
-        }
+        self.each("virtual_server", &config.virtual_servers, |check, server| {
+            check.nftables_server(config, server);
+        });
     }
 
     fn refuse(&mut self, setting: &str, what: String) {
@@ -64,7 +62,7 @@ impl Check {
                 _ => "load the ip_vs module on every director",
             },
         );
-        self.at(setting, |check| check.error(message, hint));
+        self.error_at(setting, message, hint);
     }
 
     fn nftables_server(&mut self, config: &Config, server: &VirtualServer) {
@@ -95,32 +93,28 @@ impl Check {
         if let Some(kind) = server.sorry_server.as_ref().and_then(|sorry| sorry.lb_kind) {
             self.nftables_kind("sorry_server", kind);
         }
-        for (index, real) in server.real_servers.iter().enumerate() {
-            self.at_path(&["real_server", &index.to_string()], |check| {
-                if let Some(kind) = real.lb_kind {
-                    check.nftables_kind("lb_kind", kind);
+        self.each("real_server", &server.real_servers, |check, real| {
+            if let Some(kind) = real.lb_kind {
+                check.nftables_kind("lb_kind", kind);
+            }
+            for (name, limit) in [("uthreshold", real.uthreshold), ("lthreshold", real.lthreshold)]
+            {
+                if limit != 0 {
+                    check.refuse(name, "connection thresholds".to_owned());
                 }
-                for (name, limit) in
-                    [("uthreshold", real.uthreshold), ("lthreshold", real.lthreshold)]
-                {
-                    if limit != 0 {
-                        check.refuse(name, "connection thresholds".to_owned());
-                    }
-                }
-            });
-        }
+            }
+        });
     }
 
     fn nftables_scheduler(&mut self, server: &VirtualServer) {
         let scheduler = server.lb_algo.name();
         match server.lb_algo {
             Scheduler::Rr | Scheduler::Wrr | Scheduler::Sh => {}
-            Scheduler::Wlc => self.at("lb_algo", |check| {
-                check.warn(
-                    "with nftables the default scheduler, wlc, works as wrr",
-                    "set lb_algo to wrr, or use a kernel with IPVS",
-                );
-            }),
+            Scheduler::Wlc => self.warn_at(
+                "lb_algo",
+                "with nftables the default scheduler, wlc, works as wrr",
+                "set lb_algo to wrr, or use a kernel with IPVS",
+            ),
             Scheduler::Lc | Scheduler::Sed | Scheduler::Nq => self.refuse(
                 "lb_algo",
                 format!(
@@ -163,13 +157,12 @@ impl Check {
                 "persistence by network (nftables hashes the client's whole address)".to_owned();
             self.refuse("persistence_granularity", what);
         }
-        self.at("persistence_timeout", |check| {
-            check.warn(
-                "with nftables, persistence ignores the timeout: a client keeps its real server \
+        self.warn_at(
+            "persistence_timeout",
+            "with nftables, persistence ignores the timeout: a client keeps its real server \
                  until the set of real servers changes",
-                "nftables chooses the real server by a hash of the client's address, like \
+            "nftables chooses the real server by a hash of the client's address, like \
                  lb_algo sh",
-            );
-        });
+        );
     }
 }

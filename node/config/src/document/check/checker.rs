@@ -17,34 +17,32 @@ use crate::document::tracks::Tracked;
 impl Check {
     pub(super) fn checks(&mut self, config: &Config, server: &VirtualServer, real: &RealServer) {
         let host = real.virtualhost.as_deref().or(server.virtualhost.as_deref());
-        for (index, checker) in real.checks.iter().enumerate() {
-            self.at_path(&["check", &index.to_string()], |check| {
-                check.check_times(checker);
-                if Kind::of(&checker.kind).uses_network() {
-                    check.endpoints(real.address, checker);
-                }
-                match &checker.kind {
-                    CheckKind::Tcp | CheckKind::Ping => {}
-                    CheckKind::Http(http) => check.http(http, host),
-                    CheckKind::Smtp(smtp) => check.smtp(smtp),
-                    CheckKind::Dns(dns) => check.at("name", |check| check.domain(&dns.name)),
-                    CheckKind::Udp(udp) => check.udp(udp),
-                    CheckKind::Misc(misc) => check.misc(misc),
-                    CheckKind::File(file) => {
-                        check.at("track_file", |check| {
-                            check.tracked_name(config, Tracked::File, &file.track_file)
-                        });
-                        let most = checks::MAX_FILE_WEIGHT;
-                        let own = file.weight.weight.filter(|own| !(-most..=most).contains(own));
-                        if let Some(own) = own {
-                            let message = format!("weight {own} is out of range");
-                            let hint = format!("expected -{most} to {most}");
-                            check.at("weight", |check| check.error(message, &hint));
-                        }
+        self.each("check", &real.checks, |check, checker| {
+            check.check_times(checker);
+            if Kind::of(&checker.kind).uses_network() {
+                check.endpoints(real.address, checker);
+            }
+            match &checker.kind {
+                CheckKind::Tcp | CheckKind::Ping => {}
+                CheckKind::Http(http) => check.http(http, host),
+                CheckKind::Smtp(smtp) => check.smtp(smtp),
+                CheckKind::Dns(dns) => check.at("name", |check| check.domain(&dns.name)),
+                CheckKind::Udp(udp) => check.udp(udp),
+                CheckKind::Misc(misc) => check.misc(misc),
+                CheckKind::File(file) => {
+                    check.at("track_file", |check| {
+                        check.tracked_name(config, Tracked::File, &file.track_file)
+                    });
+                    let most = checks::MAX_FILE_WEIGHT;
+                    let own = file.weight.weight.filter(|own| !(-most..=most).contains(own));
+                    if let Some(own) = own {
+                        let message = format!("weight {own} is out of range");
+                        let hint = format!("expected -{most} to {most}");
+                        check.error_at("weight", message, &hint);
                     }
                 }
-            });
-        }
+            }
+        });
     }
 
     fn check_times(&mut self, checker: &Checker) {
@@ -63,7 +61,7 @@ impl Check {
         if !range.contains(&value) {
             let hint = format!("expected {} to {}", range.start(), range.end());
             let message = format!("{name} {value} is out of range");
-            self.at(name, |check| check.error(message, &hint));
+            self.error_at(name, message, &hint);
         }
     }
 
@@ -75,11 +73,13 @@ impl Check {
         if Kind::of(&checker.kind).has_port() && checker.connect.unwrap_or(real).port() == 0 {
             let is_own = self.by_syntax(checker.connect.is_some(), false);
             let what = if is_own { "connect has" } else { "the real server has" };
-            self.at("connect", |check| {
-                let message = format!("the check has no port to connect to: {what} port 0");
-                let hint = check.by_syntax("connect = \"10.0.0.9:80\"", "connect_port 80");
-                check.error(message, &format!("give the check a port, for example {hint}"));
-            });
+            let message = format!("the check has no port to connect to: {what} port 0");
+            let hint = self.by_syntax("connect = \"10.0.0.9:80\"", "connect_port 80");
+            self.error_at(
+                "connect",
+                message,
+                &format!("give the check a port, for example {hint}"),
+            );
         }
         if let Some(connect) = checker.connect {
             self.at("connect", |check| check.peer(connect.ip()));
@@ -111,9 +111,7 @@ impl Check {
             });
         }
         if *bind_port == Some(0) {
-            self.at("bind_port", |check| {
-                check.error("bind_port 0 is out of range", "expected 1 to 65535")
-            });
+            self.error_at("bind_port", "bind_port 0 is out of range", "expected 1 to 65535");
         }
         match bind_if {
             Some(name) => self.at("bind_if", |check| check.interface_name(name)),
@@ -126,7 +124,7 @@ impl Check {
                         "name the interface, for example bind_if = \"eth1\"",
                         "name the interface, for example bind_if eth1",
                     );
-                    self.at(name, |check| check.error(message, hint));
+                    self.error_at(name, message, hint);
                 }
             }
         }
@@ -135,19 +133,16 @@ impl Check {
     /// `host` is the virtual host that URLs inherit.
     fn http(&mut self, http: &HttpCheck, host: Option<&str>) {
         let HttpCheck { urls, version: _, tls } = http;
-        self.at("url", |check| {
-            if urls.is_empty() {
-                check.error(
-                    "the http check has no url",
-                    "add at least one url, for example { path = \"/\" }",
-                );
-            }
-            for (index, url) in urls.iter().enumerate() {
-                check.at(&index.to_string(), |check| {
-                    check.at("path", |check| check.url_path(&url.path));
-                    check.expected_response(url);
-                });
-            }
+        if urls.is_empty() {
+            self.error_at(
+                "url",
+                "the http check has no url",
+                "add at least one url, for example { path = \"/\" }",
+            );
+        }
+        self.each("url", urls, |check, url| {
+            check.at("path", |check| check.url_path(&url.path));
+            check.expected_response(url);
         });
         if let Some(tls) = tls {
             let has_virtualhost =
@@ -167,7 +162,7 @@ impl Check {
                     let own =
                         self.by_syntax("sni = \"www.example.org\"", "sni_name www.example.org");
                     let hint = &format!("set virtualhost, or set the server name directly: {own}");
-                    self.at("sni", |check| check.warn(message, hint));
+                    self.warn_at("sni", message, hint);
                 }
             }
             Sni::Name(name) => self.at("sni", |check| check.host(name)),
@@ -187,9 +182,7 @@ impl Check {
             }
         }
         if client_key.is_some() && client_certificate.is_none() {
-            self.at("client_key", |check| {
-                check.error("the key has no certificate", "set client_certificate too")
-            });
+            self.error_at("client_key", "the key has no certificate", "set client_certificate too");
         }
     }
 
@@ -213,9 +206,7 @@ impl Check {
                 }
             }
         });
-        if let Some(host) = &url.virtualhost {
-            self.at("virtualhost", |check| check.host(host));
-        }
+        self.if_set("virtualhost", url.virtualhost.as_deref(), Self::host);
         let Some(Pattern { regex, no_match: _, min_offset, max_offset }) = &url.regex else {
             return;
         };
@@ -223,18 +214,17 @@ impl Check {
             && let Err(error) = pattern::check(regex)
         {
             self.valid_patterns.remove(regex);
-            self.at("regex", |check| check.error(error.to_string(), error.hint));
+            self.error_at("regex", error.to_string(), error.hint);
         }
         if *max_offset != 0 && min_offset >= max_offset {
-            self.at("max_offset", |check| {
-                check.error(
-                    format!(
-                        "the pattern can never match: min_offset {min_offset} is not below \
+            self.error_at(
+                "max_offset",
+                format!(
+                    "the pattern can never match: min_offset {min_offset} is not below \
                          max_offset {max_offset}"
-                    ),
-                    "set max_offset above min_offset, or to 0 for no limit",
-                );
-            });
+                ),
+                "set max_offset above min_offset, or to 0 for no limit",
+            );
         }
     }
 
@@ -242,25 +232,21 @@ impl Check {
         let SmtpCheck { helo_name, hosts } = smtp;
         let odd = |c: char| c.is_whitespace() || c.is_control();
         if helo_name.is_empty() || helo_name.contains(odd) {
-            self.at("helo_name", |check| {
-                let message = format!("{helo_name:?} is not a valid helo_name");
-                check.error(message, "use a host name without spaces");
-            });
+            let message = format!("{helo_name:?} is not a valid helo_name");
+            self.error_at("helo_name", message, "use a host name without spaces");
         }
-        for (index, host) in hosts.iter().enumerate() {
-            self.at_path(&["host", &index.to_string()], |check| {
-                check.at("connect", |check| {
-                    if host.connect.port() == 0 {
-                        check.error(
-                            "the SMTP host has port 0",
-                            "give a port; SMTP usually uses port 25",
-                        );
-                    }
-                    check.peer(host.connect.ip());
-                });
-                check.source(&host.source, host.connect.ip());
+        self.each("host", hosts, |check, host| {
+            check.at("connect", |check| {
+                if host.connect.port() == 0 {
+                    check.error(
+                        "the SMTP host has port 0",
+                        "give a port; SMTP usually uses port 25",
+                    );
+                }
+                check.peer(host.connect.ip());
             });
-        }
+            check.source(&host.source, host.connect.ip());
+        });
     }
 
     pub(super) fn domain(&mut self, name: &str) {
@@ -276,41 +262,35 @@ impl Check {
         let UdpCheck { payload, reply } = udp;
         let most = checks::MAX_DATAGRAM;
         if u32::try_from(payload.len()).map_or(true, |length| length > most) {
-            self.at("payload", |check| {
-                let message = format!(
-                    "the payload of {} bytes does not fit into a UDP datagram",
-                    payload.len()
-                );
-                check.error(message, &format!("the limit is {most} bytes"));
-            });
+            let message =
+                format!("the payload of {} bytes does not fit into a UDP datagram", payload.len());
+            self.error_at("payload", message, &format!("the limit is {most} bytes"));
         }
         let Some(reply) = reply else { return };
         self.at("reply", |check| {
             check.limit("max_length", reply.max_length, &(0..=most));
             if reply.min_length > reply.max_length {
                 let (min, max) = (reply.min_length, reply.max_length);
-                check.at("min_length", |check| {
-                    check.error(
-                        format!(
-                            "no reply can match: the minimum length {min} is above the maximum \
+                check.error_at(
+                    "min_length",
+                    format!(
+                        "no reply can match: the minimum length {min} is above the maximum \
                              length {max}"
-                        ),
-                        check.by_syntax(
-                            "raise max_length, which is 255 by default",
-                            "raise max_reply_length, which is 255 by default",
-                        ),
-                    );
-                });
+                    ),
+                    check.by_syntax(
+                        "raise max_length, which is 255 by default",
+                        "raise max_reply_length, which is 255 by default",
+                    ),
+                );
             }
             if !reply.begins.len().is_multiple_of(2)
                 || reply.begins.iter().flatten().any(|nibble| *nibble > 15)
             {
-                check.at("begins", |check| {
-                    check.error(
-                        "the expected reply does not consist of whole bytes",
-                        "write two hexadecimal digits per byte",
-                    )
-                });
+                check.error_at(
+                    "begins",
+                    "the expected reply does not consist of whole bytes",
+                    "write two hexadecimal digits per byte",
+                );
             }
         });
     }

@@ -43,9 +43,7 @@ impl Check {
                 {
                     // The value may be the token itself, so it is not quoted.
                     let hint = "put the token into a file on each director, and name that file";
-                    self.at("token_file", |check| {
-                        check.error("token_file is not an absolute path", hint)
-                    });
+                    self.error_at("token_file", "token_file is not an absolute path", hint);
                 }
                 self.provider_api(instance, &hetzner.urls);
             }

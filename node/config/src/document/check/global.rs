@@ -1,5 +1,7 @@
 //! Validates `[global]`.
 
+use std::net::IpAddr;
+
 use leasehold_model::{Config, LvsTimeouts, SyncDaemon};
 
 use super::Check;
@@ -11,27 +13,16 @@ const MAX_SYNC_BYTES: u16 = 65507;
 
 impl Check {
     pub(super) fn global(&mut self, config: &Config) {
-        if let Some(group) = config.global.vrrp_mcast_group4
-            && !group.is_multicast()
-        {
-            self.at("vrrp_mcast_group4", |check| {
-                check.error(
-                    format!("{group} is not a multicast address"),
-                    "use an address in 224.0.0.0/4; the standard for VRRP is 224.0.0.18",
-                );
-            });
-        }
-        if let Some(group) = config.global.vrrp_mcast_group6
-            && !group.is_multicast()
-        {
-            self.at("vrrp_mcast_group6", |check| {
-                let message = format!("{group} is not a multicast address");
-                check.error(
-                    message,
-                    "use an address in ff00::/8; the standard for VRRP is ff02::12",
-                );
-            });
-        }
+        self.multicast(
+            "vrrp_mcast_group4",
+            config.global.vrrp_mcast_group4,
+            "use an address in 224.0.0.0/4; the standard for VRRP is 224.0.0.18",
+        );
+        self.multicast(
+            "vrrp_mcast_group6",
+            config.global.vrrp_mcast_group6,
+            "use an address in ff00::/8; the standard for VRRP is ff02::12",
+        );
         self.at("alerts", |check| check.alerts(&config.global.alerts));
         for (director, id) in &config.global.router_id {
             self.at_path(&["router_id", director], |check| {
@@ -42,11 +33,15 @@ impl Check {
                 check.printable(id);
             });
         }
-        if let Some(timeouts) = &config.global.lvs_timeouts {
-            self.at("lvs_timeouts", |check| check.lvs_timeouts(timeouts));
-        }
+        self.if_set("lvs_timeouts", config.global.lvs_timeouts.as_ref(), Self::lvs_timeouts);
         if let Some(daemon) = &config.global.lvs_sync_daemon {
             self.at("lvs_sync_daemon", |check| check.sync_daemon(config, daemon));
+        }
+    }
+
+    fn multicast(&mut self, key: &str, group: Option<impl Into<IpAddr>>, hint: &str) {
+        if let Some(group) = group.map(Into::into).filter(|group| !group.is_multicast()) {
+            self.error_at(key, format!("{group} is not a multicast address"), hint);
         }
     }
 
@@ -54,10 +49,8 @@ impl Check {
         let all = [("tcp", timeouts.tcp), ("tcpfin", timeouts.tcpfin), ("udp", timeouts.udp)];
         for (name, value) in all {
             let Some(value) = value.filter(|value| *value > MAX_LVS_TIMEOUT_S) else { continue };
-            self.at(name, |check| {
-                let hint = format!("the limit is {MAX_LVS_TIMEOUT_S} seconds (24 days)");
-                check.error(format!("{name} {value} is out of range"), &hint);
-            });
+            let hint = format!("the limit is {MAX_LVS_TIMEOUT_S} seconds (24 days)");
+            self.error_at(name, format!("{name} {value} is out of range"), &hint);
         }
     }
 
@@ -81,24 +74,15 @@ impl Check {
             self.at("instance", |check| check.unknown_instance(config, name));
         }
         if daemon.maxlen.is_some_and(|bytes| !(1..=MAX_SYNC_BYTES).contains(&bytes)) {
-            self.at("maxlen", |check| {
-                check.error("maxlen is out of range", "expected 1 to 65507 bytes")
-            });
+            self.error_at("maxlen", "maxlen is out of range", "expected 1 to 65507 bytes");
         }
         if daemon.port == Some(0) {
-            self.at("port", |check| check.error("port 0 is out of range", "expected 1 to 65535"));
+            self.error_at("port", "port 0 is out of range", "expected 1 to 65535");
         }
         if daemon.ttl == Some(0) {
-            self.at("ttl", |check| check.error("ttl 0 is out of range", "expected 1 to 255"));
+            self.error_at("ttl", "ttl 0 is out of range", "expected 1 to 255");
         }
-        if let Some(group) = daemon.group
-            && !group.is_multicast()
-        {
-            self.at("group", |check| {
-                let message = format!("{group} is not a multicast address");
-                check.error(message, "remove it to use the default, 224.0.0.81");
-            });
-        }
+        self.multicast("group", daemon.group, "remove it to use the default, 224.0.0.81");
     }
 
     pub(super) fn unknown_instance(&mut self, config: &Config, name: &str) {

@@ -21,21 +21,19 @@ impl Check {
         self.name(name, "instance");
         self.at("interface", |check| check.interface_name(&instance.interface));
         if instance.virtual_router_id == 0 {
-            self.at("virtual_router_id", |check| {
-                check.error(
-                    "virtual_router_id 0 is out of range",
-                    "expected 1 to 255 (RFC 9568, 5.2.3)",
-                );
-            });
+            self.error_at(
+                "virtual_router_id",
+                "virtual_router_id 0 is out of range",
+                "expected 1 to 255 (RFC 9568, 5.2.3)",
+            );
         }
         if matches!(instance.priority, Some(0 | 255)) {
-            self.at("priority", |check| {
-                check.error(
-                    "the priority of an instance must be 1 to 254",
-                    "set 255 only as one director's own priority; instead of 0, omit this \
+            self.error_at(
+                "priority",
+                "the priority of an instance must be 1 to 254",
+                "set 255 only as one director's own priority; instead of 0, omit this \
                      setting, and each director without its own priority is a spare",
-                );
-            });
+            );
         }
         for (director, own) in &instance.directors {
             self.at_path(&["director", director], |check| {
@@ -64,21 +62,19 @@ impl Check {
             && directors(instance)
                 .all(|director| instance.notify_at(director).notify_master.is_none())
         {
-            self.at("retry_notify_master", |check| {
-                check.warn("retry_notify_master has no effect without notify_master", "")
-            });
+            self.warn_at(
+                "retry_notify_master",
+                "retry_notify_master has no effect without notify_master",
+                "",
+            );
         }
     }
 
     fn candidate(&mut self, config: &Config, instance: &Instance, own: &Candidate) {
         if own.priority == Some(0) {
-            self.at("priority", |check| {
-                check.error("priority 0 is out of range", "expected 1 to 255");
-            });
+            self.error_at("priority", "priority 0 is out of range", "expected 1 to 255");
         }
-        if let Some(interface) = &own.interface {
-            self.at("interface", |check| check.interface_name(interface));
-        }
+        self.if_set("interface", own.interface.as_deref(), Self::interface_name);
         for (written, name) in &own.interface_names {
             self.at_path(&["interface_names", written], |check| {
                 check.interface_name(name);
@@ -121,12 +117,11 @@ impl Check {
             ("track_gateway", !instance.track_gateway.is_empty()),
         ];
         for (key, _) in settings.into_iter().filter(|(_, is_set)| *is_set) {
-            self.at(key, |check| {
-                check.error(
-                    format!("{key} can't be used on lo, which has no neighbours"),
-                    "remove it",
-                );
-            });
+            self.error_at(
+                key,
+                format!("{key} can't be used on lo, which has no neighbours"),
+                "remove it",
+            );
         }
     }
 
@@ -142,22 +137,22 @@ impl Check {
 
     fn gateways(&mut self, instance: &Instance) {
         let gateways = &instance.track_gateway;
-        self.at("track_gateway", |check| {
-            if gateways.len() > MAX_GATEWAYS {
-                let message =
-                    format!("too many gateways: {}, the limit is {MAX_GATEWAYS}", gateways.len());
-                check.error(message, "list fewer gateways; each is probed 2.5 times a second");
-            }
-            for (index, address) in gateways.iter().enumerate() {
-                let is_vip = instance.vips().any(|vip| vip.address == *address);
-                if is_vip || unusable(*address).is_some() {
-                    check.at(&index.to_string(), |check| {
-                        check.error(
-                            format!("{address} can't be a gateway"),
-                            "use the address of a router on the instance's interface",
-                        );
-                    });
-                }
+        if gateways.len() > MAX_GATEWAYS {
+            let message =
+                format!("too many gateways: {}, the limit is {MAX_GATEWAYS}", gateways.len());
+            self.error_at(
+                "track_gateway",
+                message,
+                "list fewer gateways; each is probed 2.5 times a second",
+            );
+        }
+        self.each("track_gateway", gateways, |check, address| {
+            let is_vip = instance.vips().any(|vip| vip.address == *address);
+            if is_vip || unusable(*address).is_some() {
+                check.error(
+                    format!("{address} can't be a gateway"),
+                    "use the address of a router on the instance's interface",
+                );
             }
         });
     }
@@ -178,57 +173,40 @@ impl Check {
 
     fn vips(&mut self, instance: &Instance) {
         let vips = &instance.virtual_ipaddress;
-        self.at("virtual_ipaddress", |check| {
-            if vips.len() > MAX_VIPS_PER_INSTANCE {
+        if vips.len() > MAX_VIPS_PER_INSTANCE {
+            self.error_at(
+                "virtual_ipaddress",
+                format!(
+                    "too many virtual addresses in one instance: {}, the limit is 255",
+                    vips.len()
+                ),
+                "spread them over several instances",
+            );
+        }
+        self.each("virtual_ipaddress", vips, |check, vip| {
+            if vip.address.is_ipv4() != vips[0].address.is_ipv4() {
+                let (own, first) = (vip.address, vips[0].address);
                 check.error(
-                    format!(
-                        "too many virtual addresses in one instance: {}, the limit is 255",
-                        vips.len()
-                    ),
-                    "spread them over several instances",
+                    format!("{own} and {first} are of different families"),
+                    "an advert can list only one address family; move this address to \
+                             virtual_ipaddress_excluded",
                 );
             }
-            for (index, vip) in vips.iter().enumerate() {
-                check.at(&index.to_string(), |check| {
-                    if vip.address.is_ipv4() != vips[0].address.is_ipv4() {
-                        let (own, first) = (vip.address, vips[0].address);
-                        check.error(
-                            format!("{own} and {first} are of different families"),
-                            "an advert can list only one address family; move this address to \
-                             virtual_ipaddress_excluded",
-                        );
-                    }
-                    check.vip(instance, vip);
-                });
-            }
+            check.vip(instance, vip);
         });
     }
 
     /// Excluded VIPs are not in adverts, so neither their family nor their number is restricted.
     fn excluded(&mut self, instance: &Instance) {
-        self.at("virtual_ipaddress_excluded", |check| {
-            for (index, vip) in instance.virtual_ipaddress_excluded.iter().enumerate() {
-                check.at(&index.to_string(), |check| check.vip(instance, vip));
-            }
-        });
+        let vips = &instance.virtual_ipaddress_excluded;
+        self.each("virtual_ipaddress_excluded", vips, |check, vip| check.vip(instance, vip));
     }
 
     fn vip(&mut self, instance: &Instance, vip: &Vip) {
         let address = vip.address;
-        let unusable = match address {
-            IpAddr::V4(v4) if v4.is_broadcast() => Some("is the broadcast address"),
-            _ if address.is_unspecified() => Some("is the unspecified address"),
-            _ if address.is_loopback() => Some("is a loopback address"),
-            _ if address.is_multicast() => Some("is a multicast address"),
-            IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => {
-                Some("is an IPv4-mapped IPv6 address")
-            }
-            IpAddr::V4(_) | IpAddr::V6(_) => None,
-        };
-        if let Some(why) = unusable {
-            self.at("address", |check| {
-                check.error(format!("{address} {why}"), "a VIP must be a unicast address");
-            });
+        let loopback = address.is_loopback().then_some("is a loopback address");
+        if let Some(why) = unusable(address).map(|(_, why)| why).or(loopback) {
+            self.error_at("address", format!("{address} {why}"), "a VIP must be a unicast address");
         } else if is_broadcast(vip) {
             self.warn(
                 format!("{address} is the broadcast address of its /{} network", vip.prefix),
@@ -238,18 +216,14 @@ impl Check {
         }
         let longest = if address.is_ipv4() { 32 } else { 128 };
         if vip.prefix > longest || vip.prefix == 0 {
-            self.at("prefix", |check| {
-                let hint = format!("expected 1 to {longest}");
-                check.error(format!("prefix {} is out of range", vip.prefix), &hint);
-            });
+            let hint = format!("expected 1 to {longest}");
+            self.error_at("prefix", format!("prefix {} is out of range", vip.prefix), &hint);
         } else if directors(instance)
             .any(|director| instance.interface_of(vip, director) == LOOPBACK)
         {
             self.vip_on_loopback(vip, longest);
         }
-        if let Some(dev) = &vip.dev {
-            self.at("dev", |check| check.interface_name(dev));
-        }
+        self.if_set("dev", vip.dev.as_deref(), Self::interface_name);
         if let Some(label) = &vip.label {
             self.at("label", |check| {
                 check.label(label, address);
@@ -257,7 +231,7 @@ impl Check {
             });
         }
         if vip.broadcast.is_some() && address.is_ipv6() {
-            self.at("broadcast", |check| check.error("IPv6 has no broadcast address", ""));
+            self.error_at("broadcast", "IPv6 has no broadcast address", "");
         }
     }
 

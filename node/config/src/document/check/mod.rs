@@ -203,9 +203,7 @@ impl Check {
     }
 
     fn at(&mut self, step: &str, inner: impl FnOnce(&mut Self)) {
-        self.path.push(step.to_owned());
-        inner(self);
-        self.path.pop();
+        self.at_path(&[step], inner);
     }
 
     fn at_path(&mut self, path: &[&str], inner: impl FnOnce(&mut Self)) {
@@ -213,6 +211,20 @@ impl Check {
         self.path.extend(path.iter().map(|step| (*step).to_owned()));
         inner(self);
         self.path.truncate(before);
+    }
+
+    /// Checks the optional setting `key`.
+    fn if_set<T>(&mut self, key: &str, value: Option<T>, inner: impl FnOnce(&mut Self, T)) {
+        if let Some(value) = value {
+            self.at(key, |check| inner(check, value));
+        }
+    }
+
+    /// Checks every item of the list `key`.
+    fn each<L: IntoIterator>(&mut self, key: &str, list: L, inner: impl Fn(&mut Self, L::Item)) {
+        for (index, item) in list.into_iter().enumerate() {
+            self.at_path(&[key, &index.to_string()], |check| inner(check, item));
+        }
     }
 
     fn report(&mut self, severity: Severity, message: String, hint: &str) {
@@ -236,6 +248,14 @@ impl Check {
 
     fn warn(&mut self, message: impl Into<String>, hint: &str) {
         self.report(Severity::Warning, message.into(), hint);
+    }
+
+    fn error_at(&mut self, key: &str, message: impl Into<String>, hint: &str) {
+        self.at(key, |check| check.error(message, hint));
+    }
+
+    fn warn_at(&mut self, key: &str, message: impl Into<String>, hint: &str) {
+        self.at(key, |check| check.warn(message, hint));
     }
 
     /// Whether all counts are within their limits. If a section has too many items, the error

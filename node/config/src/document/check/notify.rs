@@ -10,9 +10,7 @@ use crate::document::mail;
 impl Check {
     pub(super) fn notify(&mut self, config: &Config, notify: &Notify) {
         for (name, script) in notify.scripts() {
-            if let Some(script) = script {
-                self.at(name, |check| check.program(script));
-            }
+            self.if_set(name, script.as_ref(), Self::program);
         }
         self.alert(config, notify.smtp_alert);
     }
@@ -28,9 +26,8 @@ impl Check {
         for address in &alerts.notification_email {
             self.at_path(&["notification_email", address], |check| check.mail_address(address));
         }
-        if let Some(address) = &alerts.notification_email_from {
-            self.at("notification_email_from", |check| check.mail_address(address));
-        }
+        let from = alerts.notification_email_from.as_deref();
+        self.if_set("notification_email_from", from, Self::mail_address);
         let (to, by) = (!alerts.notification_email.is_empty(), alerts.smtp_server.is_some());
         let half = match (to, by) {
             (true, false) => Some("notification_email"),
@@ -92,14 +89,13 @@ impl Check {
             && alerts.vrrp_notify_fifo_script.is_some()
             && alerts.lvs_notify_fifo_script.is_some()
         {
-            self.at("lvs_notify_fifo_script", |check| {
-                check.error(
-                    "lvs_notify_fifo is the same FIFO as vrrp_notify_fifo, which already has a \
+            self.error_at(
+                "lvs_notify_fifo_script",
+                "lvs_notify_fifo is the same FIFO as vrrp_notify_fifo, which already has a \
                      script",
-                    "remove one script; if two scripts read one FIFO, each gets only some of the \
+                "remove one script; if two scripts read one FIFO, each gets only some of the \
                      lines",
-                );
-            });
+            );
         }
         for ((name, path), script) in pipes {
             if let Some(path) = path {
@@ -154,9 +150,7 @@ impl Check {
 
     pub(super) fn users(&mut self, script: &Script) {
         if script.user.is_none() && script.group.is_some() {
-            self.at("group", |check| {
-                check.error("the script has a group but no user", "set the user too")
-            });
+            self.error_at("group", "the script has a group but no user", "set the user too");
         }
         for (name, value) in [("user", &script.user), ("group", &script.group)] {
             if let Some(value) = value {

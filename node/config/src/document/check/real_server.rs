@@ -19,7 +19,7 @@ impl Check {
         if server.real_servers.is_empty() && server.sorry_server.is_none() {
             let message =
                 "the virtual server has no real server and no sorry_server, so clients are refused";
-            self.at("real_server", |check| check.warn(message, "add at least one real_server"));
+            self.warn_at("real_server", message, "add at least one real_server");
         }
         let is_nat = |real: &RealServer| real.lb_kind == Some(Forward::Nat);
         self.source_nat(
@@ -43,13 +43,9 @@ impl Check {
                 });
                 check.source_nat(real.source_nat, kind == Forward::Nat);
                 check.thresholds(real);
-                if let Some(host) = &real.virtualhost {
-                    check.at("virtualhost", |check| check.host(host));
-                }
-                let scripts = [("notify_up", &real.notify_up), ("notify_down", &real.notify_down)];
-                for (name, script) in scripts {
-                    check.at(name, |check| check.script(script.as_deref()));
-                }
+                check.if_set("virtualhost", real.virtualhost.as_deref(), Self::host);
+                check.if_set("notify_up", real.notify_up.as_deref(), Self::program);
+                check.if_set("notify_down", real.notify_down.as_deref(), Self::program);
                 check.alert(config, real.smtp_alert);
                 check.checks(config, server, real);
             });
@@ -184,25 +180,23 @@ impl Check {
 
     fn source_nat(&mut self, is_set: bool, has_nat: bool) {
         if is_set && !has_nat {
-            self.at("source_nat", |check| {
-                check.warn(
-                    "source_nat has no effect with DR or TUN",
-                    "remove it, or set lb_kind = \"NAT\"",
-                )
-            });
+            self.warn_at(
+                "source_nat",
+                "source_nat has no effect with DR or TUN",
+                "remove it, or set lb_kind = \"NAT\"",
+            );
         }
     }
 
     fn thresholds(&mut self, real: &RealServer) {
         if real.lthreshold > real.uthreshold {
             let (lower, upper) = (real.lthreshold, real.uthreshold);
-            self.at("lthreshold", |check| {
-                check.error(
-                    format!("lthreshold {lower} is above uthreshold {upper}"),
-                    "reduce lthreshold; a full real server is used again when its connection \
+            self.error_at(
+                "lthreshold",
+                format!("lthreshold {lower} is above uthreshold {upper}"),
+                "reduce lthreshold; a full real server is used again when its connection \
                      count falls below lthreshold",
-                );
-            });
+            );
         }
     }
 }

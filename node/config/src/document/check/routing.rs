@@ -11,37 +11,23 @@ const MAIN: u32 = 254;
 
 impl Check {
     pub(super) fn routing(&mut self, instance: &Instance) {
-        self.at("virtual_routes", |check| {
-            for (index, route) in instance.virtual_routes.iter().enumerate() {
-                check.at(&index.to_string(), |check| check.route(route));
-            }
-        });
-        self.at("virtual_rules", |check| {
-            for (index, rule) in instance.virtual_rules.iter().enumerate() {
-                check.at(&index.to_string(), |check| check.rule(rule));
-            }
-        });
+        self.each("virtual_routes", &instance.virtual_routes, Self::route);
+        self.each("virtual_rules", &instance.virtual_rules, Self::rule);
     }
 
     fn route(&mut self, route: &Route) {
         let to = route.to.map(|to| to.address);
-        if let Some(to) = &route.to {
-            self.at("to", |check| check.network(to));
-        }
+        self.if_set("to", route.to.as_ref(), Self::network);
         let addresses = [("via", route.via), ("src", route.src)];
         let family = to.or(route.via).or(route.src);
         for (name, address) in addresses {
             let (Some(address), Some(family)) = (address, family) else { continue };
             if address.is_ipv4() != family.is_ipv4() {
-                self.at(name, |check| {
-                    let message = format!("{address} and {family} are of different families");
-                    check.error(message, "use only IPv4 or only IPv6 in one route");
-                });
+                let message = format!("{address} and {family} are of different families");
+                self.error_at(name, message, "use only IPv4 or only IPv6 in one route");
             }
         }
-        if let Some(dev) = &route.dev {
-            self.at("dev", |check| check.interface_name(dev));
-        }
+        self.if_set("dev", route.dev.as_deref(), Self::interface_name);
         match route.kind {
             RouteKind::Unicast if route.via.is_none() && route.dev.is_none() => {
                 self.error(
@@ -58,16 +44,13 @@ impl Check {
             }
         }
         if route.onlink && (route.via.is_none() || route.dev.is_none()) {
-            self.at("onlink", |check| check.error("onlink requires via and dev", "set both"));
+            self.error_at("onlink", "onlink requires via and dev", "set both");
         }
     }
 
     fn rule(&mut self, rule: &Rule) {
-        for (name, network) in [("from", &rule.from), ("to", &rule.to)] {
-            if let Some(network) = network {
-                self.at(name, |check| check.network(network));
-            }
-        }
+        self.if_set("from", rule.from.as_ref(), Self::network);
+        self.if_set("to", rule.to.as_ref(), Self::network);
         if let (Some(from), Some(to)) = (&rule.from, &rule.to)
             && from.address.is_ipv4() != to.address.is_ipv4()
         {
@@ -75,11 +58,8 @@ impl Check {
             let message = format!("{from} and {to} are of different families");
             self.error(message, "write separate rules for IPv4 and IPv6");
         }
-        for (name, interface) in [("iif", &rule.iif), ("oif", &rule.oif)] {
-            if let Some(interface) = interface {
-                self.at(name, |check| check.interface_name(interface));
-            }
-        }
+        self.if_set("iif", rule.iif.as_deref(), Self::interface_name);
+        self.if_set("oif", rule.oif.as_deref(), Self::interface_name);
     }
 
     /// The kernel refuses a network address that has host bits set.

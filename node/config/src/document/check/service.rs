@@ -57,17 +57,14 @@ impl Check {
     }
 
     fn group(&mut self, group: &VirtualServerGroup) {
-        self.at("entries", |check| {
-            if group.entries.is_empty() {
-                check.error(
-                    "the virtual server group is empty",
-                    "add at least one entry, or remove the group",
-                );
-            }
-            for (index, entry) in group.entries.iter().enumerate() {
-                check.at(&index.to_string(), |check| check.entry(entry));
-            }
-        });
+        if group.entries.is_empty() {
+            self.error_at(
+                "entries",
+                "the virtual server group is empty",
+                "add at least one entry, or remove the group",
+            );
+        }
+        self.each("entries", &group.entries, Self::entry);
     }
 
     fn entry(&mut self, entry: &GroupEntry) {
@@ -285,15 +282,14 @@ impl Check {
         });
         let shared = addresses.clone().find(|address| is_shared(config, *address));
         if let Some(address) = shared {
-            return self.at(field(server), |check| {
-                check.error(
-                    format!(
-                        "{address} is ambiguous: several instances have this link-local address, \
+            return self.error_at(
+                field(server),
+                format!(
+                    "{address} is ambiguous: several instances have this link-local address, \
                          on different links"
-                    ),
-                    "use an address that only one instance has",
-                );
-            });
+                ),
+                "use an address that only one instance has",
+            );
         }
         let unowned: Vec<IpAddr> =
             addresses.clone().filter(|address| vip_index.of(*address).is_none()).collect();
@@ -302,13 +298,12 @@ impl Check {
             (named.is_some_and(|named| named != owner)).then_some((address, owner))
         });
         if let Some((address, owner)) = elsewhere {
-            return self.at("instance", |check| {
-                check.error(
-                    format!("{address} is a virtual address of instance {owner}"),
-                    "remove `instance`; a virtual server is served by the director that holds \
+            return self.error_at(
+                "instance",
+                format!("{address} is a virtual address of instance {owner}"),
+                "remove `instance`; a virtual server is served by the director that holds \
                      its address",
-                );
-            });
+            );
         }
         let has_address = addresses.clone().any(|address| vip_index.of(address).is_some());
         let server_of = named.or(only.map(String::as_str));

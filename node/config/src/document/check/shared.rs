@@ -73,46 +73,42 @@ impl Check {
         let real = server.real_servers.iter().map(|real| real.lb_kind);
         let mut kinds = real.chain(server.sorry_server.iter().map(|sorry| sorry.lb_kind));
         if kinds.any(|kind| kind.unwrap_or(server.lb_kind) == Forward::Nat) {
-            self.at("lb_kind", |check| {
-                check.error(
-                    format!(
-                        "{name} is shared, so it can't use NAT: replies could reach a different \
+            self.error_at(
+                "lb_kind",
+                format!(
+                    "{name} is shared, so it can't use NAT: replies could reach a different \
                          director than the request did"
-                    ),
-                    "set lb_kind = \"DR\" or \"TUN\"",
-                );
-            });
+                ),
+                "set lb_kind = \"DR\" or \"TUN\"",
+            );
         }
         if server.ha_suspend {
-            self.at("ha_suspend", |check| {
-                check.error(
-                    format!(
-                        "{name} is shared, so health checks can't be paused: a director must \
+            self.error_at(
+                "ha_suspend",
+                format!(
+                    "{name} is shared, so health checks can't be paused: a director must \
                          check the real servers before it serves"
-                    ),
-                    "remove ha_suspend",
-                );
-            });
+                ),
+                "remove ha_suspend",
+            );
         }
         // Flag 1 is `mh-fallback`.
         if server.lb_algo != Scheduler::Mh {
-            self.at("lb_algo", |check| {
-                let scheduler = server.lb_algo.name();
-                check.warn(
-                    format!(
-                        "{name} is shared, so lb_algo {scheduler} would break connections \
+            let scheduler = server.lb_algo.name();
+            self.warn_at(
+                "lb_algo",
+                format!(
+                    "{name} is shared, so lb_algo {scheduler} would break connections \
                          whenever a director starts or stops serving"
-                    ),
-                    "set lb_algo = \"mh\", which picks the same real server on every director",
-                );
-            });
+                ),
+                "set lb_algo = \"mh\", which picks the same real server on every director",
+            );
         } else if !server.flags.flag_1 {
-            self.at("lb_algo", |check| {
-                check.warn(
-                    "lb_algo mh drops the clients of a drained real server",
-                    "set flags = [\"mh-fallback\"] to send them to another real server",
-                );
-            });
+            self.warn_at(
+                "lb_algo",
+                "lb_algo mh drops the clients of a drained real server",
+                "set flags = [\"mh-fallback\"] to send them to another real server",
+            );
         }
     }
 }

@@ -190,34 +190,28 @@ impl Check {
 
     fn track_process(&mut self, process: &TrackProcess) {
         if let Err(error) = words::split(&process.process) {
-            self.at("process", |check| {
-                check.error(error.to_string(), "give the name of a program")
-            });
+            self.error_at("process", error.to_string(), "give the name of a program");
         }
         if process.quorum == 0 && process.quorum_max.is_none() {
-            self.at("quorum", |check| {
-                check.warn(
-                    "with quorum 0 and no quorum_max, the process never counts as failed",
-                    "raise quorum, or set quorum_max to limit the number of processes",
-                );
-            });
+            self.warn_at(
+                "quorum",
+                "with quorum 0 and no quorum_max, the process never counts as failed",
+                "raise quorum, or set quorum_max to limit the number of processes",
+            );
         }
         if process.quorum_max.is_some_and(|most| most < process.quorum) {
-            self.at("quorum_max", |check| {
-                check.error(
-                    "quorum_max is below quorum, so the process always counts as failed",
-                    "set quorum_max to quorum or more",
-                );
-            });
+            self.error_at(
+                "quorum_max",
+                "quorum_max is below quorum, so the process always counts as failed",
+                "set quorum_max to quorum or more",
+            );
         }
     }
 
     fn track_file(&mut self, file: &TrackFile) {
         self.at("file", |check| check.absolute("file", &file.file));
         if file.overwrite && file.init.is_none() {
-            self.at("overwrite", |check| {
-                check.warn("overwrite has no effect without init", "");
-            });
+            self.warn_at("overwrite", "overwrite has no effect without init", "");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Validates the settings of a single virtual server.
 
-use leasehold_model::{Config, Damping, Protocol, Scheduler, Script, ServiceMatch, VirtualServer};
+use leasehold_model::{Config, Damping, Protocol, Scheduler, ServiceMatch, VirtualServer};
 
 use super::Check;
 use super::notify::can_mail;
 use crate::document::MAX_LVS_TIMEOUT_S;
-use crate::document::canonical::{flag_words, longest};
+use crate::document::canonical::flag_words;
 use crate::document::checks;
 
 impl Check {
@@ -19,13 +19,9 @@ impl Check {
         self.one_packet(server, matches);
         self.persistence(server, matches);
         self.quorum(server);
-        if let Some(host) = &server.virtualhost {
-            self.at("virtualhost", |check| check.host(host));
-        }
-        let scripts = [("quorum_up", &server.quorum_up), ("quorum_down", &server.quorum_down)];
-        for (name, script) in scripts {
-            self.at(name, |check| check.script(script.as_deref()));
-        }
+        self.if_set("virtualhost", server.virtualhost.as_deref(), Self::host);
+        self.if_set("quorum_up", server.quorum_up.as_deref(), Self::program);
+        self.if_set("quorum_down", server.quorum_down.as_deref(), Self::program);
         self.alert(config, server.smtp_alert);
         if let Some(damping) = &server.damping {
             self.damping(damping);
@@ -35,21 +31,7 @@ impl Check {
     }
 
     fn flags(&mut self, server: &VirtualServer) {
-        let known = match server.lb_algo {
-            Scheduler::Sh | Scheduler::Mh => 2,
-            Scheduler::Rr
-            | Scheduler::Wrr
-            | Scheduler::Lc
-            | Scheduler::Wlc
-            | Scheduler::Lblc
-            | Scheduler::Lblcr
-            | Scheduler::Dh
-            | Scheduler::Fo
-            | Scheduler::Ovf
-            | Scheduler::Sed
-            | Scheduler::Nq
-            | Scheduler::Twos => 0,
-        };
+        let known = if matches!(server.lb_algo, Scheduler::Sh | Scheduler::Mh) { 2 } else { 0 };
         let flags = [server.flags.flag_1, server.flags.flag_2, server.flags.flag_3];
         let words = flag_words(server.lb_algo).into_iter().zip(flags).skip(known);
         let unknown: Vec<&str> = words.filter(|(_, set)| *set).map(|(word, _)| word).collect();
@@ -59,7 +41,7 @@ impl Check {
                 server.lb_algo.name(),
                 unknown.join(", ")
             );
-            self.at("flags", |check| check.warn(message, "only sh and mh have flags"));
+            self.warn_at("flags", message, "only sh and mh have flags");
         }
     }
 
@@ -67,17 +49,16 @@ impl Check {
         if server.ops
             && (server.source_nat || server.real_servers.iter().any(|real| real.source_nat))
         {
-            self.at("ops", |check| {
-                check.error(
-                    "ops can't be used with source_nat, which needs a connection for the replies",
-                    "remove one of them",
-                )
-            });
+            self.error_at(
+                "ops",
+                "ops can't be used with source_nat, which needs a connection for the replies",
+                "remove one of them",
+            );
         }
         if server.ops && server.protocol != Protocol::Udp && has_address(matches) {
             let message =
                 format!("ops requires UDP, but the protocol is {}", server.protocol.name());
-            self.at("ops", |check| check.error(message, "remove it, or make the protocol UDP"));
+            self.error_at("ops", message, "remove it, or make the protocol UDP");
         }
     }
 
@@ -86,15 +67,15 @@ impl Check {
         if !(1..=MAX_LVS_TIMEOUT_S).contains(&persistence.timeout_s) {
             let message = format!("persistence_timeout {} is out of range", persistence.timeout_s);
             let hint = format!("expected 1 to {MAX_LVS_TIMEOUT_S} seconds (24 days)");
-            self.at("persistence_timeout", |check| check.error(message, &hint));
+            self.error_at("persistence_timeout", message, &hint);
         }
-        let most = matches.iter().map(ServiceMatch::family).map(longest).min().unwrap_or(128);
+        let most = matches.iter().map(|at| at.family().longest_prefix()).min().unwrap_or(128);
         if let Some(prefix) = persistence.granularity
             && !(1..=most).contains(&prefix)
         {
             let message = format!("persistence_granularity {prefix} is out of range");
             let hint = format!("expected a prefix length of 1 to {most}");
-            self.at("persistence_granularity", |check| check.error(message, &hint));
+            self.error_at("persistence_granularity", message, &hint);
         }
         let Some(engine) = &persistence.engine else { return };
         self.at("persistence_engine", |check| {
@@ -114,35 +95,25 @@ impl Check {
     fn quorum(&mut self, server: &VirtualServer) {
         let (quorum, hysteresis) = (server.quorum, server.hysteresis);
         if quorum == 0 {
-            self.at("quorum", |check| {
-                check.error("quorum 0 is out of range", "expected 1 or more")
-            });
+            self.error_at("quorum", "quorum 0 is out of range", "expected 1 or more");
         } else if hysteresis >= quorum {
-            self.at("hysteresis", |check| {
-                check.error(
-                    format!("hysteresis {hysteresis} is not below quorum {quorum}"),
-                    "lower hysteresis; otherwise the quorum can never be lost",
-                );
-            });
+            self.error_at(
+                "hysteresis",
+                format!("hysteresis {hysteresis} is not below quorum {quorum}"),
+                "lower hysteresis; otherwise the quorum can never be lost",
+            );
         }
         let weights: u64 = server.real_servers.iter().map(|real| u64::from(real.weight)).sum();
         let wanted = u64::from(quorum) + u64::from(hysteresis);
         if (quorum, hysteresis) != (1, 0) && !server.real_servers.is_empty() && weights < wanted {
-            self.at("quorum", |check| {
-                check.warn(
-                    format!(
-                        "the quorum can never be reached: it needs a total weight of {wanted}, \
+            self.warn_at(
+                "quorum",
+                format!(
+                    "the quorum can never be reached: it needs a total weight of {wanted}, \
                          but the real servers have {weights}"
-                    ),
-                    "lower the quorum, or raise the weights",
-                );
-            });
-        }
-    }
-
-    pub(super) fn script(&mut self, script: Option<&Script>) {
-        if let Some(script) = script {
-            self.program(script);
+                ),
+                "lower the quorum, or raise the weights",
+            );
         }
     }
 

@@ -24,12 +24,11 @@ impl Check {
         self.at("auth_hmac", |check| check.auth_hmac(instance));
         let v4 = instance.family() == Family::Inet;
         if instance.adverts.v3_checksum_as_v2 && (version == VrrpVersion::V2 || !v4) {
-            self.at("v3_checksum_as_v2", |check| {
-                check.warn(
-                    "v3_checksum_as_v2 has no effect: it applies only to VRRPv3 over IPv4",
-                    "",
-                );
-            });
+            self.warn_at(
+                "v3_checksum_as_v2",
+                "v3_checksum_as_v2 has no effect: it applies only to VRRPv3 over IPv4",
+                "",
+            );
         }
         if let Some(group) = instance.adverts.mcast_dst_ip {
             self.at("mcast_dst_ip", |check| check.own_group(instance, group));
@@ -155,9 +154,11 @@ impl Check {
         let peers = &instance.adverts.unicast_peer;
         if peers.is_empty() {
             if instance.adverts.unicast_ttl.is_some() {
-                self.at("unicast_ttl", |check| {
-                    check.warn("unicast_ttl has no effect: there is no unicast_peer", "");
-                });
+                self.warn_at(
+                    "unicast_ttl",
+                    "unicast_ttl has no effect: there is no unicast_peer",
+                    "",
+                );
             }
             return;
         }
@@ -168,7 +169,9 @@ impl Check {
                     check.own_address(instance, *peer, "a unicast peer");
                 });
             }
-            let far = peers.iter().any(|peer| !is_link_local(*peer) && peer.is_ipv6());
+            let far = peers
+                .iter()
+                .any(|peer| matches!(peer, IpAddr::V6(v6) if !v6.is_unicast_link_local()));
             let without: Vec<&str> = instance
                 .directors
                 .iter()
@@ -240,9 +243,7 @@ impl Check {
     fn vmac(&mut self, instance: &Instance) {
         let Some(vmac) = &instance.use_vmac else { return };
         self.at("use_vmac", |check| {
-            if let Some(name) = &vmac.name {
-                check.at("name", |check| check.interface_name(name));
-            }
+            check.if_set("name", vmac.name.as_deref(), Self::interface_name);
             if !vmac.xmit_base && !instance.adverts.unicast_peer.is_empty() {
                 check.error(
                     "unicast adverts can't be sent from a virtual MAC address",
@@ -332,11 +333,4 @@ fn destinations(instance: &Instance, global: &Global) -> Vec<IpAddr> {
         }
     };
     vec![adverts.mcast_dst_ip.unwrap_or(of_cluster)]
-}
-
-fn is_link_local(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    }
 }

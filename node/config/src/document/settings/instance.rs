@@ -275,7 +275,7 @@ fn parse_vip(text: &str) -> Option<Vip> {
         return Some(plain_vip(address.parse().ok()?, prefix.parse().ok()?));
     }
     let address = text.parse().ok()?;
-    Some(plain_vip(address, canonical::longest(Family::of(address))))
+    Some(plain_vip(address, Family::of(address).longest_prefix()))
 }
 
 fn plain_vip(address: IpAddr, prefix: u8) -> Vip {

@@ -181,18 +181,11 @@ impl Lower<'_> {
             Kind::File => CheckKind::File(self.file(&mut lines)?),
         };
         let CheckDraft { connection, times, places, alpha, log_all_failures, .. } = lines;
-        let times = match kind {
+        let times = if kind == Kind::File {
             // A file check inherits only the interval.
-            Kind::File => {
-                Timers { delay_loop_ms: inherited.times.delay_loop_ms, ..Timers::default() }
-            }
-            Kind::Tcp
-            | Kind::Http
-            | Kind::Smtp
-            | Kind::Dns
-            | Kind::Udp
-            | Kind::Ping
-            | Kind::Misc => times.within(inherited.times),
+            Timers { delay_loop_ms: inherited.times.delay_loop_ms, ..Timers::default() }
+        } else {
+            times.within(inherited.times)
         };
         let or = |time: Option<At<u32>>, default| time.map_or(default, |time| time.value);
         let every = or(times.delay_loop_ms, checks::default_delay_loop_ms());

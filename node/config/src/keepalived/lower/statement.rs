@@ -148,12 +148,7 @@ impl Lower<'_> {
         if statement.arguments.is_empty() && statement.block.is_none() {
             return Some(At { value: true, at: statement.keyword.at });
         }
-        let read = |text: &str| match text {
-            "on" | "true" | "yes" => Some(true),
-            "off" | "false" | "no" => Some(false),
-            _ => None,
-        };
-        self.located(statement, "on or off", read)
+        self.located(statement, "on or off", crate::words::switch)
     }
 
     /// A boolean for a setting that is inherited when it is `None`.

@@ -7,7 +7,7 @@ use leasehold_model::{Scope, Vip, Zoned};
 
 use super::value::any;
 use super::{Lower, Router};
-use crate::keepalived::keywords::values::Spelled;
+use crate::document::routing;
 use crate::keepalived::keywords::{self, Block};
 use crate::keepalived::report::At;
 use crate::keepalived::syntax::{Statement, Word};
@@ -179,14 +179,7 @@ fn broadcast(
 
 fn scope(lower: &mut Lower<'_>, option: &Word, value: Option<&Word>) -> Scope {
     let Some(text) = argument(lower, option, value) else { return Scope::Global };
-    let scope = match text.as_str() {
-        "0" => Some(Scope::Global),
-        "200" => Some(Scope::Site),
-        "253" => Some(Scope::Link),
-        "254" => Some(Scope::Host),
-        word => Scope::from_word(word),
-    };
-    scope.unwrap_or_else(|| {
+    routing::scope(&text).unwrap_or_else(|| {
         let message = format!("scope {text} is unknown");
         lower.report.error(option.at, message, "expected global, site, link or host");
         Scope::Global

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use leasehold_model::{
-    CheckKind, Family, Forward, Fwmark, GroupEntry, Protocol, Service, Tunnel, TunnelChecksum,
-    TunnelKind, VirtualServer,
+    CheckKind, Family, Forward, Fwmark, GroupEntry, Service, Tunnel, TunnelChecksum, TunnelKind,
+    VirtualServer,
 };
 
 use super::{Writer, words};
@@ -124,11 +124,7 @@ impl Writer<'_> {
         }
         // A firewall mark matches every protocol.
         if !matches!(server.service, Service::Fwmark(_)) {
-            self.line(match server.protocol {
-                Protocol::Tcp => "protocol TCP",
-                Protocol::Udp => "protocol UDP",
-                Protocol::Sctp => "protocol SCTP",
-            });
+            self.line(&format!("protocol {}", server.protocol.name().to_uppercase()));
         }
     }
 
