@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::attribute::{self, Writer};
+use crate::attribute::{self, Attribute, Writer};
 use crate::message::{self, Payload};
 use crate::request::{attr, command};
 use crate::{
@@ -112,13 +112,7 @@ impl Client {
     /// # Errors
     /// If the kernel cannot be reached.
     pub fn services(&mut self) -> Result<Vec<ServiceStatus>, Error> {
-        let mut services = Vec::new();
-        let none = Writer::default();
-        self.list(command::GET_SERVICE, &none, attr::SERVICE, |bytes| {
-            services.extend(ServiceStatus::read(bytes)?);
-            Ok(())
-        })?;
-        Ok(services)
+        self.list(command::GET_SERVICE, &Writer::default(), attr::SERVICE, ServiceStatus::read)
     }
 
     /// The destinations of a service. Empty if the service does not exist.
@@ -126,14 +120,11 @@ impl Client {
     /// # Errors
     /// If the kernel cannot be reached.
     pub fn destinations(&mut self, of: &ServiceId) -> Result<Vec<DestinationStatus>, Error> {
-        let mut destinations = Vec::new();
         let mut query = Writer::default();
         query.nested(attr::SERVICE, |to| of.write(to));
         self.list(command::GET_DEST, &query, attr::DEST, |bytes| {
-            destinations.extend(DestinationStatus::read(bytes, of.family())?);
-            Ok(())
-        })?;
-        Ok(destinations)
+            DestinationStatus::read(bytes, of.family())
+        })
     }
 
     /// All services with their destinations. Not atomic: other programs may change them meanwhile.
@@ -154,13 +145,8 @@ impl Client {
     /// # Errors
     /// If the kernel cannot be reached.
     pub fn sync_daemons(&mut self) -> Result<Vec<SyncDaemon>, Error> {
-        let mut daemons = Vec::new();
-        let none = Writer::default();
-        self.list(command::GET_DAEMON, &none, attr::DAEMON, |bytes| {
-            daemons.push(SyncDaemon::read(bytes)?);
-            Ok(())
-        })?;
-        Ok(daemons)
+        let read = |bytes: &[u8]| SyncDaemon::read(bytes).map(Some);
+        self.list(command::GET_DAEMON, &Writer::default(), attr::DAEMON, read)
     }
 
     /// The TCP, TCP FIN and UDP timeouts.
@@ -170,9 +156,8 @@ impl Client {
     pub fn timeouts(&mut self) -> Result<Timeouts, Error> {
         let mut timeouts = Timeouts::default();
         let none = Writer::default();
-        self.channel.query(self.family, command::GET_CONFIG, 0, &none, |reply| {
-            attribute::read(reply).try_for_each(|attribute| timeouts.take(&attribute?))
-        })?;
+        self.channel
+            .query(self.family, command::GET_CONFIG, 0, &none, |found| timeouts.take(&found))?;
         Ok(timeouts)
     }
 
@@ -181,41 +166,36 @@ impl Client {
     pub fn info(&mut self) -> Result<Info, Error> {
         let mut info = Info::default();
         let none = Writer::default();
-        self.channel.query(self.family, command::GET_INFO, 0, &none, |reply| {
-            for attribute in attribute::read(reply) {
-                let attribute = attribute?;
-                match attribute.kind {
-                    1 => {
-                        let [_, major, minor, patch] = attribute.u32()?.to_be_bytes();
-                        info.version = (major, minor, patch);
-                    }
-                    2 => info.table_size = attribute.u32()?,
-                    _ => {}
+        self.channel.query(self.family, command::GET_INFO, 0, &none, |attribute| {
+            match attribute.kind {
+                1 => {
+                    let [_, major, minor, patch] = attribute.u32()?.to_be_bytes();
+                    info.version = (major, minor, patch);
                 }
+                2 => info.table_size = attribute.u32()?,
+                _ => {}
             }
             Ok(())
         })?;
         Ok(info)
     }
 
-    /// Dumps `command`, and calls `each` with the value of every attribute of type `kind` in the
-    /// reply.
-    fn list(
+    /// Dumps `command`, and collects what `read` makes of every attribute of type `kind`.
+    fn list<T>(
         &mut self,
         command: u8,
         query: &Writer,
         kind: u16,
-        mut each: impl FnMut(&[u8]) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        self.channel.query(self.family, command, message::DUMP, query, |reply| {
-            for attribute in attribute::read(reply) {
-                let attribute = attribute?;
-                if attribute.kind == kind {
-                    each(attribute.value)?;
-                }
+        read: impl Fn(&[u8]) -> Result<Option<T>, Error>,
+    ) -> Result<Vec<T>, Error> {
+        let mut all = Vec::new();
+        self.channel.query(self.family, command, message::DUMP, query, |attribute| {
+            if attribute.kind == kind {
+                all.extend(read(attribute.value)?);
             }
             Ok(())
-        })
+        })?;
+        Ok(all)
     }
 }
 
@@ -267,14 +247,14 @@ impl Channel {
         }
     }
 
-    /// Sends one query, and calls `each` with the attributes of every reply message.
+    /// Sends one query, and calls `each` with every attribute of the reply.
     pub(crate) fn query(
         &mut self,
         family: u16,
         command: u8,
         flags: u16,
         query: &Writer,
-        mut each: impl FnMut(&[u8]) -> Result<(), Error>,
+        mut each: impl FnMut(Attribute<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let sequence = self.next();
         // A dump ends with `NLMSG_DONE`. Any other query requests an acknowledgement to mark its
@@ -291,7 +271,9 @@ impl Channel {
                     continue;
                 }
                 match message.payload {
-                    Payload::Data(attributes) => each(attributes)?,
+                    Payload::Data(bytes) => {
+                        attribute::read(bytes).try_for_each(|found| each(found?))?
+                    }
                     Payload::Outcome(0) | Payload::Done => return Ok(()),
                     Payload::Outcome(number) => {
                         return Err(Error::Refused(io::Error::from_raw_os_error(number)));

@@ -60,8 +60,8 @@ mod errno {
 
 fn hint(request: &Request, why: &io::Error) -> &'static str {
     use Request::{
-        AddDestination, AddService, DeleteDestination, DeleteService, Flush, SetDestination,
-        SetService, SetTimeouts, StartSync, StopSync, Zero,
+        AddDestination, AddService, DeleteDestination, DeleteService, SetDestination, SetService,
+        StartSync, StopSync,
     };
     let Some(number) = why.raw_os_error() else { return "" };
     match (request, number) {
@@ -93,24 +93,10 @@ fn hint(request: &Request, why: &io::Error) -> &'static str {
             | DeleteService(_)
             | AddDestination(..)
             | SetDestination(..)
-            | DeleteDestination(..)
-            | Zero(_),
+            | DeleteDestination(..),
             errno::ESRCH | errno::ENOENT,
         ) => "there is no such service",
-        (
-            AddService(_)
-            | SetService(_)
-            | DeleteService(_)
-            | AddDestination(..)
-            | SetDestination(..)
-            | DeleteDestination(..)
-            | Flush
-            | Zero(_)
-            | SetTimeouts(_)
-            | StartSync(_)
-            | StopSync(_),
-            _,
-        ) => "",
+        _ => "",
     }
 }
 

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::Error;
-use crate::attribute::{self, Writer};
+use crate::attribute::Writer;
 use crate::client::Channel;
 
 /// Generic netlink's control family (`GENL_ID_CTRL`), with its lookup command and attributes.
@@ -65,12 +65,9 @@ fn look_up(channel: &mut Channel) -> Result<Option<u16>, Error> {
     let mut attributes = Writer::default();
     attributes.string(FAMILY_NAME, NAME);
     let mut id = None;
-    let asked = channel.query(CONTROL, GET_FAMILY, 0, &attributes, |answer| {
-        for attribute in attribute::read(answer) {
-            let attribute = attribute?;
-            if attribute.kind == FAMILY_ID {
-                id = Some(attribute.u16()?);
-            }
+    let asked = channel.query(CONTROL, GET_FAMILY, 0, &attributes, |attribute| {
+        if attribute.kind == FAMILY_ID {
+            id = Some(attribute.u16()?);
         }
         Ok(())
     });

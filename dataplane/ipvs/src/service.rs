@@ -1,7 +1,7 @@
 //! Virtual services: their addresses, schedulers and persistence.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use crate::attribute::{self, Writer};
@@ -178,17 +178,11 @@ pub(crate) fn address_bytes(address: IpAddr) -> [u8; 16] {
 }
 
 pub(crate) fn address(family: Family, bytes: &[u8]) -> Result<IpAddr, Error> {
-    let short = Error::Malformed("an address is truncated");
-    match family {
-        Family::V4 => {
-            let bytes: [u8; 4] = bytes.get(..4).and_then(|b| b.try_into().ok()).ok_or(short)?;
-            Ok(Ipv4Addr::from(bytes).into())
-        }
-        Family::V6 => {
-            let bytes: [u8; 16] = bytes.get(..16).and_then(|b| b.try_into().ok()).ok_or(short)?;
-            Ok(Ipv6Addr::from(bytes).into())
-        }
-    }
+    let address = match family {
+        Family::V4 => bytes.first_chunk::<4>().copied().map(IpAddr::from),
+        Family::V6 => bytes.first_chunk::<16>().copied().map(IpAddr::from),
+    };
+    address.ok_or(Error::Malformed("an address is truncated"))
 }
 
 impl Service {
@@ -278,10 +272,7 @@ impl ServiceStatus {
         let has = |bit| flags & bit != 0;
         let prefix = match (family, netmask) {
             (_, None) => family.longest_prefix(),
-            (Family::V4, Some(mask)) => {
-                u8::try_from(mask.to_ne_bytes().map(u8::count_ones).iter().sum::<u32>())
-                    .unwrap_or(32)
-            }
+            (Family::V4, Some(mask)) => u8::try_from(mask.count_ones()).unwrap_or(32),
             (Family::V6, Some(prefix)) => u8::try_from(prefix).unwrap_or(128),
         };
         let persistence = has(flag::PERSISTENT).then_some(Persistence { timeout, prefix, engine });
@@ -318,28 +309,19 @@ impl FromStr for ServiceId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let protocol = match words.first().copied() {
-            Some("-t") => Some(Protocol::Tcp),
-            Some("-u") => Some(Protocol::Udp),
-            Some("--sctp-service") => Some(Protocol::Sctp),
+        let address = |protocol, at: &str| {
+            let at: SocketAddr = at.parse().ok()?;
+            Some(Self::Address { protocol, address: at.ip(), port: at.port() })
+        };
+        let fwmark = |family, mark: &str| Some(Self::Fwmark { mark: mark.parse().ok()?, family });
+        let id = match text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["-t", at] => address(Protocol::Tcp, at),
+            ["-u", at] => address(Protocol::Udp, at),
+            ["--sctp-service", at] => address(Protocol::Sctp, at),
+            ["-f", mark] => fwmark(Family::V4, mark),
+            ["-f", mark, "-6"] => fwmark(Family::V6, mark),
             _ => None,
         };
-        let unknown = || Error::NoService(text.to_owned());
-        match (protocol, words.as_slice()) {
-            (Some(protocol), [_, at]) => {
-                let at: SocketAddr = at.parse().map_err(|_| unknown())?;
-                Ok(Self::Address { protocol, address: at.ip(), port: at.port() })
-            }
-            (None, ["-f", mark, rest @ ..]) => {
-                let mark = mark.parse().map_err(|_| unknown())?;
-                match rest {
-                    [] => Ok(Self::Fwmark { mark, family: Family::V4 }),
-                    ["-6"] => Ok(Self::Fwmark { mark, family: Family::V6 }),
-                    _ => Err(unknown()),
-                }
-            }
-            _ => Err(unknown()),
-        }
+        id.ok_or_else(|| Error::NoService(text.to_owned()))
     }
 }
