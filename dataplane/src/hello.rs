@@ -19,6 +19,7 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use crate::DataplaneError;
 use crate::announce::link_addresses;
 use crate::links::Link;
+use crate::socket_filter::{ACCEPT, DROP, byte_at, half_at, unless, word_at};
 
 /// The receive buffer's size: more than the part of any frame that is parsed.
 const FRAME: usize = 128;
@@ -201,23 +202,3 @@ pub(crate) const REPLIES_AND_ADVERTISEMENTS: &[SockFilter] = &[
     ACCEPT,
     DROP,
 ];
-
-const ACCEPT: SockFilter = SockFilter::new(0x06, 0, 0, u32::MAX);
-const DROP: SockFilter = SockFilter::new(0x06, 0, 0, 0);
-
-const fn word_at(offset: u32) -> SockFilter {
-    SockFilter::new(0x20, 0, 0, offset)
-}
-
-const fn half_at(offset: u32) -> SockFilter {
-    SockFilter::new(0x28, 0, 0, offset)
-}
-
-const fn byte_at(offset: u32) -> SockFilter {
-    SockFilter::new(0x30, 0, 0, offset)
-}
-
-/// Skips the next `skipped` instructions unless the loaded value equals `value`.
-const fn unless(value: u32, skipped: u8) -> SockFilter {
-    SockFilter::new(0x15, 0, skipped, value)
-}

@@ -36,6 +36,7 @@ mod rule_table;
 mod run;
 mod service_probe;
 mod service_record;
+mod socket_filter;
 mod sources;
 pub mod sync_pace;
 pub mod sysctl;

@@ -10,6 +10,7 @@ use nix::net::if_::InterfaceFlags;
 use rtnetlink::Handle;
 
 use crate::netlink::dump;
+use crate::plan::Macvlan;
 use crate::{DataplaneError, macvlan};
 
 /// An interface.
@@ -84,7 +85,7 @@ pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
 pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
-    let (mut mtu, mut is_veth) = (0, false);
+    let (mut mtu, mut group, mut is_veth, mut is_macvlan) = (0, 0, false, false);
     let (mut parent, mut is_parent_elsewhere) = (None, false);
     for attribute in &message.attributes {
         if let LinkAttribute::IfName(value) = attribute {
@@ -95,6 +96,9 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
             mtu = *value;
         } else if let LinkAttribute::LinkInfo(infos) = attribute {
             is_veth = infos.contains(&LinkInfo::Kind(InfoKind::Veth));
+            is_macvlan = infos.contains(&LinkInfo::Kind(InfoKind::MacVlan));
+        } else if let LinkAttribute::Group(value) = attribute {
+            group = *value;
         } else if let LinkAttribute::Link(index) = attribute {
             parent = Some(*index);
         } else if let LinkAttribute::LinkNetNsId(_) = attribute {
@@ -105,11 +109,9 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let up = LinkFlags::Up | LinkFlags::Running | LinkFlags::LowerUp;
     let up = message.header.flags.contains(up);
     let flags = InterfaceFlags::from_bits_truncate(message.header.flags.bits().cast_signed());
-    let (index, ours) = (message.header.index, macvlan::is_ours(message));
+    let ours = is_macvlan && group == macvlan::GROUP && mac.is_some_and(Macvlan::is_virtual);
+    let (index, has_neighbours) = (message.header.index, has_neighbours(flags));
     // For a veth, the attribute names its peer.
     let parent = parent.filter(|_| !is_veth && !is_parent_elsewhere);
-    Some((
-        name?,
-        Link { index, up, mac, mtu, ours, has_neighbours: has_neighbours(flags), is_veth, parent },
-    ))
+    Some((name?, Link { index, up, mac, mtu, ours, has_neighbours, is_veth, parent }))
 }

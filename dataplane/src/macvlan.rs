@@ -6,18 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
 
-use leasehold_dataplane_core::frame::Mac;
 use leasehold_dataplane_core::plan::Macvlan;
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage, MacVlanMode};
+use netlink_packet_route::link::{LinkAttribute, LinkMessage, MacVlanMode};
 use rtnetlink::{Handle, LinkMacVlan, LinkUnspec};
 
 use crate::route::PROTOCOL;
-use crate::{DataplaneError, links};
+use crate::{DataplaneError, links, sysctl};
 
 /// Our `IFLA_GROUP`. The kernel sets the group when it creates the link, and never interprets it.
-const GROUP: u32 = PROTOCOL as u32;
+pub(crate) const GROUP: u32 = PROTOCOL as u32;
 
 /// Sysctls of the macvlan, as keepalived sets them. Client packets arrive on the macvlan while
 /// replies leave by the parent, and the kernel must not drop packets because of this asymmetry.
@@ -97,7 +95,7 @@ impl Macvlans {
 
     async fn read(&self) -> Result<(Vec<ExistingMacvlan>, BTreeMap<String, u32>), DataplaneError> {
         let all = links::read(&self.handle).await?;
-        let named = all.iter().filter_map(|link| Some((name(link)?, link.header.index)));
+        let named = all.iter().filter_map(links::link).map(|(name, link)| (name, link.index));
         let indices: BTreeMap<String, u32> = named.collect();
         Ok((all.iter().filter_map(|link| ours(link, &indices)).collect(), indices))
     }
@@ -145,10 +143,10 @@ fn set_sysctls(macvlan: &Macvlan) -> io::Result<()> {
     }
     // The kernel uses the higher of this interface's `rp_filter` and that of `all`. So 2 (loose)
     // overrides 1 (strict).
-    let all = std::fs::read_to_string(setting("ipv4", "all", "rp_filter"))?;
+    let all = std::fs::read_to_string(sysctl::path("ipv4", "all", "rp_filter"))?;
     write("ipv4", &macvlan.name, "rp_filter", if all.trim() == "0" { "0" } else { "2" })?;
     for (name, value) in PARENT {
-        let is = std::fs::read_to_string(setting("ipv4", &macvlan.parent, name))?;
+        let is = std::fs::read_to_string(sysctl::path("ipv4", &macvlan.parent, name))?;
         // Keep a higher value, which an operator set on purpose.
         if is.trim() < value {
             write("ipv4", &macvlan.parent, name, value)?;
@@ -164,49 +162,19 @@ fn set_sysctls(macvlan: &Macvlan) -> io::Result<()> {
     Ok(())
 }
 
-fn setting(family: &str, interface: &str, name: &str) -> PathBuf {
-    PathBuf::from("/proc/sys/net").join(family).join("conf").join(interface).join(name)
-}
-
 fn write(family: &str, interface: &str, name: &str, value: &str) -> io::Result<()> {
-    std::fs::write(setting(family, interface, name), value)
-}
-
-fn name(message: &LinkMessage) -> Option<String> {
-    message.attributes.iter().find_map(|attribute| {
-        if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
-    })
-}
-
-/// Whether the link is a macvlan that a director created.
-pub(crate) fn is_ours(message: &LinkMessage) -> bool {
-    mac_of_ours(message).is_some()
-}
-
-/// The link's MAC address, or `None` if the link is not one of our macvlans.
-fn mac_of_ours(message: &LinkMessage) -> Option<Mac> {
-    let (mut mac, mut group, mut macvlan) = (None, 0, false);
-    for attribute in &message.attributes {
-        if let LinkAttribute::Address(value) = attribute {
-            mac = value.as_slice().try_into().ok().map(Mac);
-        } else if let LinkAttribute::Group(number) = attribute {
-            group = *number;
-        } else if let LinkAttribute::LinkInfo(infos) = attribute {
-            macvlan = infos.contains(&LinkInfo::Kind(InfoKind::MacVlan));
-        }
-    }
-    mac.filter(|mac| macvlan && group == GROUP && Macvlan::is_virtual(*mac))
+    std::fs::write(sysctl::path(family, interface, name), value)
 }
 
 /// Parses the link, or returns `None` if it is not one of our macvlans.
 fn ours(message: &LinkMessage, indices: &BTreeMap<String, u32>) -> Option<ExistingMacvlan> {
-    let mac = mac_of_ours(message)?;
+    let (name, link) = links::link(message).filter(|(_, link)| link.ours)?;
     let below = message.attributes.iter().find_map(|attribute| {
         if let LinkAttribute::Link(index) = attribute { Some(*index) } else { None }
     });
     let parent = indices.iter().find(|(_, index)| Some(**index) == below);
     let parent = parent.map(|(name, _)| name.clone()).unwrap_or_default();
-    let is = Macvlan { name: name(message)?, parent, mac };
+    let is = Macvlan { name, parent, mac: link.mac? };
     let up = message.header.flags.contains(netlink_packet_route::link::LinkFlags::Up);
     Some(ExistingMacvlan { index: message.header.index, macvlan: is, up })
 }

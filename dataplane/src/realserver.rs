@@ -278,12 +278,10 @@ fn undo(done: &AppliedChange) -> Result<Vec<String>> {
     for command in &commands {
         run_line(command)?;
     }
-    let is_undone = match &done.thing {
-        SystemChange::Sysctl { name, .. } => read_sysctl(name) == done.before,
-        SystemChange::Module { .. }
-        | SystemChange::LinkUp(_)
-        | SystemChange::Address { .. }
-        | SystemChange::Gateway(_) => observe(&done.thing)?.is_some(),
+    let is_undone = if let SystemChange::Sysctl { name, .. } = &done.thing {
+        read_sysctl(name) == done.before
+    } else {
+        observe(&done.thing)?.is_some()
     };
     if is_undone { Ok(commands) } else { Err(RealServerError::NotUndone(commands.join("; "))) }
 }

@@ -64,22 +64,16 @@ impl Routes {
             wanted.header.protocol = RouteProtocol::Other(PROTOCOL);
             let request = RouteNetlinkMessage::GetRoute(wanted);
             let routes = dump(&self.handle, request, "routes", |message| {
-                if let RouteNetlinkMessage::NewRoute(message) = message {
-                    route(&message, family, &names)
-                } else {
-                    None
-                }
+                let RouteNetlinkMessage::NewRoute(message) = message else { return None };
+                route(&message, family, &names)
             });
             found.routes.extend(routes.await?);
             let mut wanted = RuleMessage::default();
             wanted.header.family = number(family);
             let request = RouteNetlinkMessage::GetRule(wanted);
             let rules = dump(&self.handle, request, "rules", |message| {
-                if let RouteNetlinkMessage::NewRule(message) = message {
-                    rule(&message, family)
-                } else {
-                    None
-                }
+                let RouteNetlinkMessage::NewRule(message) = message else { return None };
+                rule(&message, family)
             });
             found.rules.extend(rules.await?);
         }
@@ -99,12 +93,8 @@ impl Routes {
             refused.extend(failed(outcome, "remove the rule", || format_rule(rule)));
         }
         for route in some.routes.iter().rev() {
-            let message = match route_message(route, &links) {
-                Ok(message) => message,
-                // If the interface is gone, so are its routes.
-                Err(DataplaneError::NoInterface { .. }) => continue,
-                Err(error) => return Err(error),
-            };
+            // If the interface is gone, so are its routes.
+            let Ok(message) = route_message(route, &links) else { continue };
             let outcome = self.handle.route().del(message).execute().await;
             refused.extend(failed(outcome, "remove the route", || format_route(route)));
         }

@@ -21,26 +21,19 @@ pub(crate) fn run(command: &mut Command, input: &str, limit: Duration) -> io::Re
     let until = Instant::now() + limit;
     command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let outcome = watch(&mut child, input, until);
-    if outcome.is_err() {
-        // Ignore the error: killing fails only if the child has already exited.
-        let _ = child.kill();
+    let error = match watch(&mut child, input, until) {
+        Ok((stdout, stderr)) => return Ok(Output { status: child.wait()?, stdout, stderr }),
+        Err(error) => error,
+    };
+    // Ignore the error: killing fails only if the child has already exited.
+    let _ = child.kill();
+    // The child may be in uninterruptible sleep, so reap it on another thread.
+    thread::spawn(move || child.wait());
+    if error.kind() != io::ErrorKind::TimedOut {
+        return Err(error);
     }
-    let status = match &outcome {
-        Ok(_) => child.wait()?,
-        Err(_) => {
-            // The child may be in uninterruptible sleep, so reap it on another thread.
-            thread::spawn(move || child.wait());
-            Default::default()
-        }
-    };
-    let late = |error: io::Error| {
-        let why = format!("the program did not exit within {limit:?} and was killed");
-        let is_late = error.kind() == io::ErrorKind::TimedOut;
-        if is_late { io::Error::new(io::ErrorKind::TimedOut, why) } else { error }
-    };
-    let (stdout, stderr) = outcome.map_err(late)?;
-    Ok(Output { status, stdout, stderr })
+    let why = format!("the program did not exit within {limit:?} and was killed");
+    Err(io::Error::new(io::ErrorKind::TimedOut, why))
 }
 
 /// Writes the child's input and collects its output, until it exits and its pipes close.

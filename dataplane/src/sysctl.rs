@@ -76,7 +76,7 @@ pub fn check(interface: &str) -> Vec<Finding> {
 pub fn promote_secondaries(interface: &str) -> bool {
     const NAME: &str = "promote_secondaries";
     let is_set = |of: &str| read(of, NAME).is_some_and(|is| is != "0");
-    is_set(interface) || is_set("all") || fs::write(path(interface, NAME), "1").is_ok()
+    is_set(interface) || is_set("all") || fs::write(path("ipv4", interface, NAME), "1").is_ok()
 }
 
 /// Whether this machine forwards IPv6 packets that arrive on `interface`.
@@ -94,8 +94,7 @@ pub fn refuses_ipv6(interface: &str) -> bool {
 }
 
 fn ipv6(interface: &str, name: &str) -> Option<String> {
-    let path = PathBuf::from("/proc/sys/net/ipv6/conf").join(interface).join(name);
-    Some(fs::read_to_string(path).ok()?.trim().to_owned())
+    Some(fs::read_to_string(path("ipv6", interface, name)).ok()?.trim().to_owned())
 }
 
 /// The name of the sysctl that disables forwarding for `family`, if forwarding is off.
@@ -130,7 +129,7 @@ pub fn has_strict_rp_filter(interface: &str) -> bool {
 /// Raises `all.arp_ignore` from 0 to 1, and never restores it. Returns true if it was raised.
 pub fn raise_arp_ignore() -> bool {
     read("all", ARP_IGNORE).is_some_and(|is| is == "0")
-        && fs::write(path("all", ARP_IGNORE), "1").is_ok()
+        && fs::write(path("ipv4", "all", ARP_IGNORE), "1").is_ok()
 }
 
 /// Whether `interface` replies to ARP requests for addresses of other interfaces.
@@ -157,9 +156,9 @@ impl Rule {
 }
 
 fn read(interface: &str, name: &str) -> Option<String> {
-    Some(fs::read_to_string(path(interface, name)).ok()?.trim().to_owned())
+    Some(fs::read_to_string(path("ipv4", interface, name)).ok()?.trim().to_owned())
 }
 
-fn path(interface: &str, name: &str) -> PathBuf {
-    PathBuf::from("/proc/sys/net/ipv4/conf").join(interface).join(name)
+pub(crate) fn path(family: &str, interface: &str, name: &str) -> PathBuf {
+    PathBuf::from("/proc/sys/net").join(family).join("conf").join(interface).join(name)
 }

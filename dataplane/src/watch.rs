@@ -9,7 +9,6 @@ use std::os::fd::AsFd;
 
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::sys::socket::{setsockopt, sockopt};
@@ -17,6 +16,7 @@ use socket2::{SockFilter, SockRef};
 
 use crate::DataplaneError;
 use crate::address::{RENEWAL_SEQUENCE, bound};
+use crate::socket_filter::{ACCEPT, DROP, unless, word_at};
 
 /// A change in the kernel's network state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,19 +92,11 @@ impl Watch {
 
 /// A classic BPF program that drops the events of [`RENEWAL_SEQUENCE`].
 fn without_renewals() -> [SockFilter; 5] {
-    const LOAD_WORD: u16 = 0x20;
     const AND: u16 = 0x54;
-    const JUMP_IF_EQUAL: u16 = 0x15;
-    const RETURN: u16 = 0x06;
     /// The offset of the sequence number. It is in host order, but is loaded as big-endian.
     const SEQUENCE: u32 = 8;
-    [
-        SockFilter::new(LOAD_WORD, 0, 0, SEQUENCE),
-        SockFilter::new(AND, 0, 0, (!0xff_u32).to_be()),
-        SockFilter::new(JUMP_IF_EQUAL, 0, 1, RENEWAL_SEQUENCE.to_be()),
-        SockFilter::new(RETURN, 0, 0, 0),
-        SockFilter::new(RETURN, 0, 0, u32::MAX),
-    ]
+    let mask = SockFilter::new(AND, 0, 0, (!0xff_u32).to_be());
+    [word_at(SEQUENCE), mask, unless(RENEWAL_SEQUENCE.to_be(), 1), DROP, ACCEPT]
 }
 
 fn parse(mut rest: &[u8], events: &mut VecDeque<Event>) {
@@ -130,7 +122,7 @@ fn event(message: &[u8]) -> Option<Event> {
     };
     let NetlinkPayload::InnerMessage(inner) = parsed.payload else { return None };
     if let RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) = &inner {
-        return name(link).map(|name| Event::Link { name });
+        return crate::links::link(link).map(|(name, _)| Event::Link { name });
     }
     if let RouteNetlinkMessage::NewAddress(added) = &inner {
         let added = bound(added, String::new())?;
@@ -140,12 +132,6 @@ fn event(message: &[u8]) -> Option<Event> {
         return Some(Event::AddressRemoved { address: bound(removed, String::new())?.address });
     }
     None
-}
-
-fn name(link: &LinkMessage) -> Option<String> {
-    link.attributes.iter().find_map(|attribute| {
-        if let LinkAttribute::IfName(name) = attribute { Some(name.clone()) } else { None }
-    })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use socket2::{Protocol, SockFilter, Type};
 
 use super::datagram::Datagrams;
 use super::{CheckError, Target};
+use crate::socket_filter::{ACCEPT, DROP, unless};
 
 /// The buffer size: an IPv4 header with all options, an echo reply, and a byte to detect excess.
 const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
@@ -83,8 +84,6 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
     const X_IS: u16 = 0x01;
     const LOAD_BYTE_AT_X: u16 = 0x50;
     const LOAD_WORD_AT_X: u16 = 0x40;
-    const JUMP_IF_EQUAL: u16 = 0x15;
-    const RETURN: u16 = 0x06;
     let x = match family {
         Family::V4 => SockFilter::new(X_IS_HEADER_LENGTH, 0, 0, 0),
         Family::V6 => SockFilter::new(X_IS, 0, 0, 0),
@@ -94,11 +93,11 @@ fn filter(family: Family, identifier: u16, sequence: u16) -> [SockFilter; 7] {
     [
         x,
         SockFilter::new(LOAD_BYTE_AT_X, 0, 0, 0),
-        SockFilter::new(JUMP_IF_EQUAL, 0, 3, u32::from(reply)),
+        unless(u32::from(reply), 3),
         SockFilter::new(LOAD_WORD_AT_X, 0, 0, 4),
-        SockFilter::new(JUMP_IF_EQUAL, 0, 1, own),
-        SockFilter::new(RETURN, 0, 0, u32::MAX),
-        SockFilter::new(RETURN, 0, 0, 0),
+        unless(own, 1),
+        ACCEPT,
+        DROP,
     ]
 }
 

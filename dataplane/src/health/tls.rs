@@ -22,7 +22,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use leasehold_model::{HttpVersion, Sni, TlsCheck, Trust};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{ClientConfig, Resumption, WebPkiServerVerifier};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, RootCertStore};
@@ -86,10 +85,7 @@ struct Key {
 
 impl Tls {
     pub(super) fn new(check: &TlsCheck, version: HttpVersion) -> Self {
-        let http2 = match version {
-            HttpVersion::Http2 => true,
-            HttpVersion::Http10 | HttpVersion::Http10Close | HttpVersion::Http11 => false,
-        };
+        let http2 = version == HttpVersion::Http2;
         let client =
             check.client_certificate.clone().map(|certificate| client_certificate::Files {
                 key: check.client_key.clone().unwrap_or_else(|| certificate.clone()),
@@ -226,8 +222,12 @@ fn build_config(key: &Key) -> io::Result<ClientConfig> {
         Trust::File(path) => Some(file(path)?),
     };
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
-        None => Arc::new(any::AnyCertificate::new(provider.clone())),
-        Some(roots) => verifier(roots, provider.clone())?,
+        None => Arc::new(any::AnyCertificate(provider.clone())),
+        Some(roots) => {
+            let builder =
+                WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
+            builder.build().map_err(io::Error::other)?
+        }
     };
     let mut config = builder.with_custom_certificate_verifier(verifier).with_no_client_auth();
     if let Some(files) = key.client.clone() {
@@ -240,15 +240,6 @@ fn build_config(key: &Key) -> io::Result<ClientConfig> {
         config.alpn_protocols = vec![HTTP2.to_vec()];
     }
     Ok(config)
-}
-
-fn verifier(
-    roots: RootCertStore,
-    provider: Arc<CryptoProvider>,
-) -> io::Result<Arc<WebPkiServerVerifier>> {
-    WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-        .build()
-        .map_err(io::Error::other)
 }
 
 /// The certificate authorities that this machine trusts.

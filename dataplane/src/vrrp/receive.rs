@@ -91,8 +91,8 @@ impl Receiver {
     pub async fn receive(&self) -> Result<Arrival, VrrpError> {
         loop {
             let arrival = tokio::select! {
-                arrival = next(&self.v4, take_v4) => arrival,
-                arrival = next(&self.ah, take_v4) => arrival,
+                arrival = self.v4.async_io(Interest::READABLE, take_v4) => arrival,
+                arrival = self.ah.async_io(Interest::READABLE, take_v4) => arrival,
                 arrival = next_v6(self.v6.as_ref()) => arrival,
             };
             if let Some(arrival) = arrival.map_err(VrrpError::Receive)? {
@@ -102,16 +102,9 @@ impl Receiver {
     }
 }
 
-async fn next(
-    socket: &AsyncFd<Socket>,
-    take: impl Fn(&Socket) -> io::Result<Option<Arrival>>,
-) -> io::Result<Option<Arrival>> {
-    socket.async_io(Interest::READABLE, take).await
-}
-
 async fn next_v6(socket: Option<&AsyncFd<Socket>>) -> io::Result<Option<Arrival>> {
     match socket {
-        Some(socket) => next(socket, take_v6).await,
+        Some(socket) => socket.async_io(Interest::READABLE, take_v6).await,
         None => std::future::pending().await,
     }
 }

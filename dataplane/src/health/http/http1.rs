@@ -121,14 +121,7 @@ fn parse(buffer: &[u8]) -> Result<Option<Head>, HttpFault> {
         }
         Ok(httparse::Status::Partial) => Ok(None),
         Err(httparse::Error::TooManyHeaders) => Err(HttpFault::HeaderTooLong),
-        Err(
-            httparse::Error::HeaderName
-            | httparse::Error::HeaderValue
-            | httparse::Error::NewLine
-            | httparse::Error::Status
-            | httparse::Error::Token
-            | httparse::Error::Version,
-        ) => Err(HttpFault::Malformed),
+        Err(_) => Err(HttpFault::Malformed),
     }
 }
 
