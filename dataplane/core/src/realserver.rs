@@ -202,12 +202,8 @@ impl ChangeRecord {
     #[must_use]
     pub fn other_gateway(&self, vip: IpAddr, gateway: IpAddr) -> Option<(IpAddr, IpAddr)> {
         let used = self.vips.iter().filter_map(|(vip, setup)| Some((*vip, setup.gateway?)));
-        let left = self.done.iter().filter_map(|done| match &done.thing {
-            SystemChange::Gateway(is) => Some((vip, *is)),
-            SystemChange::Module { .. }
-            | SystemChange::LinkUp(_)
-            | SystemChange::Sysctl { .. }
-            | SystemChange::Address { .. } => None,
+        let left = self.done.iter().filter_map(|done| {
+            if let SystemChange::Gateway(is) = done.thing { Some((vip, is)) } else { None }
         });
         let other =
             |(_, is): &(IpAddr, IpAddr)| *is != gateway && is.is_ipv4() == gateway.is_ipv4();

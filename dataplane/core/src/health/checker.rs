@@ -59,16 +59,8 @@ impl Checker {
         let delay_loop = millis(check.delay_loop_ms.max(1));
         // At least 1 ms, so that retries never run in a tight loop.
         let delay_before_retry = millis(check.delay_before_retry_ms.max(1));
-        let delay_down = match check.kind {
-            CheckKind::Http(_) => delay_loop.max(delay_before_retry),
-            CheckKind::Tcp
-            | CheckKind::Smtp(_)
-            | CheckKind::Dns(_)
-            | CheckKind::Udp(_)
-            | CheckKind::Ping
-            | CheckKind::Misc(_)
-            | CheckKind::File(_) => delay_loop,
-        };
+        let is_http = matches!(check.kind, CheckKind::Http(_));
+        let delay_down = if is_http { delay_loop.max(delay_before_retry) } else { delay_loop };
         let within = |time: Duration| {
             let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
             Duration::from_nanos(spread.checked_rem(nanos).unwrap_or(0))

@@ -262,10 +262,7 @@ impl Event {
     /// Whether this is the server's last event, because it was removed from the configuration.
     #[must_use]
     pub fn is_last(&self) -> bool {
-        match self.cause {
-            Cause::Removed => true,
-            Cause::State(_) | Cause::Initial | Cause::Quorum | Cause::GivenUp => false,
-        }
+        self.cause == Cause::Removed
     }
 
     fn state_name(&self) -> &'static str {

@@ -20,7 +20,7 @@ pub use decode::{AhFault, DecodeOptions, Malformed, Parsed, Received, decode, pa
 pub use encode::{EncodeError, Envelope, encode};
 pub use router::{Command, Counters, Foreign, LeaseState, Router, Settings};
 pub use signature::{Authenticator, Signature};
-pub use timer::{DOWN_ADVERTS, master_down, master_down_after, skew};
+pub use timer::{master_down, skew};
 pub use validate::{Audience, Expected, Reason, Validation, validate};
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -226,13 +226,9 @@ impl Router {
             LeaseState::Another => {}
             // A known foreign master stays foreign, but a new source might be one of our directors.
             LeaseState::Unknown if !self.foreign.contains_key(&source) => {}
-            LeaseState::Unknown => {
-                let interval = Duration::from_millis(advert.interval_ms.into());
-                self.handle_foreign_advert(source, advert.priority, interval, now);
-            }
             LeaseState::Nobody | LeaseState::Granted | LeaseState::Open
                 if self.holder_sources.remove(&source) => {}
-            LeaseState::Nobody | LeaseState::Granted | LeaseState::Open => {
+            LeaseState::Unknown | LeaseState::Nobody | LeaseState::Granted | LeaseState::Open => {
                 let interval = Duration::from_millis(advert.interval_ms.into());
                 self.handle_foreign_advert(source, advert.priority, interval, now);
             }
@@ -347,19 +343,13 @@ impl Router {
     fn advertise(&mut self, now: BootNanos) {
         self.commands.push_back(Command::Advertise(self.settings.priority));
         self.advertised = true;
-        self.next_advert = match self.lease {
-            LeaseState::Open => {
-                let every = interval(&self.settings);
-                // Count from the due time, so that adverts do not drift, but never catch up in a
-                // burst.
-                let beat = self.next_advert.filter(|due| *due <= now).map(|due| due.after(every));
-                Some(beat.filter(|next| *next > now).unwrap_or_else(|| now.after(every)))
-            }
-            LeaseState::Unknown
-            | LeaseState::Nobody
-            | LeaseState::Another
-            | LeaseState::Granted => None,
-        };
+        self.next_advert = (self.lease == LeaseState::Open).then(|| {
+            let every = interval(&self.settings);
+            // Count from the due time, so that adverts do not drift, but never catch up in a
+            // burst.
+            let beat = self.next_advert.filter(|due| *due <= now).map(|due| due.after(every));
+            beat.filter(|next| *next > now).unwrap_or_else(|| now.after(every))
+        });
     }
 
     fn stop_advertising(&mut self) {

@@ -6,7 +6,7 @@ use super::VrrpVersion;
 
 /// The number of missed adverts after which a master is down. keepalived's
 /// `vrrp_down_timer_adverts` changes this number.
-pub const DOWN_ADVERTS: u32 = 3;
+const DOWN_ADVERTS: u32 = 3;
 
 /// The skew time. A backup with a lower priority waits longer, so the highest priority goes first.
 #[must_use]
@@ -24,16 +24,5 @@ pub fn skew(version: VrrpVersion, priority: u8, interval: Duration) -> Duration 
 /// ours.
 #[must_use]
 pub fn master_down(version: VrrpVersion, priority: u8, interval: Duration) -> Duration {
-    master_down_after(version, priority, interval, DOWN_ADVERTS)
-}
-
-/// Like [`master_down`], with the number of missed adverts given by `adverts`.
-#[must_use]
-pub fn master_down_after(
-    version: VrrpVersion,
-    priority: u8,
-    interval: Duration,
-    adverts: u32,
-) -> Duration {
-    interval * adverts + skew(version, priority, interval)
+    interval * DOWN_ADVERTS + skew(version, priority, interval)
 }

@@ -110,11 +110,8 @@ impl Query {
         let Some((header, rest)) = message.split_at_checked(HEADER) else {
             return Message::Unrelated;
         };
-        let (words, _) = header.as_chunks::<2>();
-        let words: Vec<u16> = words.iter().map(|word| u16::from_be_bytes(*word)).collect();
-        let &[response_id, flags, questions, ..] = words.as_slice() else {
-            return Message::Unrelated;
-        };
+        let [response_id, flags, questions] =
+            [0, 2, 4].map(|at| u16::from_be_bytes([header[at], header[at + 1]]));
         if response_id != id || flags & RESPONSE == 0 || flags & OPCODE != 0 {
             return Message::Unrelated;
         }

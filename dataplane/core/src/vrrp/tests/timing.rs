@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::super::VrrpVersion::{V2, V3};
-use super::super::{Sequence, master_down, master_down_after, skew};
+use super::super::{Sequence, master_down, skew};
 
 #[test]
 fn timers_of_the_rfcs() {
@@ -20,7 +20,6 @@ fn timers_of_the_rfcs() {
     // keepalived's well-known 3.6 s.
     assert_eq!(master_down(V2, 100, second), Duration::from_nanos(3_609_375_000));
     assert_eq!(master_down(V3, 100, tenth), Duration::from_nanos(360_937_500));
-    assert_eq!(master_down_after(V2, 100, second, 5), Duration::from_nanos(5_609_375_000));
 }
 
 #[test]
