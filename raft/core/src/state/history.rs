@@ -6,7 +6,6 @@
 //! revisions.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
@@ -84,40 +83,23 @@ pub struct RevisionView<'a> {
 }
 
 /// Why a revision is not available, with the nearest available revisions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionNotFound {
     /// No document was ever applied.
+    #[error("there is no revision {0}: no configuration was ever applied")]
     Empty(Revision),
     /// The revision was dropped from the history, or never existed.
+    #[error("revision {asked} is not in the history: the oldest revision kept is {oldest}")]
     Dropped { asked: Revision, oldest: Revision },
     /// The log entry at this index was not a revision.
+    #[error(
+        "there is no revision {asked}: the nearest are {below} and {above}; `leasehold \
+         history` lists them"
+    )]
     Between { asked: Revision, below: Revision, above: Revision },
     /// The number is higher than the current revision.
+    #[error("there is no revision {asked} yet: the current revision is {latest}")]
     Later { asked: Revision, latest: Revision },
-}
-
-impl std::error::Error for RevisionNotFound {}
-
-impl fmt::Display for RevisionNotFound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty(asked) => {
-                write!(f, "there is no revision {asked}: no configuration was ever applied")
-            }
-            Self::Dropped { asked, oldest } => write!(
-                f,
-                "revision {asked} is not in the history: the oldest revision kept is {oldest}"
-            ),
-            Self::Between { asked, below, above } => write!(
-                f,
-                "there is no revision {asked}: the nearest are {below} and {above}; `leasehold \
-                 history` lists them"
-            ),
-            Self::Later { asked, latest } => {
-                write!(f, "there is no revision {asked} yet: the current revision is {latest}")
-            }
-        }
-    }
 }
 
 impl History {

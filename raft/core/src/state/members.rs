@@ -84,7 +84,7 @@ impl State {
     }
 
     pub(super) fn stopping(&mut self, node: NodeId, incarnation: u64) -> Outcome {
-        if self.members.get(&node).is_none_or(|member| member.incarnation != incarnation) {
+        if !self.has_start(node, incarnation) {
             return Outcome::Stale;
         }
         self.stopped.entry(node).or_insert(self.applied);

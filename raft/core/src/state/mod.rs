@@ -87,7 +87,7 @@ pub struct State {
     pub config: Arc<Config>,
     /// Absent in snapshots of older versions. Omitted while empty, so that those versions can read
     /// this version's snapshots.
-    #[serde(default, skip_serializing_if = "has_no_history")]
+    #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: Arc<History>,
     /// The revision that is being sent, if it needs several entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,7 +99,7 @@ pub struct State {
     /// group.
     pub groups: Arc<BTreeMap<String, GroupId>>,
     /// The groups of each shared instance in `config`, one for each director.
-    #[serde(default, skip_serializing_if = "has_no_shares")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: Arc<Shares>,
     /// The last group number assigned. Numbers are never reused, so a late packet of an old group
     /// cannot match a new group.
@@ -113,7 +113,7 @@ pub struct State {
     pub pins: BTreeMap<GroupId, NodeId>,
     /// Operators' overrides of real servers in `config`. Omitted from snapshots while empty, so
     /// that older versions can read them.
-    #[serde(default, with = "pairs", skip_serializing_if = "has_no_overrides")]
+    #[serde(default, with = "pairs", skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: Arc<Overrides>,
     /// Unused join tokens by the hex SHA-256 of their secret.
     pub tokens: BTreeMap<String, Token>,
@@ -133,7 +133,7 @@ pub struct State {
     /// See [`State::client_check_failures_of`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub client_check_failures: BTreeSet<(GroupId, NodeId)>,
-    #[serde(default, skip_serializing_if = "has_no_client_records")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub client_records: Arc<ClientRecords>,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -205,20 +205,4 @@ pub struct Token {
     /// The member that made the token, and so knows its secret. Its removal revokes the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<NodeId>,
-}
-
-fn has_no_overrides(overrides: &Arc<Overrides>) -> bool {
-    overrides.is_empty()
-}
-
-fn has_no_client_records(records: &Arc<ClientRecords>) -> bool {
-    records.is_empty()
-}
-
-fn has_no_shares(shares: &Arc<Shares>) -> bool {
-    shares.is_empty()
-}
-
-fn has_no_history(history: &Arc<History>) -> bool {
-    history.is_empty()
 }
