@@ -38,6 +38,7 @@ pub(super) const CA_KEY: &str = "ca-key.pem";
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const KEY: &str = "node-key.pem";
 const HOSTS: &str = "hosts.json";
+const STORE: &str = "store";
 const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const LAST_MATCH: &str = "last-match.json";
@@ -88,7 +89,7 @@ impl Directory {
     /// The directory of the Raft store, which the store itself creates.
     #[must_use]
     pub fn store(&self) -> PathBuf {
-        self.path.join("store")
+        self.path.join(STORE)
     }
 
     /// Changes the settings and saves them, usually to update the known peers. Writes nothing if
@@ -155,7 +156,7 @@ impl Directory {
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
-        dir.join(SETTINGS).exists() || first_leftover(dir).is_some()
+        dir.join(SETTINGS).exists() || dir.join(STORE).exists()
     }
 
     /// Listens on the control socket of a directory that is to hold a node.
@@ -289,19 +290,14 @@ fn require_node(dir: &Path) -> Result<(), Error> {
     let path = dir.join(SETTINGS);
     match fs::metadata(&path) {
         Ok(_) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => match first_leftover(dir) {
-            Some(name) => {
-                Err(Error::damaged(&path, format!("it is missing, although `{name}` exists")))
-            }
-            None => Err(Error::NoNode { dir: dir.to_owned() }),
-        },
-        Err(error) => Err(Error::io("read", &path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::io("read", &path)(error))
+        }
+        Err(_) if dir.join(STORE).exists() => {
+            Err(Error::damaged(&path, format!("it is missing, although `{STORE}` exists")))
+        }
+        Err(_) => Err(Error::NoNode { dir: dir.to_owned() }),
     }
-}
-
-/// The name of a file left in `dir` by a node that ran there, if any.
-fn first_leftover(dir: &Path) -> Option<&'static str> {
-    ["store"].into_iter().find(|name| dir.join(name).exists())
 }
 
 fn read(dir: &Path) -> Result<(Settings, Identity), Error> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tonic::transport::Endpoint;
 
 use super::directory::{CA, CA_KEY, CERTIFICATE, Claim, KEY};
-use super::settings::{Addresses, FORMAT, check_address, check_name};
+use super::settings::{Addresses, check_address, check_name};
 use super::{
     Authority, Directory, Error, Fingerprint, Identity, KnownPeer, NodeRights, Settings,
     SigningRequest, Token, any_node_endpoint, authority, names, pem, tls,
@@ -41,20 +41,8 @@ pub fn found(
     claim.write(CA_KEY, &authority.key_pem())?;
     claim.write(KEY, &key.serialize_pem())?;
     claim.write(CERTIFICATE, &authority.node_certificate(&key, node, NodeRights::Full)?)?;
-    let directory = claim.finish(&Settings {
-        format: FORMAT,
-        cluster: cluster.clone(),
-        node,
-        name: name.to_owned(),
-        listen: addresses.listen,
-        also_listen: addresses.also_listen,
-        advertise: addresses.advertise,
-        role: Role::Director,
-        timing,
-        incarnation: 0,
-        peers: Vec::new(),
-        moved: Vec::new(),
-    })?;
+    let directory =
+        claim.finish(&Settings { timing, ..Settings::new(&cluster, node, name, addresses) })?;
     Ok(Founded { cluster, node, directory })
 }
 
@@ -118,10 +106,7 @@ pub fn answer_join(
     timing: &Value,
 ) -> Result<JoinResponse, Error> {
     let authority = identity.authority()?;
-    let ca_key_pem = match role {
-        Role::Director => Some(authority.key_pem()),
-        Role::Witness => None,
-    };
+    let ca_key_pem = (role == Role::Director).then(|| authority.key_pem());
     Ok(JoinResponse {
         node: node.0,
         cluster: identity.cluster.clone(),
@@ -159,10 +144,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     let timing = serde_json::from_slice(&answer.timing)
         .map_err(|error| Error::JoinAnswer(format!("bad timing: {error}")))?;
 
-    let ca_key = match role {
-        Role::Director => answer.ca_key_pem,
-        Role::Witness => None,
-    };
+    let ca_key = answer.ca_key_pem.filter(|_| role == Role::Director);
     if let Some(key) = &ca_key {
         Authority::load(&cluster, &answer.ca_pem, key)
             .map_err(|why| Error::JoinAnswer(format!("bad CA key: {why}")))?;
@@ -175,19 +157,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     if let Some(key) = &ca_key {
         claim.write(CA_KEY, key).map_err(unrecorded)?;
     }
-    let settings = Settings {
-        format: FORMAT,
-        cluster,
-        node,
-        name: name.clone(),
-        listen: addresses.listen,
-        also_listen: addresses.also_listen,
-        advertise: addresses.advertise,
-        role,
-        timing,
-        incarnation: 0,
-        peers,
-        moved: Vec::new(),
-    };
+    let settings =
+        Settings { role, timing, peers, ..Settings::new(&cluster, node, &name, addresses) };
     claim.finish(&settings).map_err(unrecorded)
 }

@@ -97,6 +97,24 @@ struct Format {
 }
 
 impl Settings {
+    /// The settings of a director that has never started, and knows no peer and no timing.
+    pub(super) fn new(cluster: &str, node: NodeId, name: &str, addresses: Addresses) -> Self {
+        Self {
+            format: FORMAT,
+            cluster: cluster.to_owned(),
+            node,
+            name: name.to_owned(),
+            listen: addresses.listen,
+            also_listen: addresses.also_listen,
+            advertise: addresses.advertise,
+            role: Role::Director,
+            timing: serde_json::Value::Null,
+            incarnation: 0,
+            peers: Vec::new(),
+            moved: Vec::new(),
+        }
+    }
+
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         let Self { listen, also_listen, advertise, .. } = self.clone();
