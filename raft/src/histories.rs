@@ -75,13 +75,9 @@ impl Histories {
     pub fn compare(&self, peer: NodeId, theirs: Option<HistoryPosition>) -> Comparison {
         let Some(theirs) = theirs.map(decode_position) else { return Comparison::Unknown };
         let is_known = self.forked_at().get(&peer).is_some_and(|known| theirs.continues(*known));
-        let comparison = match self.state.borrow().compare(peer, theirs) {
-            Comparison::Unknown if is_known => Comparison::Forked,
-            found @ (Comparison::Same
-            | Comparison::Forked
-            | Comparison::Ahead
-            | Comparison::Unknown) => found,
-        };
+        let found = self.state.borrow().compare(peer, theirs);
+        let comparison =
+            if found == Comparison::Unknown && is_known { Comparison::Forked } else { found };
         match comparison {
             Comparison::Forked if !is_known => self.record(peer, Some(theirs)),
             Comparison::Same => self.record(peer, None),

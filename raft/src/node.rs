@@ -103,12 +103,6 @@ pub struct RaftNode {
     inner: Arc<Inner>,
 }
 
-impl std::fmt::Debug for RaftNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftNode").field("settings", &self.settings()).finish_non_exhaustive()
-    }
-}
-
 struct Inner {
     node: NodeId,
     engines: watch::Receiver<Arc<Engine>>,

@@ -36,14 +36,12 @@ pub trait Channels: Send + Sync + 'static {
     }
 
     /// The current address of `node`. `address` is the address in Raft's membership.
-    fn peer_address(&self, node: NodeId, address: &str) -> String {
-        let _ = node;
+    fn peer_address(&self, _node: NodeId, address: &str) -> String {
         address.to_owned()
     }
 
     /// Makes a transport that connects on first use, and again after a failure.
-    fn connect(&self, node: NodeId, endpoint: Endpoint) -> Transport {
-        let _ = node;
+    fn connect(&self, _node: NodeId, endpoint: Endpoint) -> Transport {
         into_transport(endpoint.connect_lazy())
     }
 }
@@ -178,12 +176,6 @@ impl Peers {
     /// Drops the connections to a node that has left the cluster.
     pub(crate) fn forget(&self, node: NodeId) {
         self.lanes.iter().for_each(|lane| lane.forget(|peer| peer == node));
-    }
-}
-
-impl std::fmt::Debug for Peers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Peers").finish_non_exhaustive()
     }
 }
 

@@ -35,7 +35,7 @@ type RpcError = RPCError<TypeConfig>;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes openraft's clients.
-#[derive(Debug)]
+#[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) peers: Arc<Peers>,
@@ -49,18 +49,8 @@ pub(crate) struct Network {
 
 impl Network {
     fn client(&self, target: u64, node: &Peer, lane: Lane) -> Client {
-        Client {
-            me: self.me,
-            target: NodeId(target),
-            name: node.name.clone(),
-            stored: None,
-            address: node.address.clone(),
-            lane,
-            peers: Arc::clone(&self.peers),
-            signatures: Arc::clone(&self.signatures),
-            rollbacks: Arc::clone(&self.rollbacks),
-            append_limit: self.append_limit,
-        }
+        let Peer { name, address } = node.clone();
+        Client { network: self.clone(), target: NodeId(target), name, stored: None, address, lane }
     }
 }
 
@@ -81,24 +71,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 /// A client for one peer and one kind of traffic.
-#[derive(Debug)]
 pub(crate) struct Client {
-    me: NodeId,
+    network: Network,
     target: NodeId,
     name: String,
     /// The last index that the peer has confirmed to this client.
     stored: Option<u64>,
     address: String,
     lane: Lane,
-    peers: Arc<Peers>,
-    signatures: Arc<Signatures>,
-    rollbacks: Arc<RollbackCheck>,
-    append_limit: Duration,
 }
 
 impl Client {
     fn transport(&self, lane: Lane) -> Result<Transport, RpcError> {
-        let transport = self.peers.channel(self.target, &self.address, lane);
+        let transport = self.network.peers.channel(self.target, &self.address, lane);
         transport.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
@@ -119,13 +104,16 @@ impl Client {
         action: RPCTypes,
         payload: Vec<u8>,
     ) -> Result<RaftMessage, RpcError> {
-        if payload.len() <= self.peers.pace().unpaced() {
+        if payload.len() <= self.network.peers.pace().unpaced() {
             return Ok(self.message(payload));
         }
-        let failed = |status| self.rpc_error(action, self.append_limit, &status);
+        let failed = |status| self.rpc_error(action, self.network.append_limit, &status);
         let (chunked, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
-        let upload =
-            chunked.upload(self.transport(self.lane)?, self.peers.pace(), self.append_limit);
+        let upload = chunked.upload(
+            self.transport(self.lane)?,
+            self.network.peers.pace(),
+            self.network.append_limit,
+        );
         Ok(match upload.await.map_err(failed)? {
             None => self.message(payload),
             id => RaftMessage { parcel: id, ..self.message(Vec::new()) },
@@ -153,7 +141,7 @@ impl Client {
             self.stored = self.stored.max(previous);
         } else if *reply == AppendReply::Conflict && was_confirmed {
             self.stored = None;
-            self.rollbacks.last_found.send_replace(self.name.clone());
+            self.network.rollbacks.last_found.send_replace(self.name.clone());
             tracing::warn!(
                 member = self.name,
                 "the member has lost log entries: it was rolled back to a snapshot, or its disk \
@@ -177,7 +165,9 @@ impl Client {
             EntryPayload::Normal(proposal) => proposal.bytes(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
-        if rpc.entries[..earlier].iter().map(bytes).sum::<usize>() <= self.peers.pace().unpaced() {
+        if rpc.entries[..earlier].iter().map(bytes).sum::<usize>()
+            <= self.network.peers.pace().unpaced()
+        {
             return Ok(());
         }
         let prev_log_id = Some(rpc.entries[earlier - 1].log_id);
@@ -191,8 +181,8 @@ impl Client {
 
     /// Checks whether the peer responds, by uploading an empty piece.
     async fn probe(&self) -> Result<(), RpcError> {
-        let (action, limit) = (RPCTypes::InstallSnapshot, self.append_limit);
-        if self.peers.histories.is_forked(self.target) {
+        let (action, limit) = (RPCTypes::InstallSnapshot, self.network.append_limit);
+        if self.network.peers.histories.is_forked(self.target) {
             return Err(self.rpc_error(action, limit, &another_history()));
         }
         let mut service = self.service(self.lane)?;
@@ -201,7 +191,7 @@ impl Client {
             // The peer is up, but runs a version without chunked uploads.
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
             Ok(Err(status)) => Err(self.rpc_error(action, limit, &status)),
-            Err(_) => Err(RPCError::Timeout(self.timeout(action, limit))),
+            Err(_) => Err(self.timeout(action, limit)),
         }
     }
 
@@ -220,7 +210,7 @@ impl Client {
     {
         let is_urgent = matches!(action, RPCTypes::Vote | RPCTypes::TransferLeader);
         let service = self.service(if is_urgent { Lane::Urgent } else { self.lane })?;
-        let histories = &self.peers.histories;
+        let histories = &self.network.peers.histories;
         let attempts = async {
             // An upload is used up by the first attempt.
             for _ in 0..if message.parcel.is_some() { 1 } else { 2 } {
@@ -235,48 +225,37 @@ impl Client {
             }
             Err(Status::aborted("the histories were not compared yet"))
         };
-        let Ok(payload) = tokio::time::timeout(limit, attempts).await else {
-            return Err(RPCError::Timeout(self.timeout(action, limit)));
-        };
-        if self.signatures.is_restricted()
+        let payload = tokio::time::timeout(limit, attempts).await;
+        let payload = payload.map_err(|_| self.timeout(action, limit))?;
+        if self.network.signatures.is_restricted()
             && payload.as_ref().is_err_and(|status| status.message().ends_with(UNSIGNED))
         {
-            self.rollbacks.record_unsigned(self.me, boot_now());
+            self.network.rollbacks.record_unsigned(self.network.me, boot_now());
         }
         wire::decode(&payload.map_err(|status| self.rpc_error(action, limit, &status))?)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
-    fn timeout(&self, action: RPCTypes, limit: Duration) -> openraft::error::Timeout<TypeConfig> {
-        openraft::error::Timeout { action, id: self.me.0, target: self.target.0, timeout: limit }
+    fn timeout(&self, action: RPCTypes, limit: Duration) -> RpcError {
+        let (id, target) = (self.network.me.0, self.target.0);
+        RPCError::Timeout(openraft::error::Timeout { action, id, target, timeout: limit })
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "gRPC's list of codes is fixed")]
     fn rpc_error(&self, action: RPCTypes, limit: Duration, status: &Status) -> RpcError {
         match status.code() {
-            Code::DeadlineExceeded | Code::Cancelled => {
-                RPCError::Timeout(self.timeout(action, limit))
-            }
+            Code::DeadlineExceeded | Code::Cancelled => self.timeout(action, limit),
             // openraft waits before it tries an unreachable node again.
             Code::Unavailable
             | Code::FailedPrecondition
             | Code::PermissionDenied
             | Code::Unauthenticated => RPCError::Unreachable(Unreachable::new(status)),
-            Code::Ok
-            | Code::Unknown
-            | Code::InvalidArgument
-            | Code::NotFound
-            | Code::AlreadyExists
-            | Code::ResourceExhausted
-            | Code::Aborted
-            | Code::OutOfRange
-            | Code::Unimplemented
-            | Code::Internal
-            | Code::DataLoss => RPCError::Network(NetworkError::new(status)),
+            _ => RPCError::Network(NetworkError::new(status)),
         }
     }
 
     async fn vote_request(&self, rpc: &VoteRequest<TypeConfig>) -> Result<RaftMessage, RpcError> {
-        if self.rollbacks.is_incomplete(rpc.last_log_id).await {
+        if self.network.rollbacks.is_incomplete(rpc.last_log_id).await {
             let why = Status::unavailable("this node lacks committed entries");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
@@ -297,7 +276,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let limit = match self.lane {
-            Lane::Log => option.hard_ttl().max(self.append_limit),
+            Lane::Log => option.hard_ttl().max(self.network.append_limit),
             Lane::Urgent | Lane::Snapshot | Lane::Lease => option.hard_ttl(),
         };
         let asked = rpc.entries.len();
@@ -305,8 +284,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
         if asked > 0 && rpc.entries.is_empty() {
             return Ok(Ok(rpc.last_log_id()));
         }
-        for entry in rpc.entries.iter_mut().filter(|_| self.signatures.are_needed_by(self.target)) {
-            if let Some(signed) = self.signatures.sign_entry(entry) {
+        for entry in
+            rpc.entries.iter_mut().filter(|_| self.network.signatures.are_needed_by(self.target))
+        {
+            if let Some(signed) = self.network.signatures.sign_entry(entry) {
                 entry.payload = EntryPayload::Normal(signed);
             }
         }
@@ -354,8 +335,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut bytes = snapshot.snapshot;
-        if self.signatures.are_needed_by(self.target) {
-            let signatures = Arc::clone(&self.signatures);
+        if self.network.signatures.are_needed_by(self.target) {
+            let signatures = Arc::clone(&self.network.signatures);
             let signed = blocking(move || Ok(signatures.sign_snapshot(&bytes).unwrap_or(bytes)));
             bytes = signed.await.map_err(|error| NetworkError::new(&error))?;
         }

@@ -67,12 +67,6 @@ pub struct RaftHandler {
     pub(crate) caller: Option<CallerLookup>,
 }
 
-impl std::fmt::Debug for RaftHandler {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Served").field("me", &self.me).finish_non_exhaustive()
-    }
-}
-
 impl RaftHandler {
     pub(crate) fn into_service(self) -> RaftService {
         RaftServer::new(self)

@@ -108,12 +108,6 @@ fn check(own: Option<&Identity>, position: &str, json: &str) -> Result<(), Statu
     }
 }
 
-impl std::fmt::Debug for Signatures {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Signatures").finish_non_exhaustive()
-    }
-}
-
 fn protected_json(entry: &Entry) -> Option<&str> {
     let EntryPayload::Normal(proposal) = &entry.payload else { return None };
     proposal.entry().command.needs_director().then(|| proposal.json())

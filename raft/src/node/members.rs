@@ -9,6 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
 
+use super::propose::WriteError;
 use super::{Leadership, RaftNode};
 use crate::TypeConfig;
 use crate::state::State;
@@ -114,7 +115,8 @@ impl RaftNode {
         if members.voters.contains_key(&node) {
             self.change_voters(ChangeMembers::RemoveVoters(ids), false).await?;
         } else if members.learners.contains_key(&node) {
-            self.change(ChangeMembers::RemoveNodes(ids), false).await?;
+            let change = ChangeMembers::RemoveNodes(ids);
+            self.await_change(self.engine().raft.change_membership(change, false)).await?;
         }
         self.engine().peers.forget(node);
         Ok(())
@@ -122,7 +124,8 @@ impl RaftNode {
 
     /// Finishes a change that was interrupted between its two steps.
     pub async fn finish_membership_change(&self) -> Result<(), MembershipError> {
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+        let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
+        self.await_change(self.engine().raft.change_membership(nobody, true)).await
     }
 
     /// Whether the voters may change. That is so once no lease rests on the voters before the last
@@ -159,14 +162,6 @@ impl RaftNode {
         if node == self.node() { Err(MembershipError::Leads(node)) } else { Ok(()) }
     }
 
-    async fn change(
-        &self,
-        change: ChangeMembers<u64, Peer>,
-        retain: bool,
-    ) -> Result<(), MembershipError> {
-        self.await_change(self.engine().raft.change_membership(change, retain)).await
-    }
-
     /// On the leader: waits until `node` has stored the log up to `index`.
     pub async fn wait_until_stored(&self, node: NodeId, index: u64) -> Result<(), MembershipError> {
         let mut metrics = self.engine().raft.metrics();
@@ -201,12 +196,7 @@ impl RaftNode {
 
     async fn await_change(
         &self,
-        change: impl Future<
-            Output = Result<
-                ClientWriteResponse<TypeConfig>,
-                RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
-            >,
-        >,
+        change: impl Future<Output = Result<ClientWriteResponse<TypeConfig>, WriteError>>,
     ) -> Result<(), MembershipError> {
         let mut metrics = self.engine().raft.server_metrics();
         let shown = async {

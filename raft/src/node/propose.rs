@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const MESSAGE_LIMIT: usize = 64 << 20;
 const OUTCOME_UNKNOWN: &str = "the outcome is unknown, and the change may still take effect: ";
 
-type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
+pub(super) type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// A command that was committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl RaftNode {
             };
             let attempt = match (leader, address) {
                 (Some(leader), _) if leader == self.node() => {
-                    match self.propose_until(command.clone(), until).await {
+                    match self.propose_as(None, command.clone(), until).await {
                         Err(ProposeError::NotLeader { .. }) => {
                             Attempt::Again("this node lost the leadership".to_owned())
                         }
@@ -134,7 +134,7 @@ impl RaftNode {
 
     /// Commits `command` if this node is the leader, without forwarding it.
     pub async fn propose_local(&self, command: Command) -> Result<Proposed, ProposeError> {
-        self.propose_until(command, Instant::now() + self.settings().propose_limit()).await
+        self.propose_as(None, command, Instant::now() + self.settings().propose_limit()).await
     }
 
     /// Commits `command` if this node still leads in `term`. A decision is valid only in the term
@@ -147,14 +147,6 @@ impl RaftNode {
 
     fn lacks_rights_for(&self, command: &Command) -> bool {
         command.needs_director() && self.inner.signatures.is_restricted()
-    }
-
-    async fn propose_until(
-        &self,
-        command: Command,
-        until: Instant,
-    ) -> Result<Proposed, ProposeError> {
-        self.propose_as(None, command, until).await
     }
 
     async fn write(
@@ -248,6 +240,7 @@ impl RaftNode {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "gRPC's list of codes is fixed")]
 fn refused(leader: NodeId, status: &Status) -> Attempt {
     // `ProposeError::Unknown` adds this prefix again, so drop the leader's copy.
     let reason = status.message().trim_start_matches(OUTCOME_UNKNOWN);
@@ -261,29 +254,12 @@ fn refused(leader: NodeId, status: &Status) -> Attempt {
         | Code::PermissionDenied
         | Code::Unauthenticated
         | Code::Unimplemented => Attempt::Done(Err(ProposeError::Rejected(message))),
-        Code::Ok
-        | Code::Cancelled
-        | Code::Unknown
-        | Code::DeadlineExceeded
-        | Code::NotFound
-        | Code::AlreadyExists
-        | Code::ResourceExhausted
-        | Code::Aborted
-        | Code::OutOfRange
-        | Code::Internal
-        | Code::Unavailable
-        | Code::DataLoss => Attempt::Done(Err(ProposeError::Unknown(message))),
+        _ => Attempt::Done(Err(ProposeError::Unknown(message))),
     }
 }
 
 /// Whether connecting failed, so that the request was never sent.
 fn never_sent(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    std::iter::successors(std::error::Error::source(status), |error| error.source())
+        .any(|error| error.is::<tonic::ConnectError>())
 }

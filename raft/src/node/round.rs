@@ -30,20 +30,13 @@ impl Round {
         // A leader counts itself in its quorum, so record that as an acknowledgement. The term read
         // here may be stale, which only makes the record more conservative.
         let ack = self.acks.begin(status::term(&self.raft), boot_now());
-        match tokio::time::timeout(limit, self.prove(limit)).await {
-            Ok(Ok(())) => {
-                drop(ack);
-                self.check_progress()
-            }
-            Ok(Err(refusal)) => {
-                ack.refused();
-                Err(refusal)
-            }
-            Err(_) => {
-                ack.refused();
-                Err(NotLeader::no_quorum(limit))
-            }
+        let proof = tokio::time::timeout(limit, self.prove(limit)).await;
+        if let Err(refusal) = proof.unwrap_or_else(|_| Err(NotLeader::no_quorum(limit))) {
+            ack.refused();
+            return Err(refusal);
         }
+        drop(ack);
+        self.check_progress()
     }
 
     async fn prove(&self, limit: Duration) -> Result<(), NotLeader> {
