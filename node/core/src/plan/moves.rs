@@ -163,11 +163,6 @@ fn shared(
     Some(Move { subject: Subject::Instance, name: instance.to_owned(), from, to, why })
 }
 
-/// The holder of the group after a move to `to`. A share that is handed over has no holder.
-fn holder_after(slot: &Slot<'_>, to: NodeId) -> Option<NodeId> {
-    slot.owner.is_none_or(|owner| owner == to).then_some(to)
-}
-
 /// Runs placement until it settles, applying each decision at once. The flag is true if the round
 /// limit was reached first.
 fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) {
@@ -176,9 +171,7 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
     };
     let mut slots = cluster.slots.to_vec();
     for slot in &mut slots {
-        // Regardless of the change, pending handovers complete and unreachable holders lose their
-        // leases.
-        slot.holder = slot.handover.take().map_or(slot.holder, |to| holder_after(slot, to));
+        // Regardless of the change, unreachable holders lose their leases.
         slot.over |= slot.holder.is_none_or(|holder| !is_reachable(holder));
     }
     let Forecast { slots, courses, is_complete } = Placer::new().forecast(

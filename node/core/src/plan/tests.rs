@@ -211,6 +211,25 @@ fn a_preemption_is_predicted_with_its_delay() {
 }
 
 #[test]
+fn a_pending_handover_ends_at_a_newer_pin() {
+    let (site, config, held) = (Site::new(), read(WEB), [("web".to_owned(), NodeId(1))].into());
+    let mut directors = site.directors();
+    directors.push(Director { node: NodeId(3), name: "ds3", ..directors[0] });
+    for (pin, to) in [(2, "ds2"), (3, "ds3")] {
+        let mut slots = slots(&config, &held, &[("web", 1)]);
+        (slots[0].handover, slots[0].cause) = (Some(NodeId(2)), Cause::Moved);
+        slots[0].pin = Some(NodeId(pin));
+        let cluster =
+            ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
+        let (moves, _) = moves::predicted_moves(&config, &config, &cluster);
+        assert_eq!(
+            moves[0].to_string(),
+            format!("web: ds1 -> {to} (an operator moved it to {to})")
+        );
+    }
+}
+
+#[test]
 fn a_director_that_still_checks_itself_is_expected_to_preempt() {
     let (mut site, before) = (Site::new(), read(WEB));
     site.up.conditions.insert(Some("web"), Condition::bind_untested());
