@@ -86,8 +86,8 @@ pub enum Fact {
     OtherClusters(Option<OtherClusters>),
     ForeignRouters(BTreeMap<String, ForeignRouter>),
     /// Machines outside the cluster answer for VIPs of these instances.
-    AddressConflicts(Reasons),
-    FenceDisplaced(Option<String>),
+    AddressConflicts(BTreeMap<String, Problem>),
+    FenceDisplaced(Option<Problem>),
     FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
     AddressLost(Option<Problem>),
@@ -176,6 +176,9 @@ impl ReportWriter {
             Fact::Conntrack { count, max } => self.handle_conntrack(count, max),
             Fact::OtherClusters(others) => {
                 let all = others.iter().flat_map(OtherClusters::conditions);
+                // These appear in the warnings of a change too, where no view adds the remedy.
+                let all =
+                    all.map(|(name, own)| (name, own.with_remedy(Code::OtherCluster.remedy())));
                 set(&mut report.other_clusters_checked, others.as_ref().map(|all| all.checked))
                     .max(self.replace(&[Code::OtherCluster], all))
             }
@@ -257,7 +260,11 @@ impl ReportWriter {
         self.replace(&[], instances.iter().map(|name| (Some(name.as_str()), late.clone())))
     }
 
-    fn replace_each(&mut self, code: Code, reasons: &Reasons) -> Update {
+    fn replace_each(
+        &mut self,
+        code: Code,
+        reasons: &BTreeMap<String, impl Clone + Into<Problem>>,
+    ) -> Update {
         self.replace(&[code], of_instances(code, reasons))
     }
 
@@ -274,15 +281,8 @@ impl ReportWriter {
         let ((unix_ms, revision), before) = (self.now, &self.report.conditions);
         let mut after = before.clone();
         after.remove(codes);
-        for (instance, mut condition) in new {
+        for (instance, condition) in new {
             let known = before.find_same(instance, &condition).and_then(|known| known.since);
-            // These appear outside the list of conditions too, where no view adds the code's remedy.
-            if matches!(
-                condition.code,
-                Code::OtherCluster | Code::FenceDisplaced | Code::AddressConflict
-            ) {
-                condition.remedy = Some(condition.code.remedy().to_owned());
-            }
             let since = known.or(Some(Since { unix_ms, revision }));
             after.insert(instance, Condition { since, ..condition });
         }

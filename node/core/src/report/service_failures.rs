@@ -55,16 +55,9 @@ impl ServiceFailures {
         for (group, why) in failures {
             let before = self.0.remove(&group);
             let retries = before.map_or(0, |before| before.retries + u32::from(before.due <= now));
-            let asked = asked.remove(&group).unwrap_or_default();
-            self.0.insert(
-                group,
-                Failure {
-                    configured: asked,
-                    why,
-                    retries,
-                    due: now.after(HOLDER_RETRY.delay(retries)),
-                },
-            );
+            let configured = asked.remove(&group).unwrap_or_default();
+            let due = now.after(HOLDER_RETRY.delay(retries));
+            self.0.insert(group, Failure { configured, why, retries, due });
         }
     }
 

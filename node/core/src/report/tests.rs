@@ -29,7 +29,7 @@ fn codes(writer: &ReportWriter) -> Vec<Code> {
 fn a_fact_replaces_only_its_own_conditions_and_keeps_their_start() {
     let (mut writer, now) = (ReportWriter::default(), BootNanos(1));
     assert_eq!(writer.handle(services(reasons("no nft"), 1), now, 10), Update::Urgent);
-    writer.handle(Fact::AddressConflicts(reasons("in use")), now, 20);
+    writer.handle(Fact::AddressConflicts([("web".into(), "in use".into())].into()), now, 20);
     assert_eq!(writer.handle(services(reasons("no nft"), 1), now, 30), Update::None);
     assert_eq!(writer.handle(services(reasons("no ip_vs"), 1), now, 40), Update::Urgent);
     let failed = writer.report().conditions.find(Some("web"), Code::BalancingFailed).unwrap();

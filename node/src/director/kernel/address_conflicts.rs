@@ -11,7 +11,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::probe::{self, Pacing};
-use leasehold_model::{Code, GroupId, Instance};
+use leasehold_model::{Code, GroupId, Instance, Problem};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -167,7 +167,8 @@ impl AddressConflicts {
         }
         let by_group: BTreeMap<_, _> = found.values().cloned().collect();
         let instances = desired.state.groups.iter();
-        let why = |(name, group): (&String, _)| Some((name.clone(), by_group.get(group)?.clone()));
+        let problem = |why| Problem::new(why, Code::AddressConflict.remedy());
+        let why = |(name, group): (&String, _)| Some((name.clone(), problem(by_group.get(group)?)));
         self.report.send(Fact::AddressConflicts(instances.filter_map(why).collect()));
         found.keys().cloned().collect()
     }

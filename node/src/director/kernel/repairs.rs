@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_dataplane::Report;
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
 use leasehold_dataplane::links::Link;
-use leasehold_model::{Code, Zoned};
+use leasehold_model::{Code, Problem, Zoned};
 use leasehold_node_core::displacements::Displacements;
 use leasehold_node_core::report::Fact;
 use leasehold_raft::state::EventKind;
@@ -68,9 +68,10 @@ impl FenceRepairs {
             to.reporter.report(|node| EventKind::Repaired { node, repair });
         }
 
-        let problem = self.displacements.problem().map(str::to_owned);
+        let problem = self.displacements.problem();
+        let problem = problem.map(|why| Problem::new(why, Code::FenceDisplaced.remedy()));
         if let Some(problem) = problem.as_ref().filter(|_| !is_known) {
-            tracing::error!("{problem}; {}", Code::FenceDisplaced.remedy());
+            tracing::error!("{problem}");
         }
         to.report.send(Fact::FenceDisplaced(problem));
     }
