@@ -91,8 +91,7 @@ impl Provider {
         now: u64,
     ) -> (Option<Outcome>, Option<CloudFault>) {
         let (address, fault) = (&mut self.addresses[nth], self.faults.get(&host).copied());
-        let refusal =
-            |is_busy| Some(Outcome::Failed(Fault { is_busy, ..Fault::new("refused", None) }));
+        let refusal = |is_busy| Some(Outcome::Failed(Fault { is_busy, ..Fault::new("refused") }));
         let (mut seen_at, mut takes) = (now, self.random.in_range(SECOND / 10, SECOND / 2));
         match fault {
             Some(CloudFault::Denied) => return (refusal(false), fault),
@@ -152,7 +151,7 @@ impl World {
         self.note(host, event, &json!(format!("{} {call:?} {reply:?}", INSTANCES[nth].0)));
         match reply {
             Some(reply) => (reply, Duration::from_millis(self.provider().random.in_range(10, 150))),
-            None => (Outcome::Failed(Fault::new("no reply", None)), TIMEOUT),
+            None => (Outcome::Failed(Fault::new("no reply")), TIMEOUT),
         }
     }
 }

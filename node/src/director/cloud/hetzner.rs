@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use hyper::{Method, Request, header};
-use leasehold_model::{HetznerSettings, Network};
+use leasehold_model::{HetznerSettings, Network, Problem};
 use leasehold_node_core::serving::attachment::{Fault, Location, Outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ fn refusal(code: String) -> anyhow::Error {
         code if LOCKED.contains(&code) => ("wait for the action on the server or the IP", true),
         _ => ("look the code up in Hetzner's API reference, and check its status page", false),
     };
-    let fault = Fault { is_busy, ..Fault::new(format!("Hetzner answers {code}"), remedy) };
+    let fault = Fault { is_busy, problem: Problem::new(format!("Hetzner answers {code}"), remedy) };
     anyhow::Error::new(ErrorCode(code)).context(fault)
 }
 
@@ -117,7 +117,7 @@ impl Hetzner {
                 // If it has only moved to an earlier page, the retry finds it.
                 self.known.skipped_pages = 0;
                 let why = format!("{missing} is not a floating IP of the token's project");
-                bail!(Fault::new(why, "create it, or correct the VIP"));
+                bail!(Problem::new(why, "create it, or correct the VIP"));
             };
             if found.is_empty() {
                 self.known.skipped_pages = page.saturating_sub(1);
@@ -166,7 +166,7 @@ impl Hetzner {
     /// An update without fields changes nothing, but a read-only token fails it.
     pub(super) async fn test(&mut self) -> anyhow::Result<Outcome> {
         if let Some(FloatingIp { id, .. }) = self.known.floating_ips.iter().find(|ip| ip.blocked) {
-            bail!(Fault::new(format!("Hetzner has blocked floating IP {id}"), "ask its support"));
+            bail!(Problem::new(format!("Hetzner has blocked floating IP {id}"), "ask its support"));
         }
         let first = self.known.floating_ips.first().context("no floating IP was read")?;
         let (path, owner) = (format!("floating_ips/{}", first.id), first.server);
@@ -204,7 +204,7 @@ impl Hetzner {
         let path = owner.map_or_else(|| "servers".to_owned(), |id| format!("servers/{id}"));
         let other = self.get(&path).await;
         let why = format!("server {server} is not in the project of the floating IP");
-        ensure!(other.is_err(), Fault::new(why, "transfer it to that project"));
+        ensure!(other.is_err(), Problem::new(why, "transfer it to that project"));
         Ok(owner.is_some() && has_code(&other, &["not_found"]))
     }
 
@@ -236,7 +236,7 @@ impl Hetzner {
             self.known.server = body.trim().parse().ok().filter(|_| status.is_success());
         }
         let remedy = "check that this is a server of Hetzner Cloud";
-        self.known.server.context(Fault::new("the metadata service gives no server ID", remedy))
+        self.known.server.context(Problem::new("the metadata service gives no server ID", remedy))
     }
 
     /// The file is read for each request, so a new token needs no restart.
@@ -247,7 +247,7 @@ impl Hetzner {
         let token = text.trim_start_matches('\u{feff}').trim();
         let is_token = !token.is_empty() && token.chars().all(|c| c.is_ascii_graphic() && c != '=');
         let remedy = "write the API token into it, and nothing else";
-        ensure!(is_token, Fault::new(format!("{path} is not valid"), remedy));
+        ensure!(is_token, Problem::new(format!("{path} is not valid"), remedy));
         Ok(token.to_owned())
     }
 

@@ -103,14 +103,14 @@ fn reconcile(
     inputs: &Inputs,
     statuses: &watch::Sender<Statuses>,
 ) {
-    let targets = Target::all(config, &inputs.name);
+    let (targets, vips) = (Target::all(config, &inputs.name), private_vips(config, &inputs.name));
     let ended: Vec<_> =
         tasks.extract_if(.., |name, task| targets.get(name) != Some(&task.target)).collect();
     let (before, mut after) = (statuses.borrow().clone(), Statuses::new());
     for (name, target) in targets {
         let wanted = Context {
             intervals: Intervals::of(&target.cloud, config, directors),
-            vips_of_interface: target.vips_of_interface(config),
+            vips_of_interface: vips.get(&*target.interface).cloned().unwrap_or_default(),
         };
         if let Some(task) = tasks.get(&name) {
             task.context.send_replace(wanted);

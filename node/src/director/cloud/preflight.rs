@@ -1,16 +1,17 @@
 //! Tests the access that a new configuration needs, and asks who has the addresses that it adds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use futures::future::join_all;
 use leasehold_dataplane::Sources;
-use leasehold_model::{Code, Config};
+use leasehold_model::{Code, Condition, Config};
 use leasehold_node_core::plan::Findings;
 use leasehold_node_core::serving::attachment::{Call, Fault, Outcome};
 use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
 use tokio::time::timeout;
 
-use super::provider::{Owners, Provider, Target};
+use super::provider::{Owners, Provider, Target, private_vips};
 
 /// The owners of an instance's added addresses, and warnings.
 type Tried = Result<(Owners, Vec<String>), Fault>;
@@ -25,10 +26,11 @@ pub(crate) async fn probe(
     let (mut old, mut new) = (Target::all(before, name), Target::all(after, name));
     let known = &Target::with_excluded(before, name).values().flat_map(Target::names).collect();
     new.retain(|instance, target| old.remove(instance).as_ref() != Some(target));
+    let vips = &private_vips(after, name);
     let tries = new.into_iter().map(|(instance, target)| async move {
-        let tried =
-            timeout(PREFLIGHT_CHECK_WITHIN, try_target(target, after, known, sources)).await;
-        let late = |_| Err(Fault::new("the cloud provider did not answer in time", None));
+        let vips = vips.get(&*target.interface).map_or(&[][..], Vec::as_slice);
+        let tried = timeout(PREFLIGHT_CHECK_WITHIN, try_target(target, vips, known, sources)).await;
+        let late = |_| Err(Fault::new("the cloud provider did not answer in time"));
         (instance, tried.unwrap_or_else(late))
     });
     let removed = old.into_keys().map(|instance| (instance, Ok(Default::default())));
@@ -37,15 +39,14 @@ pub(crate) async fn probe(
 
 async fn try_target(
     target: Target,
-    config: &Config,
+    vips: &[IpAddr],
     known: &BTreeSet<String>,
     sources: &Sources,
 ) -> Tried {
     let added = Vec::from_iter(target.names().filter(|name| !known.contains(name)));
-    let vips = target.vips_of_interface(config);
     let (mut provider, mut warnings) = (Provider::new(target, sources), Vec::new());
-    provider.call(Call::Read, None, &vips).await?;
-    if let Outcome::Tested(Some(warning)) = provider.call(Call::Test, None, &vips).await? {
+    provider.call(Call::Read, None, vips).await?;
+    if let Outcome::Tested(Some(warning)) = provider.call(Call::Test, None, vips).await? {
         warnings.push(warning.to_string());
     }
     let owners = if added.is_empty() { Ok(Owners::new()) } else { provider.owners().await };
@@ -63,7 +64,9 @@ pub(crate) fn add_results(results: BTreeMap<String, Tried>, found: &mut Findings
     for (name, tried) in results {
         match tried {
             // Unlike `CloudFailed`, this counts even if every director has it.
-            Err(fault) => report.conditions.insert(Some(&name), fault.condition(Code::BindFailed)),
+            Err(fault) => report
+                .conditions
+                .insert(Some(&name), Condition::new(Code::BindFailed, fault.problem)),
             Ok((owners, more)) => {
                 report.attachments.entry(name).or_default().is_tested = true;
                 cloud_owners.extend(owners);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
 use leasehold_dataplane::Sources;
-use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance};
+use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance, Problem};
 use leasehold_node_core::serving::attachment::{Call, Fault, Outcome};
 use serde::{Deserialize, Serialize};
 
@@ -55,11 +55,6 @@ impl Target {
         self.vips.iter().map(IpAddr::to_string).chain(self.addresses().resources)
     }
 
-    /// The [private VIPs](private_vips) of all instances on its interface.
-    pub(super) fn vips_of_interface(&self, config: &Config) -> Vec<IpAddr> {
-        private_vips(config, &self.director).remove(&*self.interface).unwrap_or_default()
-    }
-
     /// The targets of `director`, by instance.
     pub(super) fn all(config: &Config, director: &str) -> BTreeMap<String, Self> {
         let mut all = Self::with_excluded(config, director);
@@ -71,19 +66,18 @@ impl Target {
     pub(super) fn with_excluded(config: &Config, director: &str) -> BTreeMap<String, Self> {
         let target = |(name, instance): (&String, &Instance)| {
             let cloud = instance.cloud.as_deref()?.clone();
-            let mut alerts = Alerts::default();
-            if matches!(cloud, Cloud::Command(_)) {
-                let Alerts { script_user, script_group, script_environment, .. } =
-                    config.global.alerts.clone();
-                alerts = Alerts { script_user, script_group, script_environment, ..alerts };
-            }
+            let is_command = matches!(cloud, Cloud::Command(_));
             let target = Self {
                 instance: name.clone(),
                 director: director.to_owned(),
                 interface: instance.interface_at(director).to_owned(),
                 vips: instance.vips().map(|vip| vip.address).collect(),
                 cloud,
-                alerts,
+                alerts: if is_command {
+                    config.global.alerts.of_scripts()
+                } else {
+                    Alerts::default()
+                },
             };
             Some((name.clone(), target))
         };
@@ -159,7 +153,7 @@ impl Provider {
         permit: Option<&Permit>,
         vips_of_interface: &[IpAddr],
     ) -> Result<Outcome, Fault> {
-        let permit = || permit.ok_or_else(|| Fault::new(LEASE_ENDED, None));
+        let permit = || permit.ok_or_else(|| Fault::new(LEASE_ENDED));
         let result = match (self, call) {
             (Self::Aws(aws), Call::Read) => aws.read().await,
             (Self::Aws(aws), Call::Attach) => aws.attach(permit()?).await,
@@ -185,5 +179,8 @@ impl Provider {
 }
 
 fn fault(error: anyhow::Error) -> Fault {
-    error.downcast().unwrap_or_else(|error| Fault::new(format!("{error:#}"), None))
+    error
+        .downcast()
+        .or_else(|error| error.downcast::<Problem>().map(Fault::new))
+        .unwrap_or_else(|error| Fault::new(format!("{error:#}")))
 }

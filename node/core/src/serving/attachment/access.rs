@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Code, Condition, Severity};
+use leasehold_model::{BootNanos, Code, Condition, Problem, Severity};
 
 use super::{Call, Fault, Phase};
 use crate::timers::{CLOUD_BUSY_FAILS_AFTER, CLOUD_DOUBT_LASTS, CLOUD_FAILS_AFTER, HOLDER_RETRY};
@@ -21,13 +21,13 @@ pub(super) struct Access {
     doubted_until: Option<BootNanos>,
     recovering_until: Option<BootNanos>,
     /// What the last test has warned of.
-    pub(super) warning: Option<Fault>,
+    pub(super) warning: Option<Problem>,
 }
 
 /// Consecutive failures of one kind of call.
 #[derive(Debug)]
 pub(super) struct Failure {
-    fault: Fault,
+    problem: Problem,
     retries: u32,
     first: BootNanos,
     last: BootNanos,
@@ -39,12 +39,12 @@ impl Access {
     /// Returns how often the call had failed before. The quick tries during a lock do not count.
     pub(super) fn handle_failure(
         &mut self,
-        (call, fault): (Call, Fault),
+        (call, Fault { problem, is_busy }): (Call, Fault),
         phase: &Phase,
         took: Duration,
         now: BootNanos,
     ) -> u32 {
-        let is_patient = fault.is_busy && matches!(phase, Phase::Attaching(_));
+        let is_patient = is_busy && matches!(phase, Phase::Attaching(_));
         let known = self.failures.get(&call);
         let (retries, first, longest_call) = known.map_or((0, now, took), |known| {
             (
@@ -55,7 +55,7 @@ impl Access {
         });
         let limit = if is_patient { CLOUD_BUSY_FAILS_AFTER } else { CLOUD_FAILS_AFTER };
         let is_lasting = now.since(first) >= limit || known.is_some_and(|known| known.is_lasting);
-        let failure = Failure { fault, retries, first, last: now, longest_call, is_lasting };
+        let failure = Failure { problem, retries, first, last: now, longest_call, is_lasting };
         self.failures.insert(call, failure);
         retries
     }
@@ -91,7 +91,7 @@ impl Access {
         let may_be_common = matches!(phase, Phase::Attached(_))
             && failure.last.since(failure.first) < failure.all_try_within(test_interval);
         let severity = if may_be_common { Severity::Warning } else { Severity::Suspect };
-        Some(failure.fault.condition(Code::CloudFailed).with_severity(severity))
+        Some(Condition::new(Code::CloudFailed, failure.problem.clone()).with_severity(severity))
     }
 
     /// Why a standby whose calls pass may be no better than the holder.
@@ -112,7 +112,7 @@ impl Access {
         } else if self.failed_leases > 1 && self.warning.is_none() {
             Some(twice("does not preempt", Severity::Notice))
         } else {
-            self.warning.as_ref().map(|warning| warning.condition(code))
+            self.warning.clone().map(|warning| Condition::new(code, warning))
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use leasehold_model::{Code, Condition};
+use leasehold_model::Problem;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Call {
@@ -49,34 +49,27 @@ pub enum Outcome {
     /// Some addresses must wait, but the provider has just accepted others from this director.
     Queued,
     /// The test has passed, perhaps with a reason why attaching may still fail.
-    Tested(Option<Fault>),
+    Tested(Option<Problem>),
     Failed(Fault),
 }
 
-/// What is wrong, in one line. It quotes nothing of an API but error codes and IDs.
+/// Why a call has failed, in one line. It quotes nothing of an API but error codes and IDs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    pub reason: String,
-    pub remedy: Option<&'static str>,
+    pub problem: Problem,
     /// A rate limit or a lock: the call had no effect, and may pass in a moment.
     pub is_busy: bool,
 }
 
 impl Fault {
     #[must_use]
-    pub fn new(reason: impl Into<String>, remedy: impl Into<Option<&'static str>>) -> Self {
-        Self { reason: reason.into(), remedy: remedy.into(), is_busy: false }
-    }
-
-    #[must_use]
-    pub fn condition(&self, code: Code) -> Condition {
-        Condition { remedy: self.remedy.map(str::to_owned), ..Condition::new(code, &self.reason) }
+    pub fn new(problem: impl Into<Problem>) -> Self {
+        Self { problem: problem.into(), is_busy: false }
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.reason)?;
-        self.remedy.map_or(Ok(()), |remedy| write!(f, "; {remedy}"))
+        self.problem.fmt(f)
     }
 }

@@ -13,7 +13,7 @@ mod tests;
 
 use std::time::Duration;
 
-use leasehold_model::{AttachmentStatus, Backoff, BootNanos, Condition, Epoch};
+use leasehold_model::{AttachmentStatus, Backoff, BootNanos, Condition, Epoch, Problem};
 
 use access::Access;
 pub use call::{Call, Fault, Location, Outcome};
@@ -196,7 +196,7 @@ impl Attachment {
             return self.set_status(self.lease(), false);
         }
         let why = "the provider accepts the call, but does not attach the addresses";
-        let fault = Fault::new(why, "check whether another program moves them");
+        let fault = Fault::new(Problem::new(why, "check whether another program moves them"));
         self.access.handle_failure((Call::Attach, fault), &self.phase, Duration::ZERO, now);
     }
 

@@ -93,7 +93,7 @@ impl Director {
 }
 
 fn refusal(is_busy: bool) -> Outcome {
-    Outcome::Failed(Fault { is_busy, ..Fault::new("refused", None) })
+    Outcome::Failed(Fault { is_busy, ..Fault::new("refused") })
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn only_a_lease_that_reopens_with_its_epoch_stays_confirmed() {
 #[test]
 fn a_warning_counts_against_a_standby_until_its_next_test() {
     for (lease, code) in [(None, Some(Code::CloudAttachFailed)), (LEASE, None)] {
-        let scripted = vec![(Call::Test, Outcome::Tested(Some(Fault::new("no room", None))))];
+        let scripted = vec![(Call::Test, Outcome::Tested(Some("no room".into())))];
         let mut director = Director { scripted, ..Director::new(lease) };
         director.run(79);
         assert_eq!((director.code(), director.severity()), (code, Severity::Warning));

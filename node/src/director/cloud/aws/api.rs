@@ -11,7 +11,7 @@ use aws_sigv4::sign::v4::SigningParams;
 use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::frame::Mac;
-use leasehold_model::{BootNanos, CloudUrls};
+use leasehold_model::{BootNanos, CloudUrls, Problem};
 use leasehold_node_core::serving::attachment::Fault;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roxmltree::{Document, Node};
@@ -108,7 +108,7 @@ impl Api {
         let is_busy = code == "RequestLimitExceeded";
         self.role.take_if(|_| !is_busy);
         let why = format!("AWS answers {action} with {code}");
-        bail!(Fault { is_busy, ..Fault::new(why, remedy(&code)) })
+        bail!(Fault { is_busy, problem: Problem::new(why, remedy(&code)) })
     }
 
     pub(super) async fn machine(&mut self) -> anyhow::Result<Arc<Machine>> {
@@ -124,7 +124,7 @@ impl Api {
             .body(String::new())?;
         let Reply { status, body: token } = self.client.send(request, None).await?;
         let why = format!("the metadata service answers HTTP {status}");
-        ensure!(status.is_success(), Fault::new(why, "enable it for this machine"));
+        ensure!(status.is_success(), Problem::new(why, "enable it for this machine"));
         let interface_path = format!("network/interfaces/macs/{}", mac_of(&self.interface)?);
         let interface_id = self.metadata(&token, &format!("{interface_path}/interface-id")).await?;
         self.role = None;
@@ -143,7 +143,7 @@ impl Api {
         let document = self.metadata(token, &format!("iam/security-credentials/{name}")).await?;
         let document: Value = serde_json::from_str(&document).unwrap_or_default();
         let fault =
-            || Fault::new("the machine's role has no credentials", "let EC2 assume the role");
+            || Problem::new("the machine's role has no credentials", "let EC2 assume the role");
         let field = |key: &str| document[key].as_str().with_context(fault);
         let (key, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
         let session = Some(field("Token")?.to_owned());
@@ -165,7 +165,7 @@ impl Api {
             _ => "check the machine's metadata options",
         };
         let why = format!("the metadata service answers {path} with HTTP {status}");
-        ensure!(status.is_success(), Fault::new(why, remedy));
+        ensure!(status.is_success(), Problem::new(why, remedy));
         Ok(body.trim().to_owned())
     }
 
@@ -225,7 +225,7 @@ fn mac_of(interface: &str) -> anyhow::Result<Mac> {
 }
 
 pub(super) fn parse(xml: &str) -> anyhow::Result<Document<'_>> {
-    let fault = || Fault::new("the reply of AWS is not XML", "check api_url");
+    let fault = || Problem::new("the reply of AWS is not XML", "check api_url");
     Document::parse(xml.trim_start()).ok().with_context(fault)
 }
 

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{AwsSettings, BootNanos, Network};
-use leasehold_node_core::serving::attachment::{Fault, Location, Outcome};
+use leasehold_model::{AwsSettings, BootNanos, Network, Problem};
+use leasehold_node_core::serving::attachment::{Location, Outcome};
 use leasehold_node_core::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_DOUBT_LASTS};
 use roxmltree::Node;
 
@@ -107,7 +107,7 @@ impl Aws {
                 (format!("{id} drops routed traffic"), "turn its source/destination check off");
             ensure!(
                 api::find(&reply, "sourceDestCheck").as_deref() != Some("true"),
-                Fault::new(why, remedy)
+                Problem::new(why, remedy)
             );
         }
         for resource in self.resources(self.target.vips.get(..1).unwrap_or_default()) {
@@ -169,7 +169,7 @@ impl Aws {
                     .filter(|item| text(*item, "subnetId") == subnet.as_deref())
                     .find(|item| private_addresses(*item).contains(&vips[0])),
                 Resource::ElasticIp(id) => {
-                    let fault = Fault::new(format!("{id} does not exist"), "correct elastic_ip");
+                    let fault = Problem::new(format!("{id} does not exist"), "correct elastic_ip");
                     Some(items(root, "addressesSet").next().context(fault)?)
                 }
                 Resource::Route { table, vip } => Some(route(root, table, *vip)?)
@@ -221,7 +221,7 @@ impl Aws {
         let remedy = "across subnets, use route_tables or elastic_ip";
         for vip in &self.target.vips {
             let why = format!("{vip} is not in its subnet {subnet}");
-            ensure!(network.contains(*vip), Fault::new(why, remedy));
+            ensure!(network.contains(*vip), Problem::new(why, remedy));
         }
         Ok(())
     }
@@ -244,8 +244,8 @@ impl Aws {
         }
         let (name, room) = (&self.target.interface, self.room.unwrap_or(usize::MAX));
         let why = format!("{name} has room for {room} addresses, and needs {all} with all VIPs");
-        ensure!(alone <= room, Fault::new(why, MORE_ROOM));
-        Ok(Outcome::Tested((all > room).then(|| Fault::new(why, MORE_ROOM))))
+        ensure!(alone <= room, Problem::new(why, MORE_ROOM));
+        Ok(Outcome::Tested((all > room).then(|| Problem::new(why, MORE_ROOM))))
     }
 
     /// A role need not allow this call.
@@ -276,7 +276,7 @@ fn route<'a>(reply: Node<'a, 'a>, table: &str, vip: IpAddr) -> anyhow::Result<No
         .filter(|item| text(*item, "routeTableId") == Some(table))
         .flat_map(|item| items(item, "routeSet"))
         .find(|route| keys.iter().any(|key| text(*route, key) == Some(&to)))
-        .context(Fault::new(format!("{table} has no route to {to}"), remedy))
+        .context(Problem::new(format!("{table} has no route to {to}"), remedy))
 }
 
 fn host_route(vip: IpAddr) -> String {
