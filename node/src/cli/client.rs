@@ -17,6 +17,8 @@ use super::interrupt;
 use crate::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 use crate::member::dial::cause;
 
+pub(super) type Client = ControlClient<Channel>;
+
 #[derive(Clone)]
 pub(super) struct Target {
     /// For calls that change the cluster: the command that shows whether the change was applied.
@@ -73,7 +75,7 @@ impl Target {
     /// Connects to the daemon, and runs `work` with the client.
     pub(super) fn call<T>(
         &self,
-        work: impl AsyncFnOnce(ControlClient<Channel>) -> Result<T, tonic::Status>,
+        work: impl AsyncFnOnce(Client) -> tonic::Result<T>,
     ) -> anyhow::Result<T> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let call = async {
@@ -90,6 +92,14 @@ impl Target {
             Some(command) => runtime.block_on(interrupt::warn_during(command, call)),
             None => runtime.block_on(call),
         }
+    }
+
+    /// Makes one call, and returns the reply's message.
+    pub(super) fn ask<T>(
+        &self,
+        call: impl AsyncFnOnce(Client) -> tonic::Result<tonic::Response<T>>,
+    ) -> anyhow::Result<T> {
+        self.call(call).map(tonic::Response::into_inner)
     }
 
     pub(super) fn data_dir(&self) -> &PathBuf {
@@ -130,13 +140,9 @@ impl Target {
         });
         endpoint.connect_with_connector(connect).await.map_err(|error| {
             let why = cause(&error);
-            let mut causes =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
-                    error.source()
-                });
             let is_denied =
                 |error: &std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
-            if causes.any(|error| error.downcast_ref().is_some_and(is_denied)) {
+            if anyhow::Chain::new(&error).any(|error| error.downcast_ref().is_some_and(is_denied)) {
                 return anyhow!("no permission to use {shown}; run the command as root, with sudo");
             }
             let advice = super::units::advice_without_daemon(&self.data_dir);
@@ -177,6 +183,16 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
 
 fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error {
     anyhow!("{address} does not answer as a node of this certificate's cluster: {}", cause(error))
+}
+
+/// The code of the daemon's error, unless the call failed in another way.
+pub(super) fn code_of(error: &anyhow::Error) -> Option<Code> {
+    error.downcast_ref().map(|CallError(status)| status.code())
+}
+
+/// Replaces the error of a daemon that does not know the call.
+pub(super) fn if_too_old(message: &'static str) -> impl Fn(anyhow::Error) -> anyhow::Error {
+    move |error| if code_of(&error) == Some(Code::Unimplemented) { anyhow!(message) } else { error }
 }
 
 #[cfg(test)]

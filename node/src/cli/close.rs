@@ -9,14 +9,13 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_raft::identity::Directory;
 
 use super::args::Close;
+use super::need_root;
 use crate::director::{guard, leftovers};
 use crate::support::out;
 use crate::support::paths::{JOURNALS, PINS, pin_dir, services_journal};
 
 pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("close needs root: it unbinds addresses and closes the fence");
-    }
+    need_root("close needs root: it unbinds addresses and closes the fence")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if args.all {
         runtime.block_on(free_all())?;

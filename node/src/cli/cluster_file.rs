@@ -10,32 +10,23 @@ use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
 use leasehold_node_core::cluster_file::Settings;
-use leasehold_proto::control::{
-    CompareClusterFileRequest, ExportRequest, ExportResponse, ReloadRequest,
-};
-use tonic::Code;
+use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
 
 use super::args::Output;
-use super::client::{CallError, Target};
+use super::client::{Target, if_too_old};
 use super::progress::with_elapsed_time;
 use super::{keep_serving, revisions, run};
 use crate::member::cluster_file::ClusterFile;
 use crate::support::out;
 
-const OLD_DAEMON: &str = "the daemon runs an earlier version; upgrade and restart it first";
+pub(super) const OLD_DAEMON: &str =
+    "the daemon runs an earlier version; upgrade and restart it first";
 
 /// Makes the daemon compare its file with the cluster, and returns the file's path.
 pub(super) fn compare(target: &Target, after_revision: u64) -> anyhow::Result<String> {
     let request = CompareClusterFileRequest { after_revision };
-    let answer = target.call(async |mut client| client.compare_cluster_file(request).await);
-    Ok(answer.map_err(explain_unimplemented)?.into_inner().path)
-}
-
-pub(super) fn explain_unimplemented(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref() {
-        Some(CallError(status)) if status.code() == Code::Unimplemented => anyhow!(OLD_DAEMON),
-        Some(_) | None => error,
-    }
+    let answer = target.ask(async |mut client| client.compare_cluster_file(request).await);
+    Ok(answer.map_err(if_too_old(OLD_DAEMON))?.path)
 }
 
 /// `given`, or else the file that the local daemon reads, or would read by default.
@@ -56,10 +47,10 @@ pub(super) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result
 
 pub(super) fn reload(target: &Target, dry_run: bool, output: Output) -> anyhow::Result<()> {
     let call = |dry_run| {
-        let answer = target.with_long_timeout().revising(dry_run).call(async |mut client| {
+        let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
             with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
         });
-        answer.map(tonic::Response::into_inner).map_err(explain_unimplemented)
+        answer.map_err(if_too_old(OLD_DAEMON))
     };
     if !dry_run && keep_serving::can_ask() {
         let planned = call(true)?;
@@ -79,8 +70,7 @@ pub(super) fn reload(target: &Target, dry_run: bool, output: Output) -> anyhow::
 pub(super) fn diff(target: &Target, path: Option<&PathBuf>, local: bool) -> anyhow::Result<()> {
     let path = locate(target, path)?;
     let (config, file) = super::config::read_for_diff(&path)?;
-    let request = ExportRequest { local, revision: None };
-    let running = target.call(async |mut client| client.export(request).await)?.into_inner();
+    let running = super::config::fetch(target, local, None)?;
     let stated = file.map(|file| file.settings).unwrap_or_default();
     let before = if stated.is_empty() { stated } else { settings_of(&running)?.limited_to(stated) };
     let text =

@@ -40,15 +40,10 @@ impl Document {
         match extension.as_deref().or(is_stdin.then_some("toml")) {
             Some("conf") => Ok(Self { name, text, cluster: None, is_keepalived: true }),
             Some("toml") => {
-                let (section, document) = split(&text);
+                let (section, text) = split(&text);
                 let cluster =
                     (!section.trim().is_empty()).then(|| ClusterFile::parse(path, &section));
-                Ok(Self {
-                    name,
-                    text: document,
-                    cluster: cluster.transpose()?,
-                    is_keepalived: false,
-                })
+                Ok(Self { name, text, cluster: cluster.transpose()?, is_keepalived: false })
             }
             Some(_) | None => {
                 bail!(
@@ -205,16 +200,12 @@ pub(super) fn submit(
 
 fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse> {
     let target = target.revising(request.dry_run);
-    let answer = target.call(async |mut node| {
-        with_replication_progress(node.clone(), node.apply(request)).await
-    })?;
-    Ok(answer.into_inner())
+    target.ask(async |mut node| with_replication_progress(node.clone(), node.apply(request)).await)
 }
 
 /// Fetches the current configuration and its revision.
 pub(super) fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
-    let request = ExportRequest::default();
-    let answer = target.call(async |mut client| client.export(request).await)?.into_inner();
+    let answer = fetch(target, false, None)?;
     let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
     match (config, faults.iter().find(|fault| fault.is_error())) {
         (Some(config), None) => Ok((config, answer.revision)),
@@ -254,7 +245,7 @@ pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     if let Some(node) = &args.keepalived {
         return export_keepalived(target, args, node);
     }
-    let mut answer = fetch(target, args)?;
+    let mut answer = fetch(target, args.local, args.revision)?;
     if args.to_cluster_file {
         return cluster_file::rewrite(target, &answer, args.json);
     }
@@ -270,9 +261,12 @@ pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     out::data(&answer.toml)
 }
 
-fn fetch(target: &Target, args: &Export) -> anyhow::Result<ExportResponse> {
-    let request = ExportRequest { local: args.local, revision: args.revision };
-    Ok(target.call(async |mut client| client.export(request).await)?.into_inner())
+pub(super) fn fetch(
+    target: &Target,
+    local: bool,
+    revision: Option<u64>,
+) -> anyhow::Result<ExportResponse> {
+    target.ask(async |mut client| client.export(ExportRequest { local, revision }).await)
 }
 
 /// Prints one director's keepalived.conf, and a note for each setting that keepalived's format
@@ -280,7 +274,7 @@ fn fetch(target: &Target, args: &Export) -> anyhow::Result<ExportResponse> {
 fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
     let (name, toml) = match &args.from {
         Some(file) => (file.display().to_string(), split(&read(file)?).1),
-        None => ("the configuration".to_owned(), fetch(target, args)?.toml),
+        None => ("the configuration".to_owned(), fetch(target, args.local, args.revision)?.toml),
     };
     let (config, diagnostics) = document::parse_toml(&name, &toml);
     // Warnings were shown when the configuration was applied.

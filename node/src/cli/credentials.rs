@@ -8,7 +8,7 @@ use leasehold_proto::control::{
 use leasehold_raft::identity::{Identity, Rights};
 use serde_json::{Value, json};
 
-use super::args::{Certificate, ClientRole, NewCertificate, Output, Role, Token};
+use super::args::{Certificate, ClientRole, NewCertificate, Output, Token};
 use super::client::Target;
 use super::members::request_change;
 use super::sheet::{Sheet, heading, plain};
@@ -17,7 +17,12 @@ use crate::support::utc::utc;
 
 pub(super) fn token(target: &Target, command: Token) -> anyhow::Result<()> {
     match command {
-        Token::Create { role, expires, output } => create_token(target, role, expires, output),
+        Token::Create { role, expires: ttl_seconds, output } => {
+            let request = CreateTokenRequest { role, ttl_seconds };
+            let token = target.ask(async |mut client| client.create_token(request).await)?.token;
+            let json = json!({ "token": token, "changed": true });
+            out::data(&if output.json { json.to_string() } else { token })
+        }
         Token::List(output) => print(fetch(target)?.tokens, "issuer", output),
         Token::Revoke { token, output } => {
             request_change(target, "revoking", output, async |mut client| {
@@ -37,26 +42,6 @@ pub(super) fn certificate(target: &Target, command: Certificate) -> anyhow::Resu
             })
         }
     }
-}
-
-fn create_token(
-    target: &Target,
-    role: Role,
-    ttl_seconds: u64,
-    output: Output,
-) -> anyhow::Result<()> {
-    let role = match role {
-        Role::Director => "director",
-        Role::Witness => "witness",
-    };
-    let request = CreateTokenRequest { role: role.to_owned(), ttl_seconds };
-    let token =
-        target.call(async |mut client| client.create_token(request).await)?.into_inner().token;
-    out::data(&if output.json {
-        json!({ "token": token, "changed": true }).to_string()
-    } else {
-        token
-    })
 }
 
 /// Needs only the data directory, so that an operator can get a certificate while the cluster is down.
@@ -79,9 +64,7 @@ pub(super) fn create_certificate(target: &Target, new: &NewCertificate) -> anyho
 }
 
 fn fetch(target: &Target) -> anyhow::Result<ListCredentialsResponse> {
-    let list =
-        target.call(async |mut client| client.list_credentials(ListCredentialsRequest {}).await);
-    Ok(list?.into_inner())
+    target.ask(async |mut client| client.list_credentials(ListCredentialsRequest {}).await)
 }
 
 /// `name_key` says what the credentials' names are.

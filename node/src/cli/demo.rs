@@ -9,6 +9,7 @@ use leasehold_lab::cluster::{Cluster, Fault, FaultResult, Plan, SOON, measure_fa
 use leasehold_lab::peers::web::{self, Web};
 use leasehold_lab::{Host, Lan, until};
 
+use super::need_root;
 use crate::support::out;
 
 const INSTANCE: &str = "VI_1";
@@ -27,9 +28,7 @@ const FAULTS: [Fault; 6] = [
 ];
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("demo needs root: it creates network namespaces and loads the fence");
-    }
+    need_root("demo needs root: it creates network namespaces and loads the fence")?;
     for (program, package) in [("ip", "iproute2"), ("nft", "nftables"), ("nsenter", "util-linux")] {
         if !on_path(program) {
             bail!("demo needs {program}; install it with `apt-get install {package}`");

@@ -10,7 +10,7 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse, EditRequest, edit_re
 use tonic::Code;
 
 use super::args::{Global, Instance, Vs};
-use super::client::{CallError, Target};
+use super::client::{CallError, Target, code_of};
 use super::edit_args::{EditArgs, Kind, exit_with_usage_error};
 use super::{config, keep_serving};
 use crate::api::grpc::edit::{apply_edit, parse_edit, with_summary};
@@ -36,10 +36,7 @@ pub(super) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
                 let server = servers::virtual_server_named(&config, &asked)?.clone();
                 config.virtual_servers = vec![server].into();
             }
-            if *json {
-                return out::data(&serde_json::to_string(&config.virtual_servers)?);
-            }
-            print_list(&config, Noun::VirtualServer)
+            print_list(&config, Noun::VirtualServer, json.then_some(&config.virtual_servers))
         }
     }
 }
@@ -59,10 +56,7 @@ pub(super) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()
                     bail!("no instance is called {name}; configured: {known}");
                 }
             }
-            if *json {
-                return out::data(&serde_json::to_string(&config.instances)?);
-            }
-            print_list(&config, Noun::Instance)
+            print_list(&config, Noun::Instance, json.then_some(&config.instances))
         }
     }
 }
@@ -72,15 +66,19 @@ pub(super) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
         Global::Set(args) => edit(target, args),
         Global::List { json } => {
             let (config, _) = config::fetch_current(target)?;
-            if *json {
-                return out::data(&serde_json::to_string(&config.global)?);
-            }
-            print_list(&config, Noun::Global)
+            print_list(&config, Noun::Global, json.then_some(&config.global))
         }
     }
 }
 
-fn print_list(config: &Config, noun: Noun) -> anyhow::Result<()> {
+fn print_list(
+    config: &Config,
+    noun: Noun,
+    json: Option<impl serde::Serialize>,
+) -> anyhow::Result<()> {
+    if let Some(json) = json {
+        return out::data(&serde_json::to_string(&json)?);
+    }
     let lines: Vec<String> = list(config, noun).iter().map(|item| item.to_text()).collect();
     if lines.is_empty() {
         out::note("none configured");
@@ -131,9 +129,9 @@ pub(super) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
 
 fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     let editing = target.revising(request.dry_run);
-    let answer = match editing.call(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if code(&error) == Some(Code::Unimplemented) => edit_locally(target, request),
-        answer => answer.map(tonic::Response::into_inner),
+    let answer = match editing.ask(async |mut client| client.edit(request.clone()).await) {
+        Err(error) if code_of(&error) == Some(Code::Unimplemented) => edit_locally(target, request),
+        answer => answer,
     };
     answer.map_err(print_all_but_last)
 }
@@ -154,11 +152,7 @@ fn edit_locally(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyR
         };
         match config::submit(target, &edited.config, request) {
             Ok(answer) => return Ok(with_summary(answer, edited)),
-            Err(error) if is_refused(&error) => {
-                if fetch_current(target)?.1 == revision {
-                    return Err(error);
-                }
-            }
+            Err(error) if is_refused(&error) && fetch_current(target)?.1 != revision => {}
             Err(error) => return Err(error),
         }
     }
@@ -172,7 +166,7 @@ fn edit_locally(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyR
 fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
     for _ in 0..READS {
         match config::fetch_current(target) {
-            Err(error) if code(&error) == Some(Code::Unavailable) => std::thread::sleep(PAUSE),
+            Err(error) if code_of(&error) == Some(Code::Unavailable) => std::thread::sleep(PAUSE),
             other => return other,
         }
     }
@@ -198,9 +192,5 @@ fn print_all_but_last(error: anyhow::Error) -> anyhow::Error {
 
 /// Whether the cluster definitely did not apply the change.
 fn is_refused(error: &anyhow::Error) -> bool {
-    matches!(code(error), Some(Code::FailedPrecondition | Code::Aborted))
-}
-
-fn code(error: &anyhow::Error) -> Option<Code> {
-    error.downcast_ref::<CallError>().map(|answer| answer.0.code())
+    matches!(code_of(error), Some(Code::FailedPrecondition | Code::Aborted))
 }

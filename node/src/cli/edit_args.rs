@@ -78,10 +78,8 @@ impl<K: Kind> clap::Args for EditArgs<K> {
             .help(K::WORDS)
             .num_args(0..)
             .action(ArgAction::Append);
-        let dry_run = Arg::new("dry_run")
-            .long("dry-run")
-            .help("Show what would happen, and change nothing")
-            .action(ArgAction::SetTrue);
+        let switch = |id, long, help| Arg::new(id).long(long).help(help).action(ArgAction::SetTrue);
+        let dry_run = switch("dry_run", "dry-run", "Show what would happen, and change nothing");
         // For `vs` and `rs`, `-m` is reserved: it means masquerading, as in ipvsadm.
         let has_short = matches!(K::NOUN, Noun::Instance | Noun::Global);
         let message = Arg::new("message")
@@ -89,19 +87,12 @@ impl<K: Kind> clap::Args for EditArgs<K> {
             .long("message")
             .value_name("TEXT")
             .help("The reason for the change, shown by `history`");
-        let json = Arg::new("json").long("json").help("Print JSON").action(ArgAction::SetTrue);
-        let mut command = command
-            .args(flags(K::NOUN, K::VERB).map(option))
-            .args([words, dry_run, message, json])
-            .after_help(HELP);
-        if removes_instances::<K>() {
-            let allow = Arg::new("allow_empty")
-                .long("allow-empty")
-                .help("Allow removing the last instance, which removes every VIP")
-                .action(ArgAction::SetTrue);
-            command = command.arg(allow);
-        }
+        let help = "Allow removing the last instance, which removes every VIP";
         command
+            .args(flags(K::NOUN, K::VERB).map(option))
+            .args([words, dry_run, message, switch("json", "json", "Print JSON")])
+            .args(removes_instances::<K>().then(|| switch("allow_empty", "allow-empty", help)))
+            .after_help(HELP)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
@@ -114,10 +105,7 @@ fn removes_instances<K: Kind>() -> bool {
 }
 
 fn option(flag: &'static Flag) -> Arg {
-    let mut arg = Arg::new(flag.long).long(flag.long).help(flag.help);
-    if let Some(short) = flag.short {
-        arg = arg.short(short);
-    }
+    let mut arg = Arg::new(flag.long).long(flag.long).short(flag.short).help(flag.help);
     let Some(value) = flag.value else { return arg.action(ArgAction::SetTrue) };
     arg = arg.value_name(value);
     arg = arg.action(if flag.many { ArgAction::Append } else { ArgAction::Set });

@@ -2,10 +2,9 @@
 
 use leasehold_proto::control::{EventsRequest, EventsResponse};
 use serde_json::Value;
-use tonic::Code;
 
 use super::args::Events;
-use super::client::{CallError, Target};
+use super::client::{Target, if_too_old};
 use super::sheet::{Sheet, Tone};
 use crate::support::out;
 use crate::support::utc::utc;
@@ -27,21 +26,11 @@ pub(super) fn events(target: &Target, args: &Events) -> anyhow::Result<()> {
         }
         Ok(Ok(count))
     });
-    match printed {
-        Err(error)
-            if error
-                .downcast_ref()
-                .is_some_and(|CallError(status)| status.code() == Code::Unimplemented) =>
-        {
-            anyhow::bail!("the daemon's version is too old to record events; upgrade it")
-        }
-        printed => {
-            if printed?? == 0 && !args.json {
-                out::note("no events");
-            }
-            Ok(())
-        }
+    let too_old = if_too_old("the daemon's version is too old to record events; upgrade it");
+    if printed.map_err(too_old)?? == 0 && !args.json {
+        out::note("no events");
     }
+    Ok(())
 }
 
 fn line(event: &EventsResponse) -> String {

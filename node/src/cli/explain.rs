@@ -9,7 +9,7 @@ use leasehold_proto::control::{ExplainRequest, ExplainResponse};
 use tonic::Code;
 
 use super::args::Explain;
-use super::client::{CallError, Target};
+use super::client::{Target, code_of};
 use super::progress::with_elapsed_time;
 use super::sheet::Sheet;
 use super::show;
@@ -36,11 +36,8 @@ pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
 
 /// Tries `name` as a name first, because an instance may be named like an address.
 fn by_name_or_vip(target: &Target, name: &str) -> anyhow::Result<Vec<ExplainResponse>> {
-    let is_not_found = |error: &anyhow::Error| {
-        error.downcast_ref().is_some_and(|CallError(status)| status.code() == Code::NotFound)
-    };
     match (fetch(target, vec![name.to_owned()]), address(name)) {
-        (Err(error), Some(vip)) if is_not_found(&error) => {
+        (Err(error), Some(vip)) if code_of(&error) == Some(Code::NotFound) => {
             let names = instances(&show::fetch(target)?, Some(vip));
             ensure!(!names.is_empty(), "no instance has the VIP {vip}; see `leasehold status`");
             fetch(target, names)

@@ -10,7 +10,7 @@ use leasehold_node_core::status::Status;
 use super::args::Output;
 use super::client::Target;
 use super::sheet::{Sheet, Tone};
-use super::show::{self, Part};
+use super::show;
 use crate::support::out;
 use crate::support::status::decode;
 
@@ -34,7 +34,7 @@ fn describe(target: &Target, output: Output) -> anyhow::Result<(String, u8)> {
     let status = decode(&text)?;
     let code = of_status(&status)?.verdict.number();
     if output.json {
-        return Ok((show::part(&text, Part::Health)?.to_string(), code));
+        return Ok((show::part(&text, "/health")?.to_string(), code));
     }
     let mut sheet = Sheet::for_stdout();
     render(&mut sheet, &status, usize::MAX);

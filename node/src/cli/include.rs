@@ -53,11 +53,8 @@ enum Entry {
 fn text_of(path: &Path) -> Result<Entry, String> {
     let failed = |error: Error| format!("reading {}: {error}", path.display());
     match fs::metadata(path) {
-        Ok(metadata) => {
-            if let Some(what) = skip_reason(&metadata) {
-                return Ok(Entry::Skipped(what));
-            }
-        }
+        Ok(metadata) if let Some(what) = skip_reason(&metadata) => return Ok(Entry::Skipped(what)),
+        Ok(_) => {}
         // The path was listed a moment ago, so "not found" means a dangling symbolic link.
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(Entry::Skipped("a broken symbolic link"));

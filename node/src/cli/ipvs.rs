@@ -1,7 +1,5 @@
 //! `leasehold ipvs`: prints the kernel's IPVS table in the layout of `ipvsadm`.
 
-use std::fmt::Write;
-
 use leasehold_proto::control::KernelTableRequest;
 use serde_json::Value;
 
@@ -11,7 +9,7 @@ use crate::support::out;
 
 pub(super) fn ipvs(target: &Target, args: &Ipvs) -> anyhow::Result<()> {
     let request = KernelTableRequest {};
-    let answer = target.call(async |mut client| client.kernel_table(request).await)?.into_inner();
+    let answer = target.ask(async |mut client| client.kernel_table(request).await)?;
     if args.json {
         return out::data(&answer.json);
     }
@@ -20,63 +18,41 @@ pub(super) fn ipvs(target: &Target, args: &Ipvs) -> anyhow::Result<()> {
 }
 
 fn text(table: &Value, numbers: Numbers) -> String {
-    let mut text = format!(
-        "IP Virtual Server version {} (size={})\n",
-        str_or_dash(&table["version"]),
-        table["connection_table_size"]
-    );
-    // Writing to a string can't fail.
-    let _ = match numbers {
-        Numbers::Connections => writeln!(
-            text,
-            "Prot LocalAddress:Port Scheduler Flags\n  \
-             -> RemoteAddress:Port           Forward Weight ActiveConn InActConn"
-        ),
-        Numbers::Totals => writeln!(
-            text,
-            "Prot LocalAddress:Port               Conns   InPkts  OutPkts  InBytes OutBytes\n  \
-             -> RemoteAddress:Port"
-        ),
-        Numbers::Rates => writeln!(
-            text,
-            "Prot LocalAddress:Port                 CPS    InPPS   OutPPS    InBPS   OutBPS\n  \
-             -> RemoteAddress:Port"
-        ),
+    let (version, size) = (str_or_dash(&table["version"]), &table["connection_table_size"]);
+    let (of_service, of_server) = match numbers {
+        Numbers::Connections => {
+            ("Scheduler Flags", "           Forward Weight ActiveConn InActConn")
+        }
+        Numbers::Totals => ("              Conns   InPkts  OutPkts  InBytes OutBytes", ""),
+        Numbers::Rates => ("                CPS    InPPS   OutPPS    InBPS   OutBPS", ""),
     };
-    let mut services: Vec<&Value> = table["services"].as_array().into_iter().flatten().collect();
-    services.sort_by_key(|service| {
-        (str_or_dash(&service["protocol"]), str_or_dash(&service["address"]))
-    });
-    for service in services {
+    let mut text = format!("IP Virtual Server version {version} (size={size})\n");
+    text += &format!("Prot LocalAddress:Port {of_service}\n  -> RemoteAddress:Port{of_server}\n");
+    for service in sorted(&table["services"]) {
         let (protocol, address) = (prot(service), str_or_dash(&service["address"]));
-        let _ = match numbers {
-            Numbers::Connections => writeln!(text, "{protocol}  {address} {}", options(service)),
-            Numbers::Totals | Numbers::Rates => {
-                writeln!(text, "{protocol}  {address:<27}{}", stats(service, numbers))
-            }
+        text += &match stats(service, numbers) {
+            Some(stats) => format!("{protocol}  {address:<27}{stats}\n"),
+            None => format!("{protocol}  {address} {}\n", options(service)),
         };
-        let mut real: Vec<&Value> =
-            service["real_servers"].as_array().into_iter().flatten().collect();
-        real.sort_by_key(|server| str_or_dash(&server["address"]));
-        for server in real {
-            let address = str_or_dash(&server["address"]);
-            let _ = match numbers {
-                Numbers::Connections => {
-                    let (forward, weight) = (str_or_dash(&server["forward"]), &server["weight"]);
-                    let (active, inactive) = (&server["active"], &server["inactive"]);
-                    let (weight, active) = (weight.to_string(), active.to_string());
-                    let line = format!(
-                        "  -> {address:<28} {forward:<7} {weight:<6} {active:<10} {inactive}"
-                    );
-                    writeln!(text, "{line}")
-                }
-                Numbers::Totals | Numbers::Rates => {
-                    writeln!(text, "  -> {address:<27}{}", stats(server, numbers))
+        for server in sorted(&service["real_servers"]) {
+            let [address, forward] = ["address", "forward"].map(|key| str_or_dash(&server[key]));
+            let [weight, active, inactive] =
+                ["weight", "active", "inactive"].map(|key| server[key].to_string());
+            text += &match stats(server, numbers) {
+                Some(stats) => format!("  -> {address:<27}{stats}\n"),
+                None => {
+                    format!("  -> {address:<28} {forward:<7} {weight:<6} {active:<10} {inactive}\n")
                 }
             };
         }
     }
     text
+}
+
+fn sorted(list: &Value) -> Vec<&Value> {
+    let mut items: Vec<_> = list.as_array().into_iter().flatten().collect();
+    items.sort_by_key(|item| (str_or_dash(&item["protocol"]), str_or_dash(&item["address"])));
+    items
 }
 
 fn prot(service: &Value) -> String {
@@ -118,22 +94,15 @@ fn options(service: &Value) -> String {
     words.join(" ")
 }
 
-fn stats(of: &Value, numbers: Numbers) -> String {
-    let names = match numbers {
-        Numbers::Rates => [
-            "connections_per_s",
-            "in_packets_per_s",
-            "out_packets_per_s",
-            "in_bytes_per_s",
-            "out_bytes_per_s",
-        ],
-        Numbers::Totals | Numbers::Connections => {
-            ["connections", "in_packets", "out_packets", "in_bytes", "out_bytes"]
-        }
+fn stats(of: &Value, numbers: Numbers) -> Option<String> {
+    let suffix = match numbers {
+        Numbers::Connections => return None,
+        Numbers::Totals => "",
+        Numbers::Rates => "_per_s",
     };
-    names.iter().fold(String::new(), |line, name| {
-        line + &format!(" {:>8}", short(of["stats"][name].as_u64().unwrap_or(0)))
-    })
+    let names = ["connections", "in_packets", "out_packets", "in_bytes", "out_bytes"];
+    let values = names.map(|name| of["stats"][format!("{name}{suffix}")].as_u64().unwrap_or(0));
+    Some(values.map(|value| format!(" {:>8}", short(value))).concat())
 }
 
 /// Abbreviates a number to fit eight columns, as `ipvsadm` does.

@@ -20,7 +20,7 @@ use nix::unistd::Pid;
 use super::args::{Arguments, Command};
 use super::client::Target;
 use super::recover::{is_mount_point, path_to_keep};
-use super::{close, show, units};
+use super::{close, need_root, show, units};
 use crate::director::leftovers;
 use crate::member::cluster_file::ClusterFile;
 use crate::member::own_address;
@@ -39,9 +39,7 @@ pub(super) fn leave(target: &Target) -> anyhow::Result<()> {
              `leasehold member remove NODE`"
         );
     }
-    if !nix::unistd::geteuid().is_root() {
-        bail!("leave needs root: it stops the daemon and unbinds the VIPs");
-    }
+    need_root("leave needs root: it stops the daemon and unbinds the VIPs")?;
     let data_dir = target.data_dir();
     let (Settings { name, cluster, role, .. }, _) = Identity::read(data_dir)?;
     let daemon_pid = locking_pid(data_dir);

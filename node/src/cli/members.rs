@@ -2,17 +2,15 @@
 
 use anyhow::Context;
 use leasehold_proto::control::change_member_request::Change;
-use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
     ChangeMemberRequest, Done, DrainRequest, MoveRequest, PauseRequest, SetQuorumRequest,
     SilenceRequest,
 };
 use serde_json::json;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::args::{Member, Output, QuorumKind, Silence};
-use super::client::Target;
+use super::client::{Client, Target, if_too_old};
 use super::progress::with_elapsed_time;
 use super::{credentials, member_address, show};
 use crate::support::out;
@@ -83,13 +81,9 @@ pub(super) fn pause(
     let request = PauseRequest { seconds, message: message.unwrap_or_default() };
     let too_old = "the daemon runs an earlier version, which can't pause; upgrade it first";
     request_change(target, "asking the leader", output, async |mut client| {
-        match client.pause(request).await {
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                Err(Status::failed_precondition(too_old))
-            }
-            result => result,
-        }
+        client.pause(request).await
     })
+    .map_err(if_too_old(too_old))
 }
 
 pub(super) fn quorum(
@@ -138,9 +132,9 @@ pub(super) fn request_change(
     target: &Target,
     doing: &str,
     output: Output,
-    call: impl AsyncFnOnce(ControlClient<Channel>) -> Result<Response<Done>, Status>,
+    call: impl AsyncFnOnce(Client) -> Result<Response<Done>, Status>,
 ) -> anyhow::Result<()> {
     let target = target.changing("status");
-    let answer = target.call(async |client| with_elapsed_time(doing, call(client)).await)?;
-    out::done(&answer.get_ref().message, !answer.get_ref().unchanged, output.json)
+    let answer = target.ask(async |client| with_elapsed_time(doing, call(client)).await)?;
+    out::done(&answer.message, !answer.unchanged, output.json)
 }

@@ -141,3 +141,8 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     };
     done.map(|()| ExitCode::SUCCESS)
 }
+
+fn need_root(refusal: &'static str) -> anyhow::Result<()> {
+    anyhow::ensure!(nix::unistd::geteuid().is_root(), refusal);
+    Ok(())
+}

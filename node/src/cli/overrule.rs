@@ -2,10 +2,9 @@
 
 use clap::Args;
 use leasehold_proto::control::OverruleRequest;
-use tonic::Status;
 
 use super::args::Output;
-use super::client::Target;
+use super::client::{Target, if_too_old};
 use super::keep_serving::{ask_yes, can_ask};
 use super::members::request_change;
 use crate::support::out;
@@ -28,10 +27,7 @@ pub(super) fn overrule(target: &Target, args: Overrule) -> anyhow::Result<()> {
     }
     let too_old = "the daemon runs an earlier version, which can't overrule; upgrade it first";
     request_change(target, "asking the leader", args.output, async |mut client| {
-        let reply = client.overrule(OverruleRequest { fork: args.fork }).await;
-        reply.map_err(|status| match status.code() == tonic::Code::Unimplemented {
-            true => Status::failed_precondition(too_old),
-            false => status,
-        })
+        client.overrule(OverruleRequest { fork: args.fork }).await
     })
+    .map_err(if_too_old(too_old))
 }

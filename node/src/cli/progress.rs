@@ -1,13 +1,11 @@
 //! Shows on a terminal what a command is waiting for, and for how long.
 
-use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use leasehold_proto::control::HistoryRequest;
-use leasehold_proto::control::control_client::ControlClient;
-use tonic::transport::Channel;
 
+use super::client::Client;
 use crate::support::out::StatusLine;
 
 /// The refresh interval. A call that finishes sooner shows no progress line.
@@ -15,40 +13,37 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Awaits `change`. Meanwhile, polls `node` and shows the progress of replication.
 pub(super) async fn with_replication_progress<T>(
-    node: ControlClient<Channel>,
+    mut node: Client,
     change: impl Future<Output = T>,
 ) -> T {
-    tokio::select! {
-        done = change => done,
-        never = show(node), if std::io::stderr().is_terminal() => match never {},
-    }
+    let mut percent = None;
+    let step = async || {
+        let answer = node.history(HistoryRequest { local: true, limit: 1 }).await;
+        percent = answer.ok().and_then(|history| history.get_ref().incoming_percent).or(percent);
+        percent.map_or("checking".to_owned(), |percent| format!("replicating: {percent} %"))
+    };
+    with_progress(change, step).await
 }
 
 /// Awaits `answer`. Meanwhile, shows `doing` and the elapsed time.
 pub(super) async fn with_elapsed_time<T>(doing: &str, answer: impl Future<Output = T>) -> T {
-    tokio::select! {
-        done = answer => done,
-        never = count(doing), if std::io::stderr().is_terminal() => match never {},
-    }
+    with_progress(answer, async || doing.to_owned()).await
 }
 
-async fn count(doing: &str) -> Infallible {
-    let (begun, mut line) = (Instant::now(), StatusLine::default());
-    loop {
-        tokio::time::sleep(REFRESH_INTERVAL).await;
-        line.show(&format!("{doing} ({} s)", begun.elapsed().as_secs()));
-    }
-}
-
-async fn show(mut node: ControlClient<Channel>) -> Infallible {
-    let (begun, mut line) = (Instant::now(), StatusLine::default());
-    let mut step = "checking".to_owned();
-    loop {
-        tokio::time::sleep(REFRESH_INTERVAL).await;
-        let answer = node.history(HistoryRequest { local: true, limit: 1 }).await;
-        if let Some(percent) = answer.ok().and_then(|history| history.get_ref().incoming_percent) {
-            step = format!("replicating: {percent} %");
+/// Awaits `work`. Meanwhile, shows the text of `step` and the elapsed time.
+async fn with_progress<T>(
+    work: impl Future<Output = T>,
+    mut step: impl AsyncFnMut() -> String,
+) -> T {
+    let show = async {
+        let (begun, mut line) = (Instant::now(), StatusLine::default());
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            line.show(&format!("{} ({} s)", step().await, begun.elapsed().as_secs()));
         }
-        line.show(&format!("{step} ({} s)", begun.elapsed().as_secs()));
+    };
+    tokio::select! {
+        done = work => done,
+        never = show, if std::io::stderr().is_terminal() => never,
     }
 }

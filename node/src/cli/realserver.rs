@@ -8,6 +8,7 @@ use leasehold_dataplane::real::{AppliedChange, Mode, VipSetup, required_changes}
 use leasehold_dataplane::realserver::{RealServers, default_routes};
 
 use super::args::{RealServer, RealServerMode, RealServerOptions};
+use super::need_root;
 use crate::support::out;
 
 /// The state directory is under `/run`, because it records kernel state that a reboot resets.
@@ -36,20 +37,10 @@ fn up(
     let of = VipSetup { mode, gateway };
     check(&options.vip)?;
     if options.print {
-        for vip in &options.vip {
-            for thing in required_changes(*vip, of) {
-                out::data(&thing.to_string())?;
-            }
-        }
-        return Ok(());
+        let mut changes = options.vip.iter().flat_map(|vip| required_changes(*vip, of));
+        return changes.try_for_each(|change| out::data(&change.to_string()));
     }
-    need_root()?;
-    let mut servers = RealServers::open(directory(options))?;
-    let mut changes = Vec::new();
-    for vip in &options.vip {
-        changes.extend(servers.up(*vip, of)?);
-    }
-    print_changes(&changes)?;
+    change_each(options, |servers, vip| Ok(servers.up(vip, of)?))?;
     if let (Mode::Nat, None, Some(vip)) = (mode, gateway, options.vip.first()) {
         let routes = default_routes(*vip)?;
         let routes = if routes.is_empty() { "none".to_owned() } else { routes };
@@ -72,13 +63,7 @@ fn down(options: &RealServerOptions) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    need_root()?;
-    let mut servers = RealServers::open(directory(options))?;
-    let mut changes = Vec::new();
-    for vip in &options.vip {
-        changes.extend(servers.down(*vip)?);
-    }
-    print_changes(&changes)
+    change_each(options, |servers, vip| Ok(servers.down(vip)?))
 }
 
 fn directory(options: &RealServerOptions) -> &Path {
@@ -95,14 +80,16 @@ fn check(vips: &[IpAddr]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn need_root() -> anyhow::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("realserver needs root: it changes addresses and settings of this machine");
+/// Changes the settings for each VIP, and prints what was done.
+fn change_each(
+    options: &RealServerOptions,
+    change: impl Fn(&mut RealServers, IpAddr) -> anyhow::Result<Vec<String>>,
+) -> anyhow::Result<()> {
+    need_root("realserver needs root: it changes addresses and settings of this machine")?;
+    let (mut servers, mut changes) = (RealServers::open(directory(options))?, Vec::new());
+    for vip in &options.vip {
+        changes.extend(change(&mut servers, *vip)?);
     }
-    Ok(())
-}
-
-fn print_changes(changes: &[String]) -> anyhow::Result<()> {
     if changes.is_empty() {
         return out::data("nothing to do");
     }

@@ -23,6 +23,7 @@ use leasehold_raft::identity::{Directory, Identity, Settings, check_address, fou
 use leasehold_raft::state::{Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
 
+use super::need_root;
 use super::units::how_to_start;
 use crate::director::guard;
 use crate::director::leftovers;
@@ -54,9 +55,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
     if !args.address.is_empty() {
         return super::member_address::renumber(data_dir, &args.address);
     }
-    if !nix::unistd::geteuid().is_root() {
-        bail!("recover needs root: it removes the old cluster's fence");
-    }
+    need_root("recover needs root: it removes the old cluster's fence")?;
     let directory = Directory::open(data_dir)?;
     let listen = args.listen.as_ref().unwrap_or(&directory.settings().listen).clone();
     if args.listen.is_some() {
@@ -84,9 +83,9 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         warn_if_unconfirmed(found.newer.as_ref().unwrap_or(&survey.state));
         warn_if_address_missing(&listen, &survey.state);
         confirm(&others, &survey.state)?;
-        let made = rebuild(data_dir, &directory, &survey, found.newer.as_ref(), listen)?;
+        let (path, cluster) = rebuild(data_dir, &directory, &survey, found.newer.as_ref(), listen)?;
         remove_old_fence(&pin_dir(&directory.identity())).await?;
-        swap(data_dir, &made)
+        swap(data_dir, directory.settings(), &path, &cluster)
     })
 }
 
@@ -207,26 +206,19 @@ async fn remove_old_fence(pin_dir: &Path) -> anyhow::Result<()> {
     Fence::remove(pin_dir).context("removing the old cluster's fence")
 }
 
-struct NewNode {
-    path: PathBuf,
-    cluster: String,
-    old_cluster: String,
-    name: String,
-}
-
-/// Creates the new cluster's data directory next to the old directory.
+/// Creates the new cluster's data directory next to the old one. Returns it and the cluster's id.
 fn rebuild(
     data_dir: &Path,
     old: &Directory,
     survey: &StoreContents,
     newer: Option<&State>,
     listen: String,
-) -> anyhow::Result<NewNode> {
+) -> anyhow::Result<(PathBuf, String)> {
     let path = data_dir.with_added_extension("recovering");
     if path.exists() {
         bail!("{} is left over from an earlier attempt; remove it and try again", path.display());
     }
-    let Settings { node, name, timing, cluster: old_cluster, .. } = old.settings().clone();
+    let Settings { node, name, timing, .. } = old.settings().clone();
     // A node that has moved keeps none of its other addresses.
     let known = old.settings().addresses();
     let addresses = if known.listen == listen { known } else { listen.as_str().into() };
@@ -242,7 +234,7 @@ fn rebuild(
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
-    Ok(NewNode { path, cluster: founded.cluster, old_cluster, name })
+    Ok((path, founded.cluster))
 }
 
 /// What the cluster of `new` keeps of the cluster in which this node was `old`.
@@ -266,14 +258,14 @@ pub(super) fn path_to_keep(data_dir: &Path, cluster: &str) -> PathBuf {
 }
 
 /// Renames the old data directory to keep it, and moves the new directory into its place.
-fn swap(data_dir: &Path, made: &NewNode) -> anyhow::Result<()> {
-    let kept = path_to_keep(data_dir, &made.old_cluster);
+fn swap(data_dir: &Path, old: &Settings, new: &Path, cluster: &str) -> anyhow::Result<()> {
+    let kept = path_to_keep(data_dir, &old.cluster);
     let rename = |from: &Path, to: &Path| {
         std::fs::rename(from, to)
             .with_context(|| format!("renaming {} to {}", from.display(), to.display()))
     };
     rename(data_dir, &kept)?;
-    if let Err(error) = rename(&made.path, data_dir) {
+    if let Err(error) = rename(new, data_dir) {
         rename(&kept, data_dir)?;
         return Err(error);
     }
@@ -281,10 +273,9 @@ fn swap(data_dir: &Path, made: &NewNode) -> anyhow::Result<()> {
     let parent = parent.parent().context("the data directory has no parent directory")?;
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
-        "{} is node 1 of the new cluster {}; the old data is kept in {}; next: {}, then \
+        "{} is node 1 of the new cluster {cluster}; the old data is kept in {}; next: {}, then \
          run `leasehold rejoin` on each other member that still runs, or empty its data directory",
-        made.name,
-        made.cluster,
+        old.name,
         kept.display(),
         how_to_start(data_dir)
     ))

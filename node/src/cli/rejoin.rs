@@ -15,16 +15,14 @@ use leasehold_raft::state::State;
 use leasehold_raft::store;
 
 use super::client::Target;
-use super::{close, leave, show};
+use super::{close, leave, need_root, show};
 use crate::support::out;
 
 pub(super) fn rejoin(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
         bail!("rejoin does not work with --connect; run it on the member that lost the fork");
     }
-    if !nix::unistd::geteuid().is_root() {
-        bail!("rejoin needs root: it stops the daemon and deletes its data");
-    }
+    need_root("rejoin needs root: it stops the daemon and deletes its data")?;
     let data_dir = target.data_dir();
     let (Settings { name, .. }, _) = Identity::read(data_dir)?;
     let status = show::fetch(target).context("only the daemon knows whether it has lost a fork")?;

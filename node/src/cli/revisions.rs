@@ -7,14 +7,14 @@ use anyhow::bail;
 use clap::Args;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
-    self, ApplyResponse, Changed, ConfirmRequest, ExportRequest, ExportResponse, HistoryRequest,
-    RollbackRequest, WatchRequest, changed,
+    self, ApplyResponse, Changed, ConfirmRequest, ExportResponse, HistoryRequest, RollbackRequest,
+    WatchRequest, changed,
 };
 use serde_json::{Value, json};
 use similar::TextDiff;
 
 use super::args::Output;
-use super::client::Target;
+use super::client::{Target, if_too_old};
 use super::members::request_change;
 use super::progress::with_replication_progress;
 use super::show::align;
@@ -86,7 +86,7 @@ pub(super) fn history(target: &Target, args: &History) -> anyhow::Result<()> {
         return follow(target, args);
     }
     let request = HistoryRequest { local: args.local, limit: args.limit.unwrap_or(0) };
-    let answer = target.call(async |mut client| client.history(request).await)?.into_inner();
+    let answer = target.ask(async |mut client| client.history(request).await)?;
     if args.json {
         let mut revisions: Vec<Value> = answer.revisions.iter().map(revision_json).collect();
         for (nth, revision) in revisions.iter_mut().enumerate() {
@@ -142,13 +142,8 @@ pub(super) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
     if args.a.is_none() {
         return cluster_file::diff(target, args.file.as_ref(), args.local);
     }
-    let fetch = |revision| {
-        let request = ExportRequest { local: args.local, revision };
-        target.call(async |mut client| client.export(request).await)
-    };
-    let a = fetch(args.a)?.into_inner();
-    let b = fetch(args.b)?.into_inner();
-    out::text(&unified(&a, &b))
+    let fetch = |revision| super::config::fetch(target, args.local, revision);
+    out::text(&unified(&fetch(args.a)?, &fetch(args.b)?))
 }
 
 fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
@@ -173,7 +168,7 @@ pub(super) fn confirm(
 ) -> anyhow::Result<()> {
     let request = ConfirmRequest { revision };
     request_change(target, "confirming", output, async |mut client| client.confirm(request).await)
-        .map_err(cluster_file::explain_unimplemented)
+        .map_err(if_too_old(cluster_file::OLD_DAEMON))
 }
 
 pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
@@ -186,8 +181,8 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         }
         None => {
             let request = HistoryRequest { local: false, limit: 2 };
-            let history = target.call(async |mut client| client.history(request).await)?;
-            let (current, previous) = current_and_previous(&history.get_ref().revisions)?;
+            let history = target.ask(async |mut client| client.history(request).await)?;
+            let (current, previous) = current_and_previous(&history.revisions)?;
             if !dry_run && !args.json {
                 out::note(&format!("rolling back from revision {current} to revision {previous}"));
             }
@@ -206,7 +201,7 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         ..Default::default()
     };
     let send = |request: RollbackRequest| {
-        target.with_long_timeout().revising(request.dry_run).call(async |mut client| {
+        target.with_long_timeout().revising(request.dry_run).ask(async |mut client| {
             with_replication_progress(client.clone(), client.rollback(request)).await
         })
     };
@@ -216,10 +211,10 @@ pub(super) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         && let Ok(planned) =
             send(RollbackRequest { dry_run: true, preflight: true, ..request.clone() })
     {
-        keep_serving::warn_and_ask(planned.get_ref())?;
-        request.if_revision = Some(planned.get_ref().revision);
+        keep_serving::warn_and_ask(&planned)?;
+        request.if_revision = Some(planned.revision);
     }
-    let answer = send(request)?.into_inner();
+    let answer = send(request)?;
     print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)?;
     if answer.changed && !dry_run && !args.json {
         cluster_file::note_rollback(target);
@@ -290,27 +285,17 @@ fn row(revision: &control::Revision) -> [String; 4] {
 }
 
 fn items(changed: &Changed) -> Value {
-    let what = |item: &changed::Item| match item.what() {
-        changed::What::Added => "added",
-        changed::What::Removed => "removed",
-        changed::What::Changed => "changed",
-        changed::What::Unspecified => "unknown",
-    };
     let all = changed.items.iter();
-    all.map(|item| json!({"kind": item.kind, "name": item.name, "what": what(item)})).collect()
+    all.map(|item| json!({"kind": item.kind, "name": item.name, "what": word_and_sign(item).0}))
+        .collect()
 }
 
 /// Lists the first few changed items, followed by the number of the remaining items.
 fn summary(changed: &Changed) -> String {
     const NAMED: usize = 4;
-    let sign = |item: &changed::Item| match item.what() {
-        changed::What::Added => "+",
-        changed::What::Removed => "-",
-        changed::What::Changed => "~",
-        changed::What::Unspecified => "?",
-    };
     let named = changed.items.iter().take(NAMED).map(|item| {
-        let named = format!("{}{} {}", sign(item), item.kind.replace('_', " "), item.name);
+        let named =
+            format!("{}{} {}", word_and_sign(item).1, item.kind.replace('_', " "), item.name);
         named.trim_end().to_owned()
     });
     let mut named: Vec<String> = named.collect();
@@ -318,6 +303,15 @@ fn summary(changed: &Changed) -> String {
         named.push(format!("and {} more", changed.items.len() - NAMED));
     }
     named.join(", ")
+}
+
+fn word_and_sign(item: &changed::Item) -> (&'static str, char) {
+    match item.what() {
+        changed::What::Added => ("added", '+'),
+        changed::What::Removed => ("removed", '-'),
+        changed::What::Changed => ("changed", '~'),
+        changed::What::Unspecified => ("unknown", '?'),
+    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tracing::Level;
-
-use super::args::{DATA_DIR, Fence, Guard, LogLevel, Run, WatchdogMode};
+use super::args::{DATA_DIR, Fence, Guard, Run, WatchdogMode};
 use crate::daemon;
 use crate::director::guard;
 use crate::director::guard::watchdog;
@@ -16,7 +14,7 @@ use crate::support::{log, priority, signals};
 const OPERATOR_THREADS: usize = 2;
 
 pub(super) fn run(data_dir: PathBuf, args: &Run) -> anyhow::Result<()> {
-    log::start(args.log_level.map(level))?;
+    log::start(args.log_level)?;
     priority::raise(args.real_time);
     priority::lock_code();
     crate::support::sys::free_eagerly();
@@ -95,14 +93,4 @@ fn flush_log(result: anyhow::Result<()>) -> anyhow::Result<()> {
         std::process::exit(i32::from(result.is_err()));
     }
     result
-}
-
-fn level(level: LogLevel) -> Level {
-    match level {
-        LogLevel::Error => Level::ERROR,
-        LogLevel::Warn => Level::WARN,
-        LogLevel::Info => Level::INFO,
-        LogLevel::Debug => Level::DEBUG,
-        LogLevel::Trace => Level::TRACE,
-    }
 }

@@ -1,6 +1,5 @@
 //! `status`, `member list` and `rs list`.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -55,7 +54,7 @@ fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
 
 pub(super) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
     if json {
-        return out::data(&part(&fetch_text(target)?, Part::Nodes)?.to_string());
+        return out::data(&part(&fetch_text(target)?, "/nodes")?.to_string());
     }
     let mut sheet = Sheet::for_stdout();
     overview::nodes(&mut sheet, &fetch(target)?.nodes);
@@ -73,7 +72,7 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
         "no virtual server is called {name}; `leasehold rs list` shows their names"
     );
     if json {
-        let mut all = part(&text, Part::VirtualServers)?;
+        let mut all = part(&text, "/virtual_servers")?;
         return out::data(&Value::from_iter(listed.iter().map(|nth| all[nth].take())).to_string());
     }
     if listed.is_empty() {
@@ -116,29 +115,12 @@ pub(super) fn fetch_membership_text(target: &Target) -> anyhow::Result<String> {
 }
 
 fn request(target: &Target, members_only: bool) -> anyhow::Result<String> {
-    let answer =
-        target.call(async |mut client| client.status(StatusRequest { members_only }).await)?;
-    Ok(answer.into_inner().json)
+    Ok(target.ask(async |mut client| client.status(StatusRequest { members_only }).await)?.json)
 }
 
-/// The parts of the status that commands print with `--json`.
-#[derive(Clone, Copy)]
-pub(super) enum Part {
-    Health,
-    Nodes,
-    Timing,
-    VirtualServers,
-}
-
-/// A part as the daemon wrote it. [`Status`] would drop a newer daemon's fields, and add those that
-/// an older daemon lacks.
-pub(super) fn part(status: &str, part: Part) -> anyhow::Result<Value> {
-    let pointer = match part {
-        Part::Health => "/health",
-        Part::Nodes => "/nodes",
-        Part::Timing => "/cluster/timing",
-        Part::VirtualServers => "/virtual_servers",
-    };
+/// The part at a JSON pointer, as the daemon wrote it. [`Status`] would drop a newer daemon's
+/// fields, and add those that an older daemon lacks.
+pub(super) fn part(status: &str, pointer: &str) -> anyhow::Result<Value> {
     let mut whole: Value = serde_json::from_str(status)?;
     Ok(whole.pointer_mut(pointer).map(Value::take).unwrap_or_default())
 }
@@ -146,17 +128,11 @@ pub(super) fn part(status: &str, part: Part) -> anyhow::Result<Value> {
 pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
     let widths: Vec<_> = (0..N).map(width).collect();
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for (cell, width) in row.iter().zip(&widths) {
-            // Writing to a string can't fail.
-            let _ = write!(line, "{cell:<width$}  ");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
+    let line = |row: &[String; N]| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}  "));
+        cells.collect::<String>().trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -172,7 +148,7 @@ mod tests {
         let mut status: Status = Status { health, ..Status::default() };
         status.cluster.timing = Some(Timing::default());
         let text = serde_json::to_string(&status).unwrap();
-        for wanted in [Part::Health, Part::Nodes, Part::Timing, Part::VirtualServers] {
+        for wanted in ["/health", "/nodes", "/cluster/timing", "/virtual_servers"] {
             assert!(!part(&text, wanted).unwrap().is_null());
         }
     }
@@ -181,6 +157,6 @@ mod tests {
     fn a_part_has_exactly_the_fields_that_the_daemon_wrote() {
         let nodes = r#"[{"name":"ds1","zone":"west"}]"#;
         let text = format!(r#"{{"nodes":{nodes}}}"#);
-        assert_eq!(part(&text, Part::Nodes).unwrap().to_string(), nodes);
+        assert_eq!(part(&text, "/nodes").unwrap().to_string(), nodes);
     }
 }

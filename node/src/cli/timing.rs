@@ -9,7 +9,7 @@ use super::args::Timing;
 use super::client::Target;
 use super::members::request_change;
 use super::progress::with_elapsed_time;
-use super::show::{self, Part, align};
+use super::show::{self, align};
 use crate::support::out;
 use crate::support::status::decode;
 
@@ -34,16 +34,16 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let timing = decode(&text)?.cluster.timing;
     let timing = timing.context("the running daemon is an older version; restart it first")?;
     out::data(&match args.output.json {
-        true => show::part(&text, Part::Timing)?.to_string(),
+        true => show::part(&text, "/cluster/timing")?.to_string(),
         false => describe(&timing),
     })
 }
 
 pub(super) fn measure(target: &Target) -> anyhow::Result<String> {
     let request = SurveyRequest { local: false };
-    let answer = target
-        .call(async |mut client| with_elapsed_time("measuring", client.survey(request)).await);
-    Ok(answer?.into_inner().json)
+    Ok(target
+        .ask(async |mut client| with_elapsed_time("measuring", client.survey(request)).await)?
+        .json)
 }
 
 fn describe(timing: &status::Timing) -> String {

@@ -9,8 +9,8 @@ pub(crate) enum Token {
     /// Print a single-use token that lets a machine join the cluster.
     Create {
         /// A director can hold VIPs; a witness only votes.
-        #[arg(long, default_value = "director")]
-        role: Role,
+        #[arg(long, default_value = "director", value_parser = ["director", "witness"])]
+        role: String,
         /// How long the token is valid, such as 30m or 2h; at most 7d. A number alone is seconds.
         #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = token_lifetime)]
         expires: u64,
@@ -55,12 +55,6 @@ pub(crate) struct NewCertificate {
     /// Which commands the certificate allows.
     #[arg(long, default_value = "administer")]
     pub(crate) role: ClientRole,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Role {
-    Director,
-    Witness,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
@@ -162,8 +163,8 @@ pub(crate) struct Run {
     #[arg(long)]
     pub(crate) real_time: bool,
     /// The log level. The default is the value of RUST_LOG, or else info.
-    #[arg(long, value_enum, value_name = "LEVEL")]
-    pub(crate) log_level: Option<LogLevel>,
+    #[arg(long, value_name = "LEVEL", value_parser = log_level())]
+    pub(crate) log_level: Option<tracing::Level>,
     /// The address for metrics, probes and the status page, which are read-only and
     /// unauthenticated. A port without an address listens on 127.0.0.1.
     #[arg(long, default_value = "127.0.0.1:9740", value_name = "[IP:]PORT|off", value_parser = http)]
@@ -189,6 +190,11 @@ fn http(text: &str) -> Result<Http, String> {
     Ok(Http(Some(address.ok_or("expected a port, an address such as 0.0.0.0:9740, or off")?)))
 }
 
+fn log_level() -> impl TypedValueParser<Value = tracing::Level> {
+    PossibleValuesParser::new(["error", "warn", "info", "debug", "trace"])
+        .try_map(|name| name.parse())
+}
+
 fn holder_probe(text: &str) -> Result<SocketAddr, &'static str> {
     listen_address(text, Ipv4Addr::UNSPECIFIED)
         .ok_or("expected a port, or an address such as [::]:9741")
@@ -210,15 +216,6 @@ pub(crate) enum WatchdogMode {
     Off,
     On,
     Required,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum LogLevel {
-    Error,
-    Warn,
-    Info,
-    Debug,
-    Trace,
 }
 
 #[derive(Debug, Args)]

@@ -12,8 +12,9 @@ use leasehold_proto::control::{
 };
 use serde_json::{Value, json};
 
-use super::members::{Client, Opened, in_time, reply};
+use super::members::{Opened, in_time, reply};
 use crate::api::grpc::status::host_report::HostReport;
+use crate::cli::client::Client;
 use crate::support::utc::utc;
 
 /// The latest revisions are included. The others are read only to learn their secrets.

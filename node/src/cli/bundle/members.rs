@@ -6,19 +6,16 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use leasehold_node_core::status::{Member, Status};
 use leasehold_proto::control::StatusRequest;
-use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::{Identity, Settings};
 use tonic::transport::Channel;
 
-use crate::cli::client::{CallError, RESPONSE_LIMIT, Target};
+use crate::cli::client::{CallError, Client, RESPONSE_LIMIT, Target};
 use crate::member::cluster_file::ClusterFile;
 use crate::member::dial;
 use crate::support::status::decode;
 
 /// How long a member may take for a connection, or for a reply.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
-pub(super) type Client = ControlClient<Channel>;
 
 /// A member that has replied.
 pub(super) struct Opened {

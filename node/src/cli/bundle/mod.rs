@@ -9,7 +9,6 @@ mod members;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::bail;
 use futures::future::join_all;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::Identity;
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::client::Target;
+use super::need_root;
 use super::run::default_cluster_file;
 use crate::api::grpc::status::host_report::{HostReport, output};
 use crate::member::cluster_file::ClusterFile;
@@ -98,9 +98,7 @@ async fn gather(target: &Target, cluster_file: Option<&Path>) -> anyhow::Result<
 
 /// Runs `doctor` as a process, because its checks can block on a broken machine.
 async fn doctor(data_dir: &Path) -> anyhow::Result<Value> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("it needs root");
-    }
+    need_root("it needs root")?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["doctor", "--json", "--data-dir"]).arg(data_dir);
     Ok(serde_json::from_str(&output(&mut command, DOCTOR_TIMEOUT).await?)?)

@@ -9,16 +9,15 @@ use leasehold_raft::identity::Identity;
 
 use crate::cli::args::Doctor;
 use crate::cli::client::Target;
-use crate::cli::doctor::{self, DaemonReport, Finding};
+use crate::cli::doctor::{self, DaemonReport};
+use crate::cli::need_root;
 use crate::cli::sheet::Sheet;
 use crate::support::out;
 use crate::support::paths::{PINS, pin_dir};
 use crate::support::status::decode;
 
 pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
-    if !nix::unistd::geteuid().is_root() {
-        bail!("doctor needs root: it loads the fence as a test");
-    }
+    need_root("doctor needs root: it loads the fence as a test")?;
     if let Some(path) = &args.remove_fence {
         return remove(target, path);
     }
@@ -48,11 +47,11 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         }
         out::data(&sheet.text)?;
     }
-    match found.iter().filter(|finding| finding.is_failure()).collect::<Vec<&Finding>>().as_slice()
-    {
+    let failures = found.iter().filter(|finding| finding.verdict == doctor::Verdict::Failure);
+    match failures.collect::<Vec<_>>().as_slice() {
         [] => Ok(()),
-        [failure] => bail!("a check failed: {}", failure.text()),
-        [first, others @ ..] => bail!("{} checks failed: {}, ...", others.len() + 1, first.text()),
+        [failure] => bail!("a check failed: {}", failure.finding),
+        [first, others @ ..] => bail!("{} checks failed: {}, ...", others.len() + 1, first.finding),
     }
 }
 

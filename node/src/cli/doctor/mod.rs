@@ -64,14 +64,6 @@ impl Finding {
         Self::new(Verdict::Failure, check, finding)
     }
 
-    pub(crate) fn is_failure(&self) -> bool {
-        self.verdict == Verdict::Failure
-    }
-
-    pub(crate) fn text(&self) -> &str {
-        &self.finding
-    }
-
     fn add_to(&self, sheet: &mut Sheet) {
         let (tone, verdict) = match self.verdict {
             Verdict::Ok => (Tone::Plain, "ok"),
