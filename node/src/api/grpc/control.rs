@@ -31,6 +31,7 @@ use leasehold_raft::store::Probe;
 use tokio::sync::RwLock;
 use tonic::{Request, Response, Status};
 
+use super::Reply;
 use super::config::apply::retry;
 use super::config::file::LocalFile;
 use super::config::watch;
@@ -64,68 +65,41 @@ pub(crate) struct ControlService {
 
 #[tonic::async_trait]
 impl Control for ControlService {
-    async fn status(
-        &self,
-        request: Request<StatusRequest>,
-    ) -> Result<Response<StatusResponse>, Status> {
+    async fn status(&self, request: Request<StatusRequest>) -> Reply<StatusResponse> {
         self.read_status(request.into_inner()).await
     }
 
-    async fn kernel_table(
-        &self,
-        _: Request<KernelTableRequest>,
-    ) -> Result<Response<KernelTableResponse>, Status> {
+    async fn kernel_table(&self, _: Request<KernelTableRequest>) -> Reply<KernelTableResponse> {
         self.read_kernel_table().await
     }
 
-    async fn host_report(
-        &self,
-        _: Request<HostReportRequest>,
-    ) -> Result<Response<HostReportResponse>, Status> {
+    async fn host_report(&self, _: Request<HostReportRequest>) -> Reply<HostReportResponse> {
         self.read_host_report().await
     }
 
-    async fn explain(
-        &self,
-        request: Request<ExplainRequest>,
-    ) -> Result<Response<ExplainResponse>, Status> {
+    async fn explain(&self, request: Request<ExplainRequest>) -> Reply<ExplainResponse> {
         self.explain_instance(request.into_inner()).await
     }
 
     type EventsStream = events::Stream;
 
-    async fn events(
-        &self,
-        request: Request<EventsRequest>,
-    ) -> Result<Response<events::Stream>, Status> {
+    async fn events(&self, request: Request<EventsRequest>) -> Reply<events::Stream> {
         self.read_events(request.into_inner())
     }
 
-    async fn failover_preview(
-        &self,
-        _: Request<OutlookRequest>,
-    ) -> Result<Response<OutlookResponse>, Status> {
+    async fn failover_preview(&self, _: Request<OutlookRequest>) -> Reply<OutlookResponse> {
         self.read_failover_preview()
     }
 
-    async fn outlook(
-        &self,
-        _: Request<OutlookRequest>,
-    ) -> Result<Response<OutlookResponse>, Status> {
+    async fn outlook(&self, _: Request<OutlookRequest>) -> Reply<OutlookResponse> {
         self.read_failover_preview()
     }
 
-    async fn export(
-        &self,
-        request: Request<ExportRequest>,
-    ) -> Result<Response<ExportResponse>, Status> {
+    async fn export(&self, request: Request<ExportRequest>) -> Reply<ExportResponse> {
         self.read_document(request.into_inner()).await
     }
 
-    async fn apply(
-        &self,
-        request: Request<ApplyRequest>,
-    ) -> Result<Response<ApplyResponse>, Status> {
+    async fn apply(&self, request: Request<ApplyRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         if request.get_ref().keep_serving {
             self.allow_preflight(&request)?;
@@ -136,10 +110,7 @@ impl Control for ControlService {
         self.apply_change(&change).await.map(Response::new)
     }
 
-    async fn reload(
-        &self,
-        request: Request<ReloadRequest>,
-    ) -> Result<Response<ApplyResponse>, Status> {
+    async fn reload(&self, request: Request<ReloadRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, "").await?;
         if self.view.is_director {
             self.allow_preflight(&request)?;
@@ -150,61 +121,49 @@ impl Control for ControlService {
     async fn compare_cluster_file(
         &self,
         request: Request<CompareClusterFileRequest>,
-    ) -> Result<Response<CompareClusterFileResponse>, Status> {
+    ) -> Reply<CompareClusterFileResponse> {
         Ok(Response::new(self.compare_file(Revision(request.get_ref().after_revision)).await))
     }
 
-    async fn confirm(&self, request: Request<ConfirmRequest>) -> Result<Response<Done>, Status> {
+    async fn confirm(&self, request: Request<ConfirmRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.confirm_change(request.into_inner(), &author).await
     }
 
-    async fn edit(&self, request: Request<EditRequest>) -> Result<Response<ApplyResponse>, Status> {
+    async fn edit(&self, request: Request<EditRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
         let request = EditRequest { author, preflight, ..request.into_inner() };
-        retry(|| self.try_edit(&request)).await
+        retry(|| self.try_edit(&request)).await.map(Response::new)
     }
 
-    async fn preflight(
-        &self,
-        request: Request<PreflightRequest>,
-    ) -> Result<Response<PreflightResponse>, Status> {
+    async fn preflight(&self, request: Request<PreflightRequest>) -> Reply<PreflightResponse> {
         self.serve_preflight(request).await
     }
 
-    async fn history(
-        &self,
-        request: Request<HistoryRequest>,
-    ) -> Result<Response<HistoryResponse>, Status> {
+    async fn history(&self, request: Request<HistoryRequest>) -> Reply<HistoryResponse> {
         self.read_history(request.into_inner()).await
     }
 
-    async fn rollback(
-        &self,
-        request: Request<RollbackRequest>,
-    ) -> Result<Response<ApplyResponse>, Status> {
+    async fn rollback(&self, request: Request<RollbackRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
         let request = RollbackRequest { author, preflight, ..request.into_inner() };
-        retry(|| self.try_rollback(request.clone())).await
+        retry(|| self.try_rollback(request.clone())).await.map(Response::new)
     }
 
     type WatchStream = watch::Events;
 
-    async fn watch(
-        &self,
-        request: Request<WatchRequest>,
-    ) -> Result<Response<watch::Events>, Status> {
+    async fn watch(&self, request: Request<WatchRequest>) -> Reply<watch::Events> {
         self.watching.begin(Revision(request.into_inner().from_revision))
     }
 
-    async fn r#move(&self, request: Request<MoveRequest>) -> Result<Response<Done>, Status> {
+    async fn r#move(&self, request: Request<MoveRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         self.move_instance(MoveRequest { author, ..request.into_inner() }).await
     }
 
-    async fn drain(&self, request: Request<DrainRequest>) -> Result<Response<Done>, Status> {
+    async fn drain(&self, request: Request<DrainRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.drain_node(request.into_inner(), &author).await
     }
@@ -212,52 +171,40 @@ impl Control for ControlService {
     async fn override_real_server(
         &self,
         request: Request<OverrideRealServerRequest>,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         self.set_override(OverrideRealServerRequest { author, ..request.into_inner() }).await
     }
 
-    async fn pause(&self, request: Request<PauseRequest>) -> Result<Response<Done>, Status> {
+    async fn pause(&self, request: Request<PauseRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.set_pause(request.into_inner(), &author).await
     }
 
-    async fn overrule(&self, request: Request<OverruleRequest>) -> Result<Response<Done>, Status> {
+    async fn overrule(&self, request: Request<OverruleRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.overrule_fork(&request.get_ref().fork, &author).await
     }
 
-    async fn silence(&self, request: Request<SilenceRequest>) -> Result<Response<Done>, Status> {
+    async fn silence(&self, request: Request<SilenceRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.set_silence(request.into_inner(), &author).await
     }
 
-    async fn measure_timing(
-        &self,
-        request: Request<SurveyRequest>,
-    ) -> Result<Response<SurveyResponse>, Status> {
+    async fn measure_timing(&self, request: Request<SurveyRequest>) -> Reply<SurveyResponse> {
         self.read_measurement(request.into_inner()).await
     }
 
-    async fn survey(
-        &self,
-        request: Request<SurveyRequest>,
-    ) -> Result<Response<SurveyResponse>, Status> {
+    async fn survey(&self, request: Request<SurveyRequest>) -> Reply<SurveyResponse> {
         self.read_measurement(request.into_inner()).await
     }
 
-    async fn set_timing(
-        &self,
-        request: Request<SetTimingRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn set_timing(&self, request: Request<SetTimingRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.change_timing(request.into_inner(), &author).await
     }
 
-    async fn set_quorum(
-        &self,
-        request: Request<SetQuorumRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn set_quorum(&self, request: Request<SetQuorumRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.change_quorum(request.into_inner(), &author).await
     }
@@ -265,7 +212,7 @@ impl Control for ControlService {
     async fn create_token(
         &self,
         request: Request<CreateTokenRequest>,
-    ) -> Result<Response<CreateTokenResponse>, Status> {
+    ) -> Reply<CreateTokenResponse> {
         let author = self.authors.of(&request, "").await?;
         self.issue_token(request.into_inner(), &author).await
     }
@@ -273,38 +220,29 @@ impl Control for ControlService {
     async fn list_credentials(
         &self,
         _: Request<ListCredentialsRequest>,
-    ) -> Result<Response<ListCredentialsResponse>, Status> {
+    ) -> Reply<ListCredentialsResponse> {
         Ok(Response::new(self.credentials()))
     }
 
     async fn register_certificate(
         &self,
         request: Request<RegisterCertificateRequest>,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.add_client(request.into_inner(), &author).await
     }
 
-    async fn revoke_token(
-        &self,
-        request: Request<RevokeTokenRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn revoke_token(&self, request: Request<RevokeTokenRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.remove_token(request.into_inner(), &author).await
     }
 
-    async fn revoke_certificate(
-        &self,
-        request: Request<RevokeCertificateRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn revoke_certificate(&self, request: Request<RevokeCertificateRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.revoke_client(request.into_inner(), &author).await
     }
 
-    async fn change_member(
-        &self,
-        request: Request<ChangeMemberRequest>,
-    ) -> Result<Response<Done>, Status> {
+    async fn change_member(&self, request: Request<ChangeMemberRequest>) -> Reply<Done> {
         self.limit_witness(request.extensions().get::<Caller>(), request.get_ref())?;
         // Do not forward an address change: a member with a new address may not know the leader.
         if request.get_ref().change() == Change::Address {

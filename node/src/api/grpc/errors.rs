@@ -1,16 +1,14 @@
 //! The gRPC errors that several calls share.
 
 use leasehold_model::{NodeId, Revision};
-use leasehold_raft::node::ProposeError;
+use leasehold_raft::node::{ProposeError, Proposed};
 use leasehold_raft::state::{Command, Origin, Outcome, State};
 use tonic::Status;
 
 use crate::support::utc::utc;
 
 /// Converts a refused or failed proposal to a gRPC error. The code shows whether a retry is safe.
-pub(crate) fn check_proposal(
-    result: Result<leasehold_raft::node::Proposed, ProposeError>,
-) -> Result<leasehold_raft::node::Proposed, Status> {
+pub(crate) fn check_proposal(result: Result<Proposed, ProposeError>) -> Result<Proposed, Status> {
     match result {
         Ok(proposed) => match &proposed.outcome {
             Outcome::Refused(why) => Err(Status::failed_precondition(why.clone())),
@@ -30,7 +28,7 @@ pub(crate) fn check_proposal(
 
 /// Refuses `command` if a member runs a version that cannot read it.
 pub(super) fn check_supported(state: &State, command: &Command) -> Result<(), Status> {
-    state.unsupported_reason(command).map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
+    refuse_if(state.unsupported_reason(command))
 }
 
 /// The error for a change that certainly did not take effect, and may be retried.
@@ -73,7 +71,7 @@ pub(crate) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin
     let meanwhile = match origin {
         None => "it was changed in the meantime".to_owned(),
         Some(Origin { at_unix_ms, note }) => {
-            let message = first_line(&note.message);
+            let message = note.message.lines().next().unwrap_or_default();
             let message = if message.is_empty() { "" } else { &format!(", \"{message}\"") };
             format!("{} changed it at {}{message}", note.author, utc(*at_unix_ms))
         }
@@ -84,8 +82,13 @@ pub(crate) fn conflict(expected: Revision, now: Revision, origin: Option<&Origin
     ))
 }
 
-fn first_line(text: &str) -> &str {
-    text.lines().next().unwrap_or_default()
+pub(super) fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}
+
+/// Fails if a check has found a reason to refuse the call.
+pub(super) fn refuse_if(reason: Option<String>) -> Result<(), Status> {
+    reason.map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
 }
 
 #[cfg(test)]

@@ -20,3 +20,5 @@ pub(crate) use config::checks::backends;
 pub(crate) use config::edit;
 pub(crate) use config::plan::refusal;
 pub(crate) use transport::serve;
+
+type Reply<T> = tonic::Result<tonic::Response<T>>;

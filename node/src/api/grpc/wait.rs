@@ -41,6 +41,16 @@ impl ControlService {
         }
     }
 
+    /// Waits for up to `limit`, and returns whether the state has passed `test`.
+    pub(super) async fn reaches_state(
+        &self,
+        limit: Duration,
+        test: impl Fn(&State) -> bool,
+    ) -> bool {
+        let mut states = self.raft.state();
+        matches!(tokio::time::timeout(limit, states.wait_for(|state| test(state))).await, Ok(Ok(_)))
+    }
+
     /// Waits for a state in which `find` returns a value.
     pub(super) async fn wait_for_state<T>(
         &self,

@@ -10,7 +10,6 @@ use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use leasehold_model::Revision;
 use leasehold_node_core::events::{describe_event, known_events};
-use leasehold_node_core::placement::FailoverPreview;
 
 use super::cache::Cache;
 use super::holder_probe::{self, HolderProbe};
@@ -80,7 +79,7 @@ impl Site {
             "/status.json" => {
                 let status = async move {
                     let outlook = site.control.fetch_failover_preview().await;
-                    run_blocking(move || site.status(outlook.as_ref())).await
+                    run_blocking(move || site.control.view.status(outlook.as_ref()).ok()).await
                 };
                 (JSON, self.status.get(status).await)
             }
@@ -120,10 +119,6 @@ impl Site {
             return line(StatusCode::OK, "ok");
         };
         line(StatusCode::SERVICE_UNAVAILABLE, &why)
-    }
-
-    fn status(&self, outlook: Option<&FailoverPreview>) -> Option<String> {
-        self.control.view.status(outlook).ok()
     }
 
     fn events(&self) -> Option<String> {

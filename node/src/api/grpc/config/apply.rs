@@ -16,13 +16,13 @@ use leasehold_model::{Config, Revision};
 use leasehold_node_core::cluster_file::Settings;
 use leasehold_proto::control::ApplyResponse;
 use leasehold_raft::state::Command;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
 use super::{confirm, validate};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{check_supported, not_made};
+use crate::api::grpc::errors::{check_supported, not_made, refuse_if};
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::member::cluster_file::ClusterFile;
 
@@ -31,7 +31,7 @@ use crate::member::cluster_file::ClusterFile;
 const PAUSES_MS: [u64; 5] = [50, 100, 200, 400, 800];
 
 /// The result of one attempt at a change. `Ok(None)`: nothing changed, and a retry may succeed.
-pub(super) type Attempt = Result<Option<Response<ApplyResponse>>, Status>;
+pub(crate) type Attempt = Result<Option<ApplyResponse>, Status>;
 
 /// A change of the cluster. `ApplyRequest` in control.proto describes the options.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl ControlService {
         change: &ClusterChange,
     ) -> Result<ApplyResponse, Status> {
         self.check_locally(change)?;
-        retry(|| self.try_apply(change)).await.map(Response::into_inner)
+        retry(|| self.try_apply(change)).await
     }
 
     fn check_locally(&self, change: &ClusterChange) -> Result<(), Status> {
@@ -95,7 +95,7 @@ impl ControlService {
         };
         if let Some(leader) = leader {
             let (request, config) = (change.to_request(), change.config.as_deref());
-            return self.forward_apply(leader, &request, config).await.map(Some);
+            return self.forward_apply(leader, &request, config).await;
         }
         let changed_settings = change.settings().changes_since(self.settings());
         let proposal = self.prepare_proposal(change).await?;
@@ -105,13 +105,13 @@ impl ControlService {
         };
         let answer =
             if change.dry_run { self.plan(proposal).await? } else { self.commit(proposal).await? };
-        let Some(mut answer) = answer.map(Response::into_inner) else { return Ok(None) };
+        let Some(mut answer) = answer else { return Ok(None) };
         answer.warnings.extend(tried.iter().flat_map(|tried| tried.warnings.clone()));
         answer.preflight = answer.preflight.or(tried);
         answer.changed |= !changed_settings.is_empty();
         answer.changed_settings = changed_settings;
         answer.warnings.extend(change.file.iter().flat_map(|file| self.ignored_parts(file)));
-        Ok(Some(Response::new(answer)))
+        Ok(Some(answer))
     }
 
     async fn prepare_proposal(&self, change: &ClusterChange) -> Result<Proposal, Status> {
@@ -121,9 +121,7 @@ impl ControlService {
             validate::is_confirmed(&state)?;
         }
         let config = Config::clone(change.config.as_ref().unwrap_or(&state.config));
-        if let Some(why) = self.validate_in_cluster(&config).await {
-            return Err(Status::failed_precondition(why));
-        }
+        refuse_if(self.validate_in_cluster(&config).await)?;
         let settings = self.commands_for(change.settings(), &change.author).await?;
         if !settings.is_empty() && confirm_within_ms.is_some() {
             return Err(Status::failed_precondition(
@@ -146,14 +144,12 @@ impl ControlService {
 /// Runs `attempt` again, after a pause, whenever a change of leader interrupts it.
 pub(crate) async fn retry<F: Future<Output = Attempt>>(
     attempt: impl Fn() -> F,
-) -> Result<Response<ApplyResponse>, Status> {
-    let mut pauses = PAUSES_MS.into_iter();
-    loop {
+) -> Result<ApplyResponse, Status> {
+    for pause in PAUSES_MS {
         if let Some(answer) = attempt().await? {
             return Ok(answer);
         }
-        let Some(pause) = pauses.next() else { break };
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    Err(not_made("no leader kept its majority long enough"))
+    attempt().await?.ok_or_else(|| not_made("no leader kept its majority long enough"))
 }

@@ -10,9 +10,10 @@ use leasehold_model::{Config, Revision};
 use leasehold_node_core::cluster_file::Settings;
 use leasehold_node_core::plan;
 use leasehold_proto::control::ApplyResponse;
+use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{Command, Note, Outcome, State, is_small};
 use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::apply::Attempt;
 use super::checks::disk_space;
@@ -76,16 +77,16 @@ impl ControlService {
     async fn commit_whole(&self, proposal: Proposal) -> Attempt {
         let Proposal { config, if_revision, author, message, additions, .. } = proposal;
         let shared = self.writers.read().await;
-        let mut answer = self.prepare_response(&config)?;
+        let answer = self.prepare_response(&config)?;
         let before = self.state();
         let _leading = self.lead_for_effects(&before.config, &config);
         let awaited = Awaited::of(&before.config, &config);
         let command = Command::apply_whole(config, if_revision, Note { author, message, bytes: 0 });
         let proposed = check_proposal(self.raft.propose(additions.add_to(command)).await)?;
         drop(shared);
-        answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
-        let answer = complete_response(answer, &proposed.outcome);
-        self.name_effects(self.warn_of_results(answer, awaited).await, before).await
+        let answer =
+            self.complete(answer, proposed.index, &proposed.outcome, Some(awaited)).await?;
+        self.name_effects(answer, before).await
     }
 
     /// Takes the exclusive lock. Returns `None` if no quorum confirms that this node is the leader.
@@ -108,14 +109,12 @@ impl ControlService {
         if let Some(expected) = if_revision.filter(|expected| *expected != base.revision) {
             return Err(conflict(expected, base.revision, base.current_revision().origin));
         }
-        let mut answer = self.prepare_response(&config)?;
+        let answer = self.prepare_response(&config)?;
         if additions.settings.is_empty() && config == *base.config {
             drop(exclusive);
-            answer.warnings.extend(self.wait_for_standbys(base.applied).await?);
             let outcome = Outcome::Applied { revision: base.revision, changed: false };
-            return self
-                .warn_of_results(complete_response(answer, &outcome), Awaited::default())
-                .await;
+            let awaited = Some(Awaited::default());
+            return self.complete(answer, base.applied, &outcome, awaited).await.map(Some);
         }
         let _leading = self.lead_for_effects(&base.config, &config);
         let (awaited, before) = (Awaited::of(&base.config, &config), base.clone());
@@ -129,19 +128,32 @@ impl ControlService {
             drop(exclusive);
             drop(sender.send(proposed));
         });
-        match receiver.await.map_err(|_| Status::unknown("this node stopped during the call"))? {
-            Ok(proposed)
-                if matches!(proposed.outcome, Outcome::Stale | Outcome::Conflict { .. }) =>
-            {
-                Ok(None)
-            }
-            proposed => {
-                let proposed = check_proposal(proposed)?;
-                answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
-                let answer = complete_response(answer, &proposed.outcome);
-                self.name_effects(self.warn_of_results(answer, awaited).await, before).await
-            }
+        let proposed =
+            receiver.await.map_err(|_| Status::unknown("this node stopped during the call"))?;
+        if let Ok(Proposed { outcome: Outcome::Stale | Outcome::Conflict { .. }, .. }) = proposed {
+            return Ok(None);
         }
+        let Proposed { index, outcome, .. } = check_proposal(proposed)?;
+        self.name_effects(self.complete(answer, index, &outcome, Some(awaited)).await?, before)
+            .await
+    }
+
+    /// Adds the outcome of the log entry at `index`, and the directors' results if they are `awaited`.
+    pub(super) async fn complete(
+        &self,
+        mut answer: ApplyResponse,
+        index: u64,
+        outcome: &Outcome,
+        awaited: Option<Awaited>,
+    ) -> Result<ApplyResponse, Status> {
+        answer.warnings.extend(self.wait_for_standbys(index).await?);
+        let &Outcome::Applied { revision, changed } = outcome else {
+            return Err(Status::internal("internal error: unexpected result of an apply"));
+        };
+        if let Some(awaited) = awaited {
+            answer.warnings.extend(self.warn_of_results(revision, awaited).await);
+        }
+        Ok(ApplyResponse { revision: revision.0, changed, ..answer })
     }
 
     /// Checks disk space, then computes the warnings and the summary from the state before the
@@ -155,11 +167,4 @@ impl ControlService {
         let summary = plan::summary(&state.config, config);
         Ok(ApplyResponse { warnings: self.warnings(config), summary, ..ApplyResponse::default() })
     }
-}
-
-pub(super) fn complete_response(answer: ApplyResponse, outcome: &Outcome) -> Attempt {
-    let &Outcome::Applied { revision, changed } = outcome else {
-        return Err(Status::internal("internal error: unexpected result of an apply"));
-    };
-    Ok(Some(Response::new(ApplyResponse { revision: revision.0, changed, ..answer })))
 }

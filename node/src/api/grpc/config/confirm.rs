@@ -9,8 +9,9 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, Note, Outcome, State};
 use tokio::time::timeout;
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 
 const ALLOWED_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
@@ -30,7 +31,7 @@ impl ControlService {
         &self,
         request: ConfirmRequest,
         author: &str,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         self.require_upgraded_cluster()?;
         self.catch_up().await?;
         let state = self.state();

@@ -9,14 +9,14 @@ use super::apply::Attempt;
 use super::commit::Proposal;
 use super::validate;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::invalid;
+use crate::api::grpc::errors::{invalid, refuse_if};
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
     pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
         if let Some(mut leader) = self.leader().await? {
             let answer = leader.edit(request.clone()).await;
-            return reply::change_or_dry_run(request.dry_run, answer, "history").map(Some);
+            return Ok(Some(reply::change_or_dry_run(request.dry_run, answer)?.into_inner()));
         }
         let Some(lock) = self.lock_config().await else { return Ok(None) };
         let before = &lock.base.config;
@@ -24,14 +24,9 @@ impl ControlService {
         let message = request.message.as_ref().unwrap_or(&edited.done).clone();
         validate::message(&message)?;
         let config = edited.config.clone();
-        if let Some(why) =
-            self.validate_in_cluster(&config.excerpt(&config.affected_since(before))).await
-        {
-            return Err(Status::failed_precondition(why));
-        }
+        refuse_if(self.validate_in_cluster(&config.excerpt(&config.affected_since(before))).await)?;
         let proposal = Proposal {
             config,
-            if_revision: None,
             author: request.author.clone(),
             message,
             preflight: request.preflight,
@@ -43,7 +38,7 @@ impl ControlService {
         } else {
             self.commit_locked(lock, proposal).await?
         };
-        Ok(answer.map(|answer| answer.map(|answer| with_summary(answer, edited))))
+        Ok(answer.map(|answer| with_summary(answer, edited)))
     }
 }
 

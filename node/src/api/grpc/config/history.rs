@@ -10,8 +10,9 @@ use leasehold_raft::network::Transport;
 use leasehold_raft::state::RevisionView;
 use tonic::{Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::forwarding::leader::Leaders;
+use crate::api::grpc::forwarding::leader::{FoundLeader, Leaders};
 use crate::api::grpc::forwarding::reply;
 
 /// The advice in the error message if no leader can be confirmed.
@@ -21,13 +22,9 @@ pub(super) const LOCAL_HISTORY_HINT: &str =
 const LOCAL_EXPORT_HINT: &str = "read this node's copy with `leasehold export --local`";
 
 impl ControlService {
-    pub(crate) async fn read_document(
-        &self,
-        request: ExportRequest,
-    ) -> Result<Response<ExportResponse>, Status> {
+    pub(crate) async fn read_document(&self, request: ExportRequest) -> Reply<ExportResponse> {
         if !request.local
-            && let Some(mut leader) =
-                self.source_of(request.revision).await.map_err(suggest_local)?
+            && let Some(mut leader) = self.source_of(request.revision).await?
         {
             return reply::read_only(leader.export(request).await);
         }
@@ -47,17 +44,14 @@ impl ControlService {
     }
 
     /// The leader, unless this node can export `revision` itself.
-    async fn source_of(
-        &self,
-        revision: Option<u64>,
-    ) -> Result<Option<ControlClient<Transport>>, Status> {
-        let leader = self.confirmed_leader(Leaders::Any, LOCAL_EXPORT_HINT).await?;
-        let Some(mut leader) = leader else { return Ok(None) };
-        if self.has_document(&mut leader, revision).await? {
+    async fn source_of(&self, revision: Option<u64>) -> FoundLeader {
+        let find = |among| self.confirmed_leader_with(among, LOCAL_EXPORT_HINT, suggest_local);
+        let Some(mut leader) = find(Leaders::Any).await? else { return Ok(None) };
+        if self.has_document(&mut leader, revision).await.map_err(suggest_local)? {
             return Ok(None);
         }
         // An export may be applied again, so it must not come from a witness.
-        self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_EXPORT_HINT).await
+        find(Leaders::OnlyDirectors).await
     }
 
     /// Waits until this node has every revision that was acknowledged before the call.
@@ -72,9 +66,7 @@ impl ControlService {
 
     /// Waits for up to a ttl.
     pub(super) async fn has_revision_soon(&self, revision: Revision) -> bool {
-        let mut state = self.raft.state();
-        let arrived = state.wait_for(|state| state.revision >= revision);
-        matches!(tokio::time::timeout(self.raft.timing().ttl, arrived).await, Ok(Ok(_)))
+        self.reaches_state(self.raft.timing().ttl, |state| state.revision >= revision).await
     }
 
     /// Whether this follower can serve `revision` from its own state. `None` means the current
@@ -92,10 +84,7 @@ impl ControlService {
             && revision.is_none_or(|asked| self.state().find_revision(Revision(asked)).is_ok()))
     }
 
-    pub(crate) async fn read_history(
-        &self,
-        request: HistoryRequest,
-    ) -> Result<Response<HistoryResponse>, Status> {
+    pub(crate) async fn read_history(&self, request: HistoryRequest) -> Reply<HistoryResponse> {
         if !request.local
             && let Some(mut leader) =
                 self.confirmed_leader(Leaders::Any, LOCAL_HISTORY_HINT).await?
@@ -119,9 +108,6 @@ impl ControlService {
 }
 
 fn suggest_local(status: Status) -> Status {
-    if status.message().ends_with(LOCAL_EXPORT_HINT) {
-        return status;
-    }
     Status::new(status.code(), format!("{}; {LOCAL_EXPORT_HINT}", status.message()))
 }
 

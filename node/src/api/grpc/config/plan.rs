@@ -13,12 +13,12 @@ use leasehold_proto::control::{ApplyResponse, PreflightResult};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, Entry, Lease, Outcome, State};
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::apply::{Attempt, retry};
 use super::commit::Proposal;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::conflict;
+use crate::api::grpc::errors::{conflict, internal};
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// A refusal travels in a header, so the number and length of its lines are limited.
@@ -40,7 +40,7 @@ impl ControlService {
         &self,
         config: &Config,
     ) -> Result<PreflightResult, Status> {
-        let answer = retry(|| self.dry_run(config.clone(), None, true)).await?.into_inner();
+        let answer = retry(|| self.dry_run(config.clone(), None, true)).await?;
         let result = answer.preflight.unwrap_or_default();
         match result.outages.is_empty() {
             true => Ok(result),
@@ -76,7 +76,7 @@ impl ControlService {
         });
         let plan_json = serde_json::to_string(&plan)
             .map_err(|error| Status::internal(format!("encoding the plan: {error}")))?;
-        Ok(Some(Response::new(ApplyResponse {
+        Ok(Some(ApplyResponse {
             revision,
             changed,
             warnings,
@@ -84,7 +84,7 @@ impl ControlService {
             plan_text: plan.to_string(),
             preflight,
             ..ApplyResponse::default()
-        })))
+        }))
     }
 
     /// A change that moves a lease to the leader would make it step down, and lose its reports. Hold
@@ -95,10 +95,13 @@ impl ControlService {
 
     /// Adds to the response of a commit which VIPs it removes or moves. Only a change of tracking
     /// waits for the directors' first results.
-    pub(super) async fn name_effects(&self, attempt: Attempt, before: Arc<State>) -> Attempt {
-        let Some(mut answer) = attempt? else { return Ok(None) };
+    pub(super) async fn name_effects(
+        &self,
+        mut answer: ApplyResponse,
+        before: Arc<State>,
+    ) -> Attempt {
         let config = self.state().config.clone();
-        if !answer.get_ref().changed
+        if !answer.changed
             || before.leases.values().all(|lease| lease.holder.is_none())
             || !plan::may_have_effects(&before.config, &config)
         {
@@ -106,15 +109,15 @@ impl ControlService {
         }
         self.wait_for_reports().await;
         if plan::changes_tracking(&before.config, &config) {
-            self.wait_for_tracking(Revision(answer.get_ref().revision)).await;
+            self.wait_for_tracking(Revision(answer.revision)).await;
         }
         let states = self.states(before, self.state());
         // A former leader has no reports, and would find every VIP down.
         if states.reports.get(states.leader).is_some() {
             let effects = move || states.transition(Pause::Observed, |change| change.effects());
-            answer.get_mut().effects = off_runtime(effects).await.unwrap_or_default();
+            answer.effects = off_runtime(effects).await.unwrap_or_default();
         } else {
-            answer.get_mut().warnings.push(EFFECTS_UNKNOWN.to_owned());
+            answer.warnings.push(EFFECTS_UNKNOWN.to_owned());
         }
         Ok(Some(answer))
     }
@@ -141,7 +144,7 @@ impl ControlService {
 async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
+    tokio::task::spawn_blocking(work).await.map_err(internal)
 }
 
 /// The message that refuses a change because of `outages`.

@@ -16,6 +16,7 @@ use leasehold_raft::state::{State, WITNESS_REFUSAL};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::upload::{json, rebuild};
 use crate::director::preflight::{self, Current};
@@ -116,7 +117,7 @@ impl ControlService {
     pub(crate) async fn serve_preflight(
         &self,
         request: Request<PreflightRequest>,
-    ) -> Result<Response<PreflightResponse>, Status> {
+    ) -> Reply<PreflightResponse> {
         if !self.view.is_director || !is_director(&self.state(), request.extensions().get()) {
             return Err(Status::permission_denied("only directors ask each other for a preflight"));
         }
@@ -126,8 +127,7 @@ impl ControlService {
         }
         let changes: Vec<Change> = serde_json::from_slice(&changes)
             .map_err(|error| Status::invalid_argument(format!("cannot parse it: {error}")))?;
-        let mut states = self.raft.state();
-        drop(timeout(CAUGHT_UP_WITHIN, states.wait_for(|state| state.revision.0 >= base)).await);
+        self.reaches_state(CAUGHT_UP_WITHIN, |state| state.revision.0 >= base).await;
         let config = rebuild(&self.state(), Revision(base), &changes)
             .ok_or_else(|| Status::not_found(format!("it lacks revision {base}")))?;
         let found = self.try_here(&config).await;

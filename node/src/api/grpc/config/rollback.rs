@@ -6,7 +6,7 @@ use leasehold_raft::state::{Command, Note, Outcome};
 use tonic::Status;
 
 use super::apply::Attempt;
-use super::commit::{Proposal, complete_response};
+use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
 use super::validate;
 use crate::api::grpc::control::ControlService;
@@ -22,8 +22,9 @@ impl ControlService {
             self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         {
             let dry_run = request.dry_run;
-            return reply::change_or_dry_run(dry_run, leader.rollback(request).await, "history")
-                .map(Some);
+            return Ok(Some(
+                reply::change_or_dry_run(dry_run, leader.rollback(request).await)?.into_inner(),
+            ));
         }
         let asked = Revision(request.revision);
         if request.message.is_empty() {
@@ -67,7 +68,7 @@ impl ControlService {
 
     /// Rolls an unconfirmed change back before its time is up.
     async fn revert_now(&self, restored: &Config, revert: Command) -> Attempt {
-        let (mut answer, before) = (self.prepare_response(restored)?, self.state());
+        let (answer, before) = (self.prepare_response(restored)?, self.state());
         let _leading = self.lead_for_effects(&before.config, restored);
         let proposed = self.raft.propose(revert).await;
         if proposed.as_ref().is_ok_and(|proposed| proposed.outcome == Outcome::Stale) {
@@ -76,7 +77,7 @@ impl ControlService {
             ));
         }
         let proposed = check_proposal(proposed)?;
-        answer.warnings.extend(self.wait_for_standbys(proposed.index).await?);
-        self.name_effects(complete_response(answer, &proposed.outcome), before).await
+        let answer = self.complete(answer, proposed.index, &proposed.outcome, None).await?;
+        self.name_effects(answer, before).await
     }
 }

@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::checks::{addresses, backends, interfaces, own_real_servers};
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::refuse_if;
 use crate::api::grpc::maintenance::overrides;
 
 /// The checks that any node can make, before it forwards an `Apply` to the leader.
@@ -14,9 +15,7 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
     if let Some(error) = first_error(config) {
         return Err(Status::invalid_argument(error));
     }
-    if let Some(why) = addresses::refuse(config, state) {
-        return Err(Status::failed_precondition(why));
-    }
+    refuse_if(addresses::refuse(config, state))?;
     if config.instances.is_empty() && !allow_empty {
         return Err(Status::invalid_argument(
             "the configuration has no instances, so it would remove every VIP; set allow_empty \
@@ -28,7 +27,7 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
 
 /// Refuses a change while another waits for confirmation, before any work is spent on it.
 pub(super) fn is_confirmed(state: &State) -> Result<(), Status> {
-    state.refusal_while_unconfirmed().map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
+    refuse_if(state.refusal_while_unconfirmed())
 }
 
 /// The configuration's first validation error, on one line.

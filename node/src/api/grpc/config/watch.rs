@@ -17,6 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 use super::history::to_proto;
+use crate::api::grpc::Reply;
 
 /// The maximum number of watchers per node.
 pub(crate) const MAX_WATCHERS: usize = 64;
@@ -39,7 +40,7 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    pub(crate) fn begin(&self, from: Revision) -> Result<Response<Events>, Status> {
+    pub(crate) fn begin(&self, from: Revision) -> Reply<Events> {
         let permit = self.acquire_permit()?;
         let (sender, events) = mpsc::channel(QUEUE_CAPACITY);
         let watcher = Watcher {
@@ -89,25 +90,16 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn run(mut self) {
+    /// Ends when the client has gone, or the runtime is shutting down.
+    async fn run(mut self) -> Option<()> {
         loop {
-            let state = Arc::clone(&self.state.borrow_and_update());
-            let sent = self.sent;
-            let next = tokio::task::spawn_blocking(move || next(&state, sent)).await;
-            match next {
-                Ok(Some((revision, event))) => {
-                    if self.sender.send(Ok(event)).await.is_err() {
-                        return;
-                    }
+            let (state, sent) = (Arc::clone(&self.state.borrow_and_update()), self.sent);
+            match tokio::task::spawn_blocking(move || next(&state, sent)).await.ok()? {
+                Some((revision, event)) => {
+                    self.sender.send(Ok(event)).await.ok()?;
                     self.sent = revision;
                 }
-                Ok(None) => {
-                    if self.state.changed().await.is_err() {
-                        return;
-                    }
-                }
-                // The runtime is shutting down.
-                Err(_) => return,
+                None => self.state.changed().await.ok()?,
             }
         }
     }
@@ -126,10 +118,7 @@ fn next(state: &State, known: Revision) -> Option<(Revision, WatchResponse)> {
         if revised.revision > known {
             let nothing = Config::default();
             // If the history is complete, compare its first revision with the empty configuration.
-            let before = match before {
-                Some(before) => Some(before),
-                None => (dropped == Revision(0)).then_some(&nothing),
-            };
+            let before = before.or((dropped == Revision(0)).then_some(&nothing));
             let changed = before.map(|before| changed(before, revised.config));
             let what = Some(watch_response::What::Revision(to_proto(&revised)));
             return Some((revised.revision, WatchResponse { what, changed }));

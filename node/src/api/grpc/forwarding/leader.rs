@@ -14,6 +14,9 @@ use crate::api::grpc::wait::POLL_INTERVAL;
 /// How long a call waits for a leader: enough for an election, if there is a quorum.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);
 
+/// A client for the leader, or `None` if this node is the leader.
+pub(crate) type FoundLeader = Result<Option<ControlClient<Transport>>, Status>;
+
 /// The leaders that may answer a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leaders {
@@ -23,16 +26,12 @@ pub(crate) enum Leaders {
 
 impl ControlService {
     /// [Finds](Self::find_leader) the leader for a change.
-    pub(crate) async fn leader(&self) -> Result<Option<ControlClient<Transport>>, Status> {
+    pub(crate) async fn leader(&self) -> FoundLeader {
         self.find_leader(Leaders::OnlyDirectors).await
     }
 
-    /// Returns a client for the leader, or `None` if this node is the leader. Waits for an election
-    /// in progress.
-    pub(crate) async fn find_leader(
-        &self,
-        among: Leaders,
-    ) -> Result<Option<ControlClient<Transport>>, Status> {
+    /// Waits for an election in progress.
+    pub(crate) async fn find_leader(&self, among: Leaders) -> FoundLeader {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
@@ -68,16 +67,22 @@ impl ControlService {
     /// Like [`leader`](Self::leader), but returns `None` only after a quorum has confirmed that
     /// this node is the leader. Otherwise a newer leader might have committed changes that this
     /// node lacks.
-    pub(crate) async fn confirmed_leader(
+    pub(crate) async fn confirmed_leader(&self, among: Leaders, otherwise: &str) -> FoundLeader {
+        self.confirmed_leader_with(among, otherwise, |status| status).await
+    }
+
+    /// `advise` completes the error if no leader is found, which lacks the advice in `otherwise`.
+    pub(crate) async fn confirmed_leader_with(
         &self,
         among: Leaders,
         otherwise: &str,
-    ) -> Result<Option<ControlClient<Transport>>, Status> {
+        advise: fn(Status) -> Status,
+    ) -> FoundLeader {
         let mut leadership = self.raft.leadership();
         let until = Instant::now() + LEADER_WITHIN;
         loop {
             leadership.mark_unchanged();
-            if let Some(leader) = self.find_leader(among).await? {
+            if let Some(leader) = self.find_leader(among).await.map_err(advise)? {
                 return Ok(Some(leader));
             }
             let Err(error) = self.raft.confirm().await else { return Ok(None) };

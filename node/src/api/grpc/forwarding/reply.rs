@@ -30,13 +30,9 @@ pub(crate) fn read_only<T>(answer: Result<T, Status>) -> Result<T, Status> {
     })
 }
 
-/// Converts the result of a forwarded change. A dry run is treated as a read-only call.
-pub(crate) fn change_or_dry_run<T>(
-    dry_run: bool,
-    answer: Result<T, Status>,
-    check_with: &str,
-) -> Result<T, Status> {
-    if dry_run { read_only(answer) } else { change(answer, check_with) }
+/// Converts the result of a forwarded revision. A dry run is treated as a read-only call.
+pub(crate) fn change_or_dry_run<T>(dry_run: bool, answer: Result<T, Status>) -> Result<T, Status> {
+    if dry_run { read_only(answer) } else { change(answer, "history") }
 }
 
 #[cfg(test)]
@@ -60,14 +56,8 @@ mod tests {
         let unanswered = read_only(broken()).unwrap_err();
         assert_eq!(unanswered.code(), Code::Unavailable);
         assert!(unanswered.message().contains("(connection reset)"), "{}", unanswered.message());
-        assert_eq!(
-            change_or_dry_run(true, broken(), "history").unwrap_err().code(),
-            Code::Unavailable
-        );
-        assert_eq!(
-            change_or_dry_run(false, broken(), "history").unwrap_err().code(),
-            Code::DeadlineExceeded
-        );
+        assert_eq!(change_or_dry_run(true, broken()).unwrap_err().code(), Code::Unavailable);
+        assert_eq!(change_or_dry_run(false, broken()).unwrap_err().code(), Code::DeadlineExceeded);
     }
 
     #[test]

@@ -2,14 +2,15 @@
 //! earlier revision are sent. They are uploaded in chunks, so that heartbeats are not delayed.
 
 use leasehold_model::{Change, Config, Revision};
+use leasehold_proto::control::ApplyRequest;
 use leasehold_proto::control::control_client::ControlClient;
-use leasehold_proto::control::{ApplyRequest, ApplyResponse};
 use leasehold_raft::network::Transport;
 use leasehold_raft::state::{State, is_small};
 use serde::{Deserialize, Serialize};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::reply;
+use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
 
 #[derive(Serialize, Deserialize)]
@@ -25,14 +26,14 @@ impl ControlService {
         mut leader: ControlClient<Transport>,
         request: &ApplyRequest,
         config: Option<&Config>,
-    ) -> Result<Response<ApplyResponse>, Status> {
+    ) -> Attempt {
         let mut answer =
             leader.apply(self.pack_config(request, config, &self.state()).await?).await;
         if answer.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
             answer =
                 leader.apply(self.pack_config(request, config, &State::default()).await?).await;
         }
-        reply::change_or_dry_run(request.dry_run, answer, "history")
+        Ok(Some(reply::change_or_dry_run(request.dry_run, answer)?.into_inner()))
     }
 
     /// Builds the request for the leader. A small `config` goes into the request. For a large

@@ -5,16 +5,14 @@ use leasehold_node_config::servers;
 use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_proto::control::{Done, OverrideRealServerRequest};
 use leasehold_raft::state::{Command, State};
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {
-    pub(crate) async fn set_override(
-        &self,
-        request: OverrideRealServerRequest,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn set_override(&self, request: OverrideRealServerRequest) -> Reply<Done> {
         // Forward to the leader: this node's copy of the configuration may be stale.
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");

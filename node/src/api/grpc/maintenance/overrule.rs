@@ -2,16 +2,13 @@
 
 use leasehold_proto::control::Done;
 use leasehold_raft::state::{Command, ForkId, Verdict, VerdictKind};
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 
 impl ControlService {
-    pub(crate) async fn overrule_fork(
-        &self,
-        fork: &str,
-        author: &str,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn overrule_fork(&self, fork: &str, author: &str) -> Reply<Done> {
         let (id, forks) = (ForkId::parse(fork), self.state().known_forks());
         let verdict = forks.verdicts.iter().find(|verdict| verdict.id() == id);
         let Some((fork, verdict)) = id.zip(verdict) else {

@@ -2,19 +2,15 @@
 
 use leasehold_proto::control::{Done, PauseRequest};
 use leasehold_raft::state::{Command, PauseChange, State};
-use tonic::{Response, Status};
 
 use super::silence::check_period;
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
 
 impl ControlService {
-    pub(crate) async fn set_pause(
-        &self,
-        request: PauseRequest,
-        author: &str,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn set_pause(&self, request: PauseRequest, author: &str) -> Reply<Done> {
         let PauseRequest { seconds, message } = request;
         check_period("moves can be paused", seconds, &message)?;
         let command = Command::Pause(match seconds * 1000 {

@@ -4,8 +4,9 @@ use leasehold_model::{Cause, GroupId, NodeId};
 use leasehold_node_core::placement::{Pin, PinOutcome};
 use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
 use leasehold_raft::state::{Command, State};
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::errors::{check_proposal, check_supported, find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
@@ -14,10 +15,7 @@ use crate::api::grpc::forwarding::reply;
 const PINS_MAX: usize = 3;
 
 impl ControlService {
-    pub(crate) async fn move_instance(
-        &self,
-        request: MoveRequest,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn move_instance(&self, request: MoveRequest) -> Reply<Done> {
         if request.unpin {
             return self.unpin(request).await;
         }
@@ -64,7 +62,7 @@ impl ControlService {
         self.wait_for_state(|state| pin.outcome(state), pending).await
     }
 
-    async fn unpin(&self, request: MoveRequest) -> Result<Response<Done>, Status> {
+    async fn unpin(&self, request: MoveRequest) -> Reply<Done> {
         let MoveRequest { instance, to, author, .. } = request;
         if !to.is_empty() {
             return Err(Status::invalid_argument("set either `to` or `unpin`, not both"));
@@ -79,11 +77,7 @@ impl ControlService {
         Ok(done_if(state.pins.contains_key(&group), message))
     }
 
-    pub(crate) async fn drain_node(
-        &self,
-        request: DrainRequest,
-        author: &str,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn drain_node(&self, request: DrainRequest, author: &str) -> Reply<Done> {
         let DrainRequest { node: name, drain } = request;
         let state = self.state();
         let node = find_node(&state, &name)?;

@@ -3,8 +3,9 @@
 use leasehold_proto::control::{Done, SilenceRequest};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, MESSAGE_MAX, Silence};
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
@@ -13,11 +14,7 @@ use crate::support::utc::utc;
 const SECONDS_MAX: u64 = 604_800;
 
 impl ControlService {
-    pub(crate) async fn set_silence(
-        &self,
-        request: SilenceRequest,
-        author: &str,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn set_silence(&self, request: SilenceRequest, author: &str) -> Reply<Done> {
         let SilenceRequest { seconds, message } = request;
         check_period("alerts can be silenced", seconds, &message)?;
         let until_unix_ms = unix_ms() + seconds * 1000;

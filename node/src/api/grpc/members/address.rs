@@ -6,11 +6,12 @@ use leasehold_model::NodeId;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::check_address;
 use leasehold_raft::state::{Command, State};
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::config::checks::addresses;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::{check_proposal, find_node};
+use crate::api::grpc::errors::{check_proposal, check_supported, find_node, refuse_if};
 use crate::api::grpc::forwarding::reply;
 
 /// How long to wait for the log to record the new address.
@@ -27,25 +28,18 @@ impl ControlService {
     /// Changes a member's address. A reachable member handles the request itself, because no other
     /// node can check that the member's machine has the new address. For an unreachable member, the
     /// leader records the address in the log, and the member adopts the address later.
-    pub(crate) async fn change_address(
-        &self,
-        request: ChangeMemberRequest,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn change_address(&self, request: ChangeMemberRequest) -> Reply<Done> {
         let ChangeMemberRequest { node: name, address, .. } = &request;
         check_address(address).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let state = self.state();
         let node = find_node(&state, name)?;
         let taken = state.address_taken(node, address);
-        if let Some(why) = taken.or_else(|| addresses::refuse_member(&state.config, address)) {
-            return Err(Status::failed_precondition(why));
-        }
+        refuse_if(taken.or_else(|| addresses::refuse_member(&state.config, address)))?;
         // Without a leader, this node's view of the members' versions may be stale. In that case
         // the version check is left to the state machine.
         let command = Command::Address { node, address: address.clone() };
-        if self.raft.has_leader()
-            && let Some(why) = state.unsupported_reason(&command)
-        {
-            return Err(Status::failed_precondition(why));
+        if self.raft.has_leader() {
+            check_supported(&state, &command)?;
         }
         let changed = state.members[&node].address != *address;
         if node == self.raft.node() {
@@ -71,7 +65,7 @@ impl ControlService {
         state: &State,
         node: NodeId,
         request: &ChangeMemberRequest,
-    ) -> Option<Result<Response<Done>, Status>> {
+    ) -> Option<Reply<Done>> {
         let member = state.members.get(&node)?;
         let reached =
             tokio::time::timeout(REACH_TIMEOUT, self.peers.connect(node, &member.address)).await;
@@ -81,19 +75,17 @@ impl ControlService {
 
     /// Waits for the log to record the address, and returns a message with the outcome.
     async fn wait_until_recorded(&self, node: NodeId, name: &str, address: &str) -> String {
-        let mut state = self.raft.state();
-        let there = state.wait_for(|state| {
-            state.members.get(&node).is_some_and(|member| member.address == address)
-        });
-        match tokio::time::timeout(RECORDED_WITHIN, there).await {
-            Ok(Ok(_)) => format!("{name} now has the address {address}"),
-            Ok(Err(_)) | Err(_) => self.view.lost_address().unwrap_or_else(|| {
-                format!(
-                    "{name} listens at {address}; it will notify the other members as soon as a \
-                     majority is reachable"
-                )
-            }),
+        let is_recorded =
+            |state: &State| state.members.get(&node).is_some_and(|own| own.address == address);
+        if self.reaches_state(RECORDED_WITHIN, is_recorded).await {
+            return format!("{name} now has the address {address}");
         }
+        self.view.lost_address().unwrap_or_else(|| {
+            format!(
+                "{name} listens at {address}; it will notify the other members as soon as a \
+                 majority is reachable"
+            )
+        })
     }
 }
 

@@ -16,8 +16,9 @@ use leasehold_raft::state::{Command, Outcome};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::config::checks::addresses;
-use crate::api::grpc::errors::check_proposal;
+use crate::api::grpc::errors::{check_proposal, internal, refuse_if};
 use crate::member::dial::Dialer;
 
 pub(crate) struct AdmissionService {
@@ -42,7 +43,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tonic::async_trait]
 impl Admission for AdmissionService {
-    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+    async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         if request.get_ref().token.is_empty()
             && let Ok(caller @ (Caller::Node(member) | Caller::Witness(member))) =
                 caller(&request, self.dialer.identity.cluster())
@@ -54,11 +55,11 @@ impl Admission for AdmissionService {
         self.log_outcome(request.remote_addr(), self.admit(request.into_inner()).await)
     }
 
-    async fn inquire(&self, request: Request<Signed>) -> Result<Response<Signed>, Status> {
+    async fn inquire(&self, request: Request<Signed>) -> Reply<Signed> {
         self.reply_as_member(request.get_ref()).await.map(Response::new)
     }
 
-    async fn enrol(&self, request: Request<Signed>) -> Result<Response<JoinResponse>, Status> {
+    async fn enrol(&self, request: Request<Signed>) -> Reply<JoinResponse> {
         self.log_outcome(request.remote_addr(), self.admit_listed(request.get_ref()).await)
     }
 }
@@ -72,7 +73,7 @@ impl AdmissionService {
         &self,
         from: Option<std::net::SocketAddr>,
         answer: Result<JoinResponse, Status>,
-    ) -> Result<Response<JoinResponse>, Status> {
+    ) -> Reply<JoinResponse> {
         let from = from.map(|address| tracing::field::display(address.ip()));
         match &answer {
             Ok(joined) => tracing::info!(from, id = joined.node, "a machine joined"),
@@ -103,17 +104,11 @@ impl AdmissionService {
         check_name(&request.name).map_err(refused)?;
         check_address(&request.address).map_err(refused)?;
         let config = self.raft.state().borrow().config.clone();
-        if let Some(why) = addresses::refuse_member(&config, &request.address) {
-            return Err(Status::failed_precondition(why));
-        }
+        refuse_if(addresses::refuse_member(&config, &request.address))?;
         let signing = SigningRequest::parse(&request.csr).map_err(refused)?;
         let role = self.wait_for_token(&token.secret_hash()).await?;
         let JoinRequest { name, address, .. } = request;
-        let command = Command::Admit {
-            token_hash: token.secret_hash(),
-            name: name.clone(),
-            address: address.clone(),
-        };
+        let command = Command::Admit { token_hash: token.secret_hash(), name, address };
         self.commit(command, role, &signing).await
     }
 
@@ -149,11 +144,9 @@ impl AdmissionService {
         let is_restricted = role == Role::Witness && state.restricts_witnesses();
         let rights = if is_restricted { NodeRights::Witness } else { NodeRights::Full };
         answer_join(&self.dialer.identity, signing, node, role, rights, &members, &timing)
-            .map_err(|error| Status::internal(error.to_string()))
+            .map_err(internal)
     }
-}
 
-impl AdmissionService {
     /// Issues a new certificate to a member that authenticated with its current certificate.
     fn renew(
         &self,
@@ -166,8 +159,7 @@ impl AdmissionService {
         }
         let signed = SigningRequest::parse(&request.csr)
             .and_then(|signing| self.dialer.identity.authority()?.sign(&signing, member, rights));
-        let certificate_pem =
-            signed.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        let certificate_pem = signed.map_err(refused)?;
         Ok(JoinResponse { node: member.0, certificate_pem, ..JoinResponse::default() })
     }
 

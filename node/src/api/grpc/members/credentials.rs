@@ -10,6 +10,7 @@ use leasehold_raft::identity::{Token, check_client, describe_client};
 use leasehold_raft::state::{self, CREDENTIALS, Command, CredentialChange, token_id};
 use tonic::{Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
 use crate::api::grpc::errors::{check_proposal, check_supported};
 use crate::api::grpc::wait::COMPLETION_TIMEOUT;
@@ -22,7 +23,7 @@ impl ControlService {
         &self,
         request: CreateTokenRequest,
         author: &str,
-    ) -> Result<Response<CreateTokenResponse>, Status> {
+    ) -> Reply<CreateTokenResponse> {
         let role = match request.role.as_str() {
             "director" => Role::Director,
             "witness" => Role::Witness,
@@ -53,7 +54,7 @@ impl ControlService {
         &self,
         request: RevokeTokenRequest,
         author: &str,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let given = request.token.parse().map_or(request.token, |token: Token| token.secret_hash());
         let (state, id) = (self.state(), token_id(&given));
         let Some(hash) = state.tokens.keys().find(|hash| token_id(hash) == id).cloned() else {
@@ -69,7 +70,7 @@ impl ControlService {
         &self,
         request: RegisterCertificateRequest,
         author: &str,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let (id, client) = describe_client(&request.pem)
             .ok_or_else(|| Status::invalid_argument("this is not a client certificate"))?;
         let message = format!("certificate {id} is listed");
@@ -81,7 +82,7 @@ impl ControlService {
         &self,
         request: RevokeCertificateRequest,
         author: &str,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let RevokeCertificateRequest { certificate: given, unlisted } = request;
         check_client(&given).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let before = self.state().clients.clone().unwrap_or_default();
@@ -133,15 +134,8 @@ impl ControlService {
         let command = Command::Credentials(change);
         // An earlier version's leader could not even parse the command.
         check_supported(&self.state(), &command)?;
-        let (index, mut state) =
-            (self.propose_for(author, command).await?.index, self.raft.state());
-        drop(
-            tokio::time::timeout(
-                COMPLETION_TIMEOUT,
-                state.wait_for(|state| state.applied >= index),
-            )
-            .await,
-        );
+        let index = self.propose_for(author, command).await?.index;
+        self.reaches_state(COMPLETION_TIMEOUT, |state| state.applied >= index).await;
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::admission::{AdmissionService, refused};
 use crate::api::grpc::config::checks::addresses;
+use crate::api::grpc::errors::refuse_if;
 use crate::member::cluster_file::{ClusterFile, Enrolment, reply_to_inquiry, signer, wrong_secret};
 use crate::member::events;
 
@@ -45,9 +46,7 @@ impl AdmissionService {
             )));
         }
         let config = self.raft.state().borrow().config.clone();
-        if let Some(why) = addresses::refuse_member(&config, &member.address) {
-            return Err(refused(why));
-        }
+        refuse_if(addresses::refuse_member(&config, &member.address))?;
         if !self.raft.has_leader() {
             let remedy = events::voters(&self.raft).remedy();
             return Err(Status::unavailable(format!("it has no quorum; {remedy}")));

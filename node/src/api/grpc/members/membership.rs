@@ -1,6 +1,5 @@
 //! Promotes, demotes and removes members.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
@@ -11,9 +10,10 @@ use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::{Caller, NodeRights};
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::state::{Command, State, WITNESS_REFUSAL};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::address;
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
 use crate::api::grpc::errors::find_node;
 use crate::api::grpc::forwarding::reply;
@@ -42,10 +42,7 @@ impl ControlService {
         }
     }
 
-    pub(crate) async fn change_membership(
-        &self,
-        request: ChangeMemberRequest,
-    ) -> Result<Response<Done>, Status> {
+    pub(crate) async fn change_membership(&self, request: ChangeMemberRequest) -> Reply<Done> {
         let is_leaving = request.change() == Change::Remove
             && find_node(&self.state(), &request.node).is_ok_and(|node| node == self.raft.node());
         let done = self.change_at_leader(request).await?;
@@ -56,10 +53,7 @@ impl ControlService {
         Ok(done)
     }
 
-    async fn change_at_leader(
-        &self,
-        request: ChangeMemberRequest,
-    ) -> Result<Response<Done>, Status> {
+    async fn change_at_leader(&self, request: ChangeMemberRequest) -> Reply<Done> {
         if let Some(mut leader) = self.leader().await? {
             return reply::change(leader.change_member(request).await, "status");
         }
@@ -182,14 +176,13 @@ impl ControlService {
     /// undrained, they would have to wait for the leases to expire. Returns true if this call
     /// drained the node.
     async fn drain_before_removal(&self, node: NodeId, author: &str) -> Result<bool, Status> {
-        let empty = |state: &Arc<State>| state.held_by(node).is_empty();
+        let empty = |state: &State| state.held_by(node).is_empty();
         if empty(&self.state()) {
             return Ok(false);
         }
         self.propose_for(author, Command::Drain { node, drained: true }).await?;
-        let mut state = self.raft.state();
         // Ignore a timeout: no other director can take the leases that remain.
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, state.wait_for(empty)).await;
+        self.reaches_state(DRAIN_TIMEOUT, empty).await;
         Ok(true)
     }
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 use leasehold_node_core::votes::{PRICE_OF_DYNAMIC, replicas_without_vote};
 use leasehold_proto::control::{Done, SetQuorumRequest};
 use leasehold_raft::state::Command;
-use tonic::{Response, Status};
+use tonic::Status;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 
 /// How long a change waits for a standby that runs, but does not store the log.
@@ -17,7 +18,7 @@ impl ControlService {
         &self,
         SetQuorumRequest { dynamic, automatic }: SetQuorumRequest,
         author: &str,
-    ) -> Result<Response<Done>, Status> {
+    ) -> Reply<Done> {
         let state = self.state();
         let (command, message) = match (automatic, dynamic) {
             (true, _) => (

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::config::watch::until_stop;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::no_instance;
+use crate::api::grpc::errors::{internal, no_instance};
 
 /// The maximum number of messages queued for one client.
 const QUEUE_CAPACITY: usize = 16;
@@ -38,7 +39,7 @@ struct Reader {
 }
 
 impl ControlService {
-    pub(crate) fn read_events(&self, request: EventsRequest) -> Result<Response<Stream>, Status> {
+    pub(crate) fn read_events(&self, request: EventsRequest) -> Reply<Stream> {
         let state = self.state();
         if !request.instance.is_empty() && Filter::new(&state, &request.instance).is_none() {
             return Err(no_instance(&state, &request.instance));
@@ -117,7 +118,6 @@ fn awaits_details(event: &Event) -> bool {
 
 fn to_response(event: &Event) -> Answer {
     let described = describe_event(event);
-    let json =
-        serde_json::to_string(&described).map_err(|error| Status::internal(error.to_string()))?;
+    let json = serde_json::to_string(&described).map_err(internal)?;
     Ok(EventsResponse { json, at_unix_ms: event.at_unix_ms, text: described.text })
 }

@@ -7,7 +7,9 @@ use leasehold_node_core::placement::FailoverPreview;
 use leasehold_proto::control::{OutlookRequest, OutlookResponse};
 use tonic::{Response, Status};
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::internal;
 
 /// After this timeout, the status is shown without the failover preview.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
@@ -16,12 +18,11 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 const FETCHED_FROM_LIVE_LEADER_WITHIN: Duration = Duration::from_secs(2);
 
 impl ControlService {
-    pub(crate) fn read_failover_preview(&self) -> Result<Response<OutlookResponse>, Status> {
+    pub(crate) fn read_failover_preview(&self) -> Reply<OutlookResponse> {
         let outlook = self
             .compute_failover_preview()
             .ok_or_else(|| Status::unavailable("this node is not the leader"))?;
-        let json =
-            serde_json::to_string(&outlook).map_err(|error| Status::internal(error.to_string()))?;
+        let json = serde_json::to_string(&outlook).map_err(internal)?;
         Ok(Response::new(OutlookResponse { json }))
     }
 

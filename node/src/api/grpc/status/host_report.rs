@@ -12,9 +12,11 @@ use leasehold_proto::control::HostReportResponse;
 use leasehold_raft::clock::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
-use tonic::{Response, Status};
+use tonic::Response;
 
+use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::internal;
 use crate::support::log;
 use crate::support::utc::utc;
 
@@ -96,13 +98,12 @@ pub(crate) async fn output(command: &mut Command, limit: Duration) -> anyhow::Re
 }
 
 impl ControlService {
-    pub(crate) async fn read_host_report(&self) -> Result<Response<HostReportResponse>, Status> {
+    pub(crate) async fn read_host_report(&self) -> Reply<HostReportResponse> {
         let mut report = HostReport::read(self.file.as_ref().map(|file| &*file.path)).await;
         let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         report.add("command_line", Ok(words.collect::<Vec<_>>().join(" ")));
         report.topics.insert("log".to_owned(), log::recent_lines());
-        let json =
-            serde_json::to_string(&report).map_err(|error| Status::internal(error.to_string()))?;
+        let json = serde_json::to_string(&report).map_err(internal)?;
         Ok(Response::new(HostReportResponse { json }))
     }
 }

@@ -17,25 +17,21 @@ use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::forwarding::reply;
+use crate::api::grpc::Reply;
+use crate::api::grpc::errors::internal;
 use crate::api::grpc::forwarding::leader::Leaders;
 
 impl ControlService {
-    pub(super) async fn read_status(
-        &self,
-        request: StatusRequest,
-    ) -> Result<Response<StatusResponse>, Status> {
+    pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {
         let json = match request.members_only {
             true => self.view.members(),
             false => self.view.status(self.fetch_failover_preview().await.as_ref()),
         };
-        let json = json.map_err(|error| Status::internal(error.to_string()))?;
+        let json = json.map_err(internal)?;
         Ok(Response::new(StatusResponse { json }))
     }
 
-    pub(super) async fn explain_instance(
-        &self,
-        request: ExplainRequest,
-    ) -> Result<Response<ExplainResponse>, Status> {
+    pub(super) async fn explain_instance(&self, request: ExplainRequest) -> Reply<ExplainResponse> {
         let leader = self.find_leader(Leaders::Any).await;
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
@@ -53,13 +49,12 @@ impl ControlService {
         Ok(Response::new(ExplainResponse { json, text }))
     }
 
-    pub(super) async fn read_kernel_table(&self) -> Result<Response<KernelTableResponse>, Status> {
+    pub(super) async fn read_kernel_table(&self) -> Reply<KernelTableResponse> {
         let state = self.state();
         let read = tokio::task::spawn_blocking(move || kernel_table::read(&state.config)).await;
-        match read {
-            Ok(Ok(table)) => Ok(Response::new(KernelTableResponse { json: table.to_string() })),
-            Ok(Err(error)) => Err(Status::failed_precondition(kernel_table::refusal(&error))),
-            Err(error) => Err(Status::internal(error.to_string())),
-        }
+        let table = read
+            .map_err(internal)?
+            .map_err(|error| Status::failed_precondition(kernel_table::refusal(&error)))?;
+        Ok(Response::new(KernelTableResponse { json: table.to_string() }))
     }
 }

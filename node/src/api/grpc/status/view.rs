@@ -24,7 +24,7 @@ use tonic::Status;
 
 use super::presence::Presence;
 use super::virtual_servers;
-use crate::api::grpc::errors::no_instance;
+use crate::api::grpc::errors::{no_instance, refuse_if};
 use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::services::Loads;
@@ -419,13 +419,8 @@ impl View {
             return Err(no_instance(&state, instance));
         };
         let candidacies = placement::Comparison::of(&directors, &slots).candidacies(slot);
-        match candidacies[director].bars().next().map(placement::describe_bar) {
-            Some(bar) => {
-                let name = directors[director].name;
-                Err(Status::failed_precondition(format!("{name}: {bar}")))
-            }
-            None => Ok(()),
-        }
+        let bar = candidacies[director].bars().next().map(placement::describe_bar);
+        refuse_if(bar.map(|bar| format!("{}: {bar}", directors[director].name)))
     }
 }
 

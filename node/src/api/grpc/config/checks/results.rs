@@ -7,7 +7,6 @@ use leasehold_node_core::placement::vips_in_use;
 use leasehold_node_core::timers::CHECKED_WITHIN;
 use tokio::time::Instant;
 
-use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
@@ -35,10 +34,12 @@ impl Awaited {
 }
 
 impl ControlService {
-    pub(crate) async fn warn_of_results(&self, attempt: Attempt, awaited: Awaited) -> Attempt {
-        let Some(mut answer) = attempt? else { return Ok(None) };
-        let (revision, until) =
-            (Revision(answer.get_ref().revision), Instant::now() + CHECKED_WITHIN);
+    pub(crate) async fn warn_of_results(
+        &self,
+        revision: Revision,
+        awaited: Awaited,
+    ) -> Vec<String> {
+        let until = Instant::now() + CHECKED_WITHIN;
         loop {
             let (state, reports) = (self.state(), self.view.governor.reports());
             let reports = state.members.iter().filter_map(|(node, member)| {
@@ -49,8 +50,7 @@ impl ControlService {
                 let in_use = vips_in_use(reports.clone().map(|(_, report)| report));
                 let failed = failed_services(reports, revision);
                 let lines = in_use.into_iter().chain(failed.iter().map(ListedCondition::line));
-                answer.get_mut().warnings.extend(lines.map(|line| format!("warning: {line}")));
-                return Ok(Some(answer));
+                return lines.map(|line| format!("warning: {line}")).collect();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
