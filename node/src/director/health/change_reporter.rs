@@ -82,14 +82,8 @@ impl ChangeReporter {
         }
         // A new epoch means that the old lease ended unnoticed. First send the events for the end
         // of the old lease.
-        let same = |group: &GroupId, epoch: &Epoch| {
-            self.open.get(group).is_none_or(|known| known == epoch)
-        };
-        let lasting: BTreeMap<_, _> = open
-            .iter()
-            .filter(|(group, epoch)| same(group, epoch))
-            .map(|(group, epoch)| (*group, *epoch))
-            .collect();
+        let mut lasting = open.clone();
+        lasting.retain(|group, epoch| self.open.get(group).is_none_or(|known| known == epoch));
         if lasting.len() < open.len() {
             self.set_open(snapshot, lasting);
         }
@@ -162,22 +156,14 @@ fn facts<'a>(snapshot: HealthSnapshot<'a>, served: &'a BTreeSet<Name>) -> Facts<
 
 /// The event's cause as text, with the reason if a health check failed.
 fn cause(event: &Event, reasons: &Reasons) -> String {
-    let reason = match (event.cause, event.subject) {
-        (Cause::State(RealServerState::Failed), Subject::RealServer(address)) => {
-            let (service, protocol) = event.server.clone();
-            reasons.get(&RealName { service, protocol, address })
-        }
-        (Cause::State(_), Subject::RealServer(_))
-        | (
-            Cause::Initial | Cause::Quorum | Cause::Removed | Cause::GivenUp,
-            Subject::RealServer(_),
-        )
-        | (_, Subject::VirtualServer) => None,
-    };
-    match reason {
-        Some(why) => format!("{}: {why}", event.cause),
-        None => event.cause.to_string(),
+    let (service, protocol) = event.server.clone();
+    if let Cause::State(RealServerState::Failed) = event.cause
+        && let Subject::RealServer(address) = event.subject
+        && let Some(why) = reasons.get(&RealName { service, protocol, address })
+    {
+        return format!("{}: {why}", event.cause);
     }
+    event.cause.to_string()
 }
 
 #[cfg(test)]

@@ -178,28 +178,15 @@ pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
         for real in &server.real_servers {
             let virtualhost = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
             for (index, check) in real.checks.iter().enumerate() {
-                let (mut alerts, mut file) = (None, None);
-                match &check.kind {
-                    // A change of other alert settings must not restart the check.
-                    CheckKind::Misc(_) => {
-                        alerts = Some(Box::new(config.global.alerts.of_scripts()))
-                    }
-                    CheckKind::File(file_check) => {
-                        file = config.files.get(&file_check.track_file).cloned().map(Box::new)
-                    }
-                    CheckKind::Tcp
-                    | CheckKind::Http(_)
-                    | CheckKind::Smtp(_)
-                    | CheckKind::Dns(_)
-                    | CheckKind::Udp(_)
-                    | CheckKind::Ping => {}
-                }
+                // A change of other alert settings must not restart the check.
+                let is_program = matches!(check.kind, CheckKind::Misc(_));
+                let file = check.kind.file().and_then(|own| config.files.get(&own.track_file));
                 let settings = CheckSettings {
                     check: check.clone(),
                     virtualhost: virtualhost.cloned(),
                     alpha: is_alpha(server, real, check),
-                    alerts,
-                    file,
+                    alerts: is_program.then(|| Box::new(config.global.alerts.of_scripts())),
+                    file: file.cloned().map(Box::new),
                 };
                 let equal = previous.remove(&index).filter(|known| **known == settings);
                 let settings = equal.unwrap_or_else(|| Arc::new(settings));

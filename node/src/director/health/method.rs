@@ -56,18 +56,12 @@ impl Method {
     }
 
     pub(super) fn has_socket(&self) -> bool {
-        match self {
-            Self::Network(_) => true,
-            Self::Program(_) | Self::File(..) => false,
-        }
+        matches!(self, Self::Network(_))
     }
 
     /// File checks also run whenever the number in a tracked file changes.
     pub(super) fn is_file(&self) -> bool {
-        match self {
-            Self::File(..) => true,
-            Self::Network(_) | Self::Program(_) => false,
-        }
+        matches!(self, Self::File(..))
     }
 
     pub(super) async fn probe(&mut self, numbers: &Numbers) -> Outcome {

@@ -59,24 +59,14 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs {
-        mut state,
-        mut open,
-        numbers,
-        health,
-        reasons,
-        sources,
-        sockets,
-        server_changes,
-        ..
-    } = inputs;
+    let Inputs { mut state, mut open, health, reasons, .. } = inputs;
     let mut thread = Thread {
         node: inputs.node,
-        checks: Checks::new(numbers, sources, sockets),
+        checks: Checks::new(inputs.numbers, inputs.sources, inputs.sockets),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: Arc::default(),
-        reporter: ChangeReporter::new(server_changes),
+        reporter: ChangeReporter::new(inputs.server_changes),
         health,
         reasons,
     };

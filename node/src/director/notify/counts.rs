@@ -54,21 +54,14 @@ impl Sink {
 }
 
 pub(super) fn count(tallies: &mut Tallies, transition: &Transition) {
-    match (transition.kind, transition.state) {
-        (Kind::Instance, state @ (State::Master | State::Backup | State::Fault | State::Stop)) => {
-            let tally = tallies.entry(transition.name.clone()).or_default();
-            let (was, is) = (tally.state == Some(State::Master), state == State::Master);
-            tally.became_master += u64::from(is && !was);
-            tally.released_master += u64::from(was && !is);
-            tally.state = Some(state);
-        }
-        (
-            Kind::Instance,
-            State::Deleted
-            | State::MasterRxLowerPri
-            | State::MasterPriority
-            | State::BackupPriority,
-        )
-        | (Kind::Group, _) => {}
+    if transition.kind == Kind::Instance
+        && let state @ (State::Master | State::Backup | State::Fault | State::Stop) =
+            transition.state
+    {
+        let tally = tallies.entry(transition.name.clone()).or_default();
+        let (was, is) = (tally.state == Some(State::Master), state == State::Master);
+        tally.became_master += u64::from(is && !was);
+        tally.released_master += u64::from(was && !is);
+        tally.state = Some(state);
     }
 }

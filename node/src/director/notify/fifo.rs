@@ -178,10 +178,6 @@ impl States {
         Self { lines, keys: self.keys.clone() }
     }
 
-    fn len(&self) -> usize {
-        self.lines.len()
-    }
-
     pub(super) fn lines(&self) -> VecDeque<String> {
         self.lines.values().map(|line| format!("{line}\n")).collect()
     }
@@ -308,7 +304,7 @@ impl Fifo {
         // Write before checking the limit, so that a burst drops no lines that fit into the pipe.
         self.write();
         // Raise the limit if there are many states, so that they can all be sent.
-        if self.backlog.len() > BACKLOG.max(2 * self.states.len()) {
+        if self.backlog.len() > BACKLOG.max(2 * self.states.lines.len()) {
             self.backlog.pop_front();
             self.dropped += 1;
             Sink::Queue.failed();

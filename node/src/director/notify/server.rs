@@ -165,10 +165,7 @@ impl ServerChange {
     /// same (`validate_check_config` in `check_data.c`).
     fn mail(&self, cluster: &str, node: &str, alerts: &Alerts) -> Option<MailContent> {
         let event = &self.event;
-        let default = match event.subject {
-            Subject::RealServer(_) => true,
-            Subject::VirtualServer => false,
-        };
+        let default = event.subject != Subject::VirtualServer;
         if !event.smtp_alert.or(alerts.smtp_alert_checker).unwrap_or(default) {
             return None;
         }

@@ -228,13 +228,8 @@ impl CategorySinks {
 
     fn reconcile(&mut self, alerts: &Alerts, keys: &Arc<Keys>, tasks: &mut JoinSet<()>) {
         self.mailed.retain(keys);
-        self.webhooks.retain(|url, queue| {
-            let stays = alerts.webhook.contains(url);
-            if !stays {
-                queue.close();
-            }
-            stays
-        });
+        let removed = self.webhooks.extract_if(.., |url, _| !alerts.webhook.contains(url));
+        removed.for_each(|(_, queue)| queue.close());
         for url in &alerts.webhook {
             if self.webhooks.contains_key(url) {
                 continue;

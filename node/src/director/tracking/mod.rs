@@ -34,12 +34,11 @@ use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::{Cause, HeldInstance, State};
 use tokio::sync::{mpsc, watch};
-use tokio::task::AbortHandle;
 
 use crate::director::script::split;
 use crate::support::paced::Paced;
 use endpoints::Endpoints;
-use scripts::Scripts;
+use scripts::{Alive, Scripts};
 
 /// The capacity of the observation queue. When it is full, sources wait.
 const OBSERVED: usize = 256;
@@ -148,26 +147,16 @@ struct Tracker {
 struct Source<Of> {
     of: Of,
     task: u64,
-    running: Option<AbortHandle>,
+    running: Option<Alive>,
 }
 
 impl<Of: Default> Source<Of> {
     /// Aborts the task. Returns the number for the next task, so that late messages from the
     /// aborted task can be ignored.
     fn end(&mut self) -> u64 {
-        if let Some(running) = self.running.take() {
-            running.abort();
-        }
+        self.running = None;
         self.task += 1;
         self.task
-    }
-}
-
-impl<Of> Drop for Source<Of> {
-    fn drop(&mut self) {
-        if let Some(running) = &self.running {
-            running.abort();
-        }
     }
 }
 
@@ -214,7 +203,7 @@ impl Tracker {
         let first = all.cloned().collect();
         if !files.is_empty() {
             let watch = files::watch(task, files.clone(), first, sender.clone());
-            self.files.running = Some(tokio::spawn(watch).abort_handle());
+            self.files.running = Some(Alive(tokio::spawn(watch).abort_handle()));
         }
         self.files.of = files;
     }
@@ -245,7 +234,7 @@ impl Tracker {
         }
         if !names.is_empty() {
             let watch = processes::watch(task, names, sender.clone());
-            self.processes.running = Some(tokio::spawn(watch).abort_handle());
+            self.processes.running = Some(Alive(tokio::spawn(watch).abort_handle()));
         }
         self.processes.of = processes;
     }
@@ -270,10 +259,8 @@ impl Tracker {
                     self.handle_files(readings);
                 }
             }
-            Observed::Processes { task, counts } => {
-                if task != self.processes.task {
-                    return false;
-                }
+            Observed::Processes { task, .. } if task != self.processes.task => return false,
+            Observed::Processes { counts, .. } => {
                 tracing::debug!(?counts, "counted the tracked processes");
                 for (name, count) in counts {
                     if let Some(process) = self.processes.of.get(&name) {
@@ -369,13 +356,9 @@ impl Tracker {
     }
 
     fn publish_numbers(&self, numbers: &watch::Sender<Numbers>) {
-        numbers.send_if_modified(|published| {
-            let differs = **published != self.facts.files;
-            if differs {
-                *published = Arc::new(self.facts.files.clone());
-            }
-            differs
-        });
+        if **numbers.borrow() != self.facts.files {
+            numbers.send_replace(Arc::new(self.facts.files.clone()));
+        }
     }
 
     /// Evaluates each instance, and reports the verdicts.

@@ -201,7 +201,7 @@ async fn repeat(
     job: Result<Job, WordsError>,
     interval: Duration,
     sender: mpsc::Sender<Observed>,
-) {
+) -> Option<()> {
     let mut start = tokio::time::interval(interval);
     // If a run takes longer than the interval, skip the runs that were missed.
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -210,20 +210,14 @@ async fn repeat(
         let RunResult { ended, details, leftover: left } = run_once(&job).await;
         let report =
             |ended, details| Observed::Script(Report { name: name.clone(), task, ended, details });
-        if sender.send(report(ended, details)).await.is_err() {
-            return;
-        }
+        sender.send(report(ended, details)).await.ok()?;
         // Start no new run while an unkillable run exists. Meanwhile each interval counts as a
         // failure.
         let Some(mut left) = left else { continue };
         loop {
             tokio::select! {
                 () = &mut left => break,
-                _ = start.tick() => {
-                    if sender.send(report(Ended::TimedOut, String::new())).await.is_err() {
-                        return;
-                    }
-                }
+                _ = start.tick() => sender.send(report(Ended::TimedOut, String::new())).await.ok()?,
             }
         }
     }
