@@ -1,6 +1,6 @@
 //! Compares two configurations setting by setting, in their TOML form.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use leasehold_model::{Config, Global, RealServer, VirtualServer};
@@ -16,22 +16,28 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     let mut all = Vec::new();
     let (old, new) = (to_table(&less), to_table(&more));
     let none = Table::new();
-    let global = settings(table(&old, "global", &none), table(&new, "global", &none));
-    if !global.is_empty() {
-        all.push(Change {
-            kind: "global".to_owned(),
-            name: String::new(),
-            what: What::Changed,
-            settings: global,
-            real_servers: Vec::new(),
-        });
-    }
+    let [was, is] = [&old, &new].map(|all| Some(table(all, "global", &none)));
+    all.extend(Some(change("global", "", was, is)).filter(|global| !global.settings.is_empty()));
     for kind in
         ["instance", "sync_group", "script", "endpoint", "process", "file", "virtual_server_group"]
     {
-        sections(&mut all, kind, table(&old, kind, &none), table(&new, kind, &none));
+        for (name, was, is) in pairs(table(&old, kind, &none), table(&new, kind, &none)) {
+            all.push(change(
+                kind,
+                name,
+                was.and_then(Value::as_table),
+                is.and_then(Value::as_table),
+            ));
+        }
     }
-    virtual_servers(&mut all, (&less, &old), (&more, &new));
+    for (name, was, is) in pairs(servers(&less, &old), servers(&more, &new)) {
+        let real_servers = real_servers(real(was, &none), real(is, &none));
+        let [was, is] = [was, is].map(|side| Some(without(side?.1, "real_server")));
+        all.push(Change {
+            real_servers,
+            ..change("virtual_server", &name, was.as_ref(), is.as_ref())
+        });
+    }
     all
 }
 
@@ -74,27 +80,26 @@ fn table<'a>(of: &'a Table, key: &str, none: &'a Table) -> &'a Table {
     of.get(key).and_then(Value::as_table).unwrap_or(none)
 }
 
-fn sections(all: &mut Vec<Change>, kind: &str, old: &Table, new: &Table) {
-    let none = Table::new();
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    for name in names {
-        let what = what(old.contains_key(name), new.contains_key(name));
-        all.push(Change {
-            kind: kind.to_owned(),
-            name: name.clone(),
-            what,
-            settings: settings(table(old, name, &none), table(new, name, &none)),
-            real_servers: Vec::new(),
-        });
-    }
+/// The keys of both sides in sorted order, each with its old and its new value.
+fn pairs<K: Ord, V, M: IntoIterator<Item = (K, V)>>(
+    old: M,
+    new: M,
+) -> impl Iterator<Item = (K, Option<V>, Option<V>)> {
+    let mut all = BTreeMap::<K, (Option<V>, Option<V>)>::new();
+    old.into_iter().for_each(|(key, was)| all.entry(key).or_default().0 = Some(was));
+    new.into_iter().for_each(|(key, is)| all.entry(key).or_default().1 = Some(is));
+    all.into_iter().map(|(key, (was, is))| (key, was, is))
 }
 
-fn what(was: bool, is: bool) -> What {
-    match (was, is) {
-        (false, _) => What::Added,
-        (true, false) => What::Removed,
-        (true, true) => What::Changed,
-    }
+fn change(kind: &str, name: &str, was: Option<&Table>, is: Option<&Table>) -> Change {
+    let what = match (was, is) {
+        (None, _) => What::Added,
+        (Some(_), None) => What::Removed,
+        (Some(_), Some(_)) => What::Changed,
+    };
+    let (mut settings, none) = (Vec::new(), Table::new());
+    collect(&mut settings, "", was.unwrap_or(&none), is.unwrap_or(&none));
+    Change { kind: kind.to_owned(), name: name.to_owned(), what, settings, real_servers: vec![] }
 }
 
 /// Pairs each virtual server with its TOML table; the writer keeps them in the same order.
@@ -108,34 +113,9 @@ fn servers<'a>(
     named.map(|(server, table)| (server.name(), (server, table))).collect()
 }
 
-fn virtual_servers(
-    all: &mut Vec<Change>,
-    (before, old): (&Config, &Table),
-    (after, new): (&Config, &Table),
-) {
-    let (old, new) = (servers(before, old), servers(after, new));
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let none = Table::new();
-    for name in names {
-        let (was, is) = (old.get(name), new.get(name));
-        let bare = |of: Option<&(&VirtualServer, &Table)>| {
-            let mut table = of.map_or_else(Table::new, |(_, table)| (*table).clone());
-            table.remove("real_server");
-            table
-        };
-        all.push(Change {
-            kind: "virtual_server".to_owned(),
-            name: name.clone(),
-            what: what(was.is_some(), is.is_some()),
-            settings: settings(&bare(was), &bare(is)),
-            real_servers: real_servers(real(was, &none), real(is, &none)),
-        });
-    }
-}
-
 type RealServers<'a> = BTreeMap<SocketAddr, (&'a RealServer, &'a Table)>;
 
-fn real<'a>(of: Option<&(&'a VirtualServer, &'a Table)>, none: &'a Table) -> RealServers<'a> {
+fn real<'a>(of: Option<(&'a VirtualServer, &'a Table)>, none: &'a Table) -> RealServers<'a> {
     let Some((server, table)) = of else { return BTreeMap::new() };
     let tables = table.get("real_server").and_then(Value::as_array);
     let mut tables = tables.into_iter().flatten().filter_map(Value::as_table);
@@ -144,44 +124,25 @@ fn real<'a>(of: Option<&(&'a VirtualServer, &'a Table)>, none: &'a Table) -> Rea
 }
 
 fn real_servers(old: RealServers<'_>, new: RealServers<'_>) -> Vec<Change> {
-    let addresses: BTreeSet<&SocketAddr> = old.keys().chain(new.keys()).collect();
-    let none = Table::new();
-    let change = |address: &SocketAddr| {
-        let (was, is) = (old.get(address), new.get(address));
-        if was.map(|(server, _)| server) == is.map(|(server, _)| server) {
-            return None;
-        }
-        let written = |of: Option<&(&RealServer, &Table)>| {
-            let mut table = of.map_or(&none, |(_, table)| table).clone();
-            table.remove("address");
-            table
-        };
-        Some(Change {
-            kind: "real_server".to_owned(),
-            name: address.to_string(),
-            what: what(was.is_some(), is.is_some()),
-            settings: settings(&written(was), &written(is)),
-            real_servers: Vec::new(),
-        })
-    };
-    addresses.into_iter().filter_map(change).collect()
+    let changed = pairs(old, new)
+        .filter(|(_, was, is)| was.map(|(real, _)| real) != is.map(|(real, _)| real));
+    let all = changed.map(|(address, was, is)| {
+        let [was, is] = [was, is].map(|side| Some(without(side?.1, "address")));
+        change("real_server", &address.to_string(), was.as_ref(), is.as_ref())
+    });
+    all.collect()
 }
 
-fn settings(old: &Table, new: &Table) -> Vec<Setting> {
-    let mut all = Vec::new();
-    collect(&mut all, "", old, new);
-    all
+fn without(table: &Table, key: &str) -> Table {
+    let mut table = table.clone();
+    table.remove(key);
+    table
 }
 
 /// Appends the differing keys in sorted order, recursing into tables.
 fn collect(all: &mut Vec<Setting>, within: &str, old: &Table, new: &Table) {
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    for key in names {
+    for (key, was, is) in pairs(old, new).filter(|(_, was, is)| was != is) {
         let name = if within.is_empty() { key.clone() } else { format!("{within}.{key}") };
-        let (was, is) = (old.get(key), new.get(key));
-        if was == is {
-            continue;
-        }
         let none = Table::new();
         match (was, is) {
             (Some(Value::Array(was)), Some(Value::Array(is))) => list(all, &name, was, is),

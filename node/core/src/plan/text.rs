@@ -7,9 +7,7 @@ use crate::placement::FORECAST_ROUNDS;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for change in &self.changes {
-            part(f, change)?;
-        }
+        self.changes.iter().try_for_each(|change| change.fmt(f))?;
         if self.changes.is_empty() {
             return writeln!(f, "nothing would change");
         }
@@ -25,12 +23,6 @@ impl fmt::Display for Plan {
             )?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        part(f, self)
     }
 }
 
@@ -54,34 +46,36 @@ fn sign(what: What) -> char {
     }
 }
 
-fn part(f: &mut fmt::Formatter<'_>, change: &Change) -> fmt::Result {
-    let Change { kind, name, what, settings, real_servers } = change;
-    write!(f, "{} {}", sign(*what), kind.replace('_', " "))?;
-    if !name.is_empty() {
-        write!(f, " {name}")?;
-    }
-    match what {
-        // Show only the VIPs or the number of real servers, not every setting.
-        What::Added | What::Removed => {
-            let vips =
-                settings.iter().filter(|setting| setting.name.starts_with("virtual_ipaddress"));
-            let vips: Vec<_> = vips
-                .filter_map(|vip| vip.after.as_ref().or(vip.before.as_ref()))
-                .cloned()
-                .collect();
-            if !vips.is_empty() {
-                write!(f, ": {}", vips.join(", "))?;
-            }
-            if kind == "virtual_server" {
-                let many = if real_servers.len() == 1 { "" } else { "s" };
-                write!(f, ": {} real server{many}", real_servers.len())?;
-            }
-            writeln!(f)
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Change { kind, name, what, settings, real_servers } = self;
+        write!(f, "{} {}", sign(*what), kind.replace('_', " "))?;
+        if !name.is_empty() {
+            write!(f, " {name}")?;
         }
-        What::Changed => {
-            writeln!(f)?;
-            settings.iter().try_for_each(|changed| setting(f, "    ", changed))?;
-            real_servers.iter().try_for_each(|real| real_server(f, real))
+        match what {
+            // Show only the VIPs or the number of real servers, not every setting.
+            What::Added | What::Removed => {
+                let vips =
+                    settings.iter().filter(|setting| setting.name.starts_with("virtual_ipaddress"));
+                let vips: Vec<_> = vips
+                    .filter_map(|vip| vip.after.as_ref().or(vip.before.as_ref()))
+                    .cloned()
+                    .collect();
+                if !vips.is_empty() {
+                    write!(f, ": {}", vips.join(", "))?;
+                }
+                if kind == "virtual_server" {
+                    let many = if real_servers.len() == 1 { "" } else { "s" };
+                    write!(f, ": {} real server{many}", real_servers.len())?;
+                }
+                writeln!(f)
+            }
+            What::Changed => {
+                writeln!(f)?;
+                settings.iter().try_for_each(|changed| setting(f, "    ", changed))?;
+                real_servers.iter().try_for_each(|real| real_server(f, real))
+            }
         }
     }
 }
