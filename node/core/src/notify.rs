@@ -116,6 +116,18 @@ struct LastNotified {
     notifies_deletion: bool,
 }
 
+impl LastNotified {
+    fn is_at(&self, target: &Target) -> bool {
+        self.state == Some(target.state)
+            && (target.state != StableState::Master || self.epoch == target.epoch)
+    }
+
+    fn transition(&self, key: &(Kind, String), state: State, cause: &str) -> Transition {
+        let ((kind, name), cause) = (key.clone(), cause.to_owned());
+        Transition { kind, name, state, priority: self.priority, epoch: self.epoch, cause }
+    }
+}
+
 /// The current state of a sync group or lone instance, and its cause.
 struct Target {
     state: StableState,
@@ -160,15 +172,12 @@ impl Notifier {
     /// Handles an advert from outside the cluster whose priority is lower than this director's.
     pub fn handle_lower_advert(&mut self, instance: &str) {
         let key = (Kind::Instance, instance.to_owned());
-        let Some(notified) = self.notified.get(&key) else { return };
-        match notified.state {
-            Some(StableState::Master) => {
-                let cause = "an advert of lower priority came from outside the cluster";
-                let notified = notified.clone();
-                self.push(&key, State::MasterRxLowerPri, &notified, cause);
-            }
-            // This director lost the lease before the advert was handled.
-            Some(StableState::Backup | StableState::Fault) | None => {}
+        // This director may have lost the lease before the advert was handled.
+        if let Some(notified) = self.notified.get(&key)
+            && notified.state == Some(StableState::Master)
+        {
+            let cause = "an advert of lower priority came from outside the cluster";
+            self.queue.push_back(notified.transition(&key, State::MasterRxLowerPri, cause));
         }
     }
 
@@ -195,7 +204,11 @@ impl Notifier {
                 continue;
             }
             let state = if notified.notifies_deletion { State::Deleted } else { State::Fault };
-            self.push(&key, state, &notified, "removed from the configuration");
+            self.queue.push_back(notified.transition(
+                &key,
+                state,
+                "removed from the configuration",
+            ));
         }
     }
 
@@ -205,7 +218,11 @@ impl Notifier {
             for (key, member) in keys {
                 if let Some(mut notified) = self.notified.remove(&key) {
                     notified.priority = member.priority;
-                    self.push(&key, State::Stop, &notified, "the daemon is stopping");
+                    self.queue.push_back(notified.transition(
+                        &key,
+                        State::Stop,
+                        "the daemon is stopping",
+                    ));
                 }
                 self.stopped.insert(key);
             }
@@ -242,9 +259,7 @@ impl Notifier {
             notified.notifies_deletion = member.notifies_deletion;
             let changed =
                 std::mem::replace(&mut notified.priority, member.priority) != member.priority;
-            let stays = notified.state == Some(target.state)
-                && (target.state != StableState::Master || notified.epoch == target.epoch);
-            if !(changed && stays && member.notifies_priority) {
+            if !(changed && notified.is_at(target) && member.notifies_priority) {
                 continue;
             }
             let state = match target.state {
@@ -252,16 +267,13 @@ impl Notifier {
                 StableState::Backup => State::BackupPriority,
                 StableState::Fault => continue,
             };
-            let notified = notified.clone();
-            self.push(key, state, &notified, "the priority changed");
+            self.queue.push_back(notified.transition(key, state, "the priority changed"));
         }
     }
 
     fn step(&mut self, key: &(Kind, String), step: StableState, target: &Target) {
         let Some(notified) = self.notified.get_mut(key) else { return };
-        let is_there = notified.state == Some(target.state)
-            && (target.state != StableState::Master || notified.epoch == target.epoch);
-        if is_there || notified.state == Some(step) && step != StableState::Master {
+        if notified.is_at(target) || notified.state == Some(step) && step != StableState::Master {
             return;
         }
         let first = notified.state.is_none();
@@ -274,19 +286,7 @@ impl Notifier {
             StableState::Backup => "this director does not hold the lease",
             StableState::Master | StableState::Fault => &target.cause,
         };
-        let notified = notified.clone();
-        self.push(key, step.state(), &notified, cause);
-    }
-
-    fn push(&mut self, key: &(Kind, String), state: State, notified: &LastNotified, cause: &str) {
-        self.queue.push_back(Transition {
-            kind: key.0,
-            name: key.1.clone(),
-            state,
-            priority: notified.priority,
-            epoch: notified.epoch,
-            cause: cause.to_owned(),
-        });
+        self.queue.push_back(notified.transition(key, step.state(), cause));
     }
 }
 

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use leasehold_model::{Config, Down, RealName};
@@ -64,13 +65,8 @@ pub fn disagreements(
     served: impl Fn(&str) -> bool,
 ) -> Vec<Disagreement> {
     let homes = config.vip_index();
-    let mut disputed: Vec<&RealName> = reports
-        .iter()
-        .filter_map(|report| report.down.as_ref())
-        .flat_map(|down| down.named.keys())
-        .collect();
-    disputed.sort_unstable();
-    disputed.dedup();
+    let down = reports.iter().filter_map(|report| report.down.as_ref());
+    let disputed: BTreeSet<&RealName> = down.flat_map(|down| down.named.keys()).collect();
     let never_served: Vec<_> = reports.iter().map(|own| config.never_served_by(own.name)).collect();
     let disagreement = |name: &&RealName| {
         let (server, _) = config.real_server(name)?;
