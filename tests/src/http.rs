@@ -1,11 +1,10 @@
 //! A client for a member's HTTP listener. It connects from the member's machine, like a local
 //! scraper.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::ops::RangeBounds;
 
 use leasehold_lab::cluster::{Cluster, SOON};
+use leasehold_lab::peers::web;
 use leasehold_lab::{Host, Result};
 
 /// The default address of the daemon's HTTP listener.
@@ -13,13 +12,8 @@ pub const HTTP: &str = "127.0.0.1:9740";
 
 /// Sends a raw request. Returns the status code and body, or `None` if there is no response.
 pub fn exchange(host: &Host, request: &str) -> Option<(u16, String)> {
-    let mut stream = host.enter(|| TcpStream::connect(HTTP)).ok()?.ok()?;
-    stream.set_read_timeout(Some(SOON)).ok()?;
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+    let address = HTTP.parse().ok()?;
+    host.enter(|| web::response(web::send(address, request, SOON)?)).ok()?.ok()
 }
 
 pub fn get(host: &Host, path: &str) -> Option<(u16, String)> {

@@ -2,12 +2,12 @@
 //! what each reload said, and the outage.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::nginx::Nginx;
+use leasehold_lab::peers::web;
 use leasehold_lab::site::{NatSite, plan};
 use leasehold_lab::{Host, Result, until};
 use leasehold_tests::{assert_outages_below, proven_ms};
@@ -190,11 +190,6 @@ fn reload_under_client(cluster: &Cluster, expected: Expected, message: &str) -> 
 
 /// Succeeds if a real server answers at the VIP.
 fn request() -> Option<()> {
-    let limit = Duration::from_secs(4);
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::new(VIP, 80), limit).ok()?;
-    stream.set_read_timeout(Some(limit)).ok()?;
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    response.contains("\r\n\r\nrs").then_some(())
+    let (_, body) = web::get(VIP, Duration::from_secs(4)).ok()?;
+    body.starts_with("rs").then_some(())
 }

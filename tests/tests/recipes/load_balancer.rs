@@ -1,11 +1,11 @@
 //! A load balancer finds the holder by its probe, on a cloud's network.
 
-use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use anyhow::Result;
 use leasehold_lab::Program;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
+use leasehold_lab::peers::web;
 use leasehold_lab::peers::web::{Web, ask};
 use leasehold_tests::cloud::{GATEWAY, INSTANCE, Network, plan};
 use leasehold_tests::{Folder, examples};
@@ -25,18 +25,13 @@ const HAPROXY: &str = "listen web
 ";
 
 fn send(cluster: &Cluster, director: usize, path: &str) -> Result<TcpStream> {
-    let mut stream = cluster
-        .client
-        .enter(|| TcpStream::connect(format!("192.168.1.{}:9741", director + 1)))??;
-    stream.set_read_timeout(Some(SOON))?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
-    Ok(stream)
+    let address = format!("192.168.1.{}:9741", director + 1).parse()?;
+    let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+    Ok(cluster.client.enter(|| web::send(address, &request, SOON))??)
 }
 
-fn status(mut stream: TcpStream) -> Result<u16> {
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply)?;
-    Ok(reply.split(' ').nth(1).unwrap_or_default().parse()?)
+fn status(stream: TcpStream) -> Result<u16> {
+    Ok(web::response(stream)?.0)
 }
 
 #[test]

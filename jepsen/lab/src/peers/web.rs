@@ -1,6 +1,6 @@
 //! A minimal HTTP server and client, so that the testbed needs no installed web server.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,14 +67,28 @@ impl Drop for Web {
 
 /// Sends `GET /` from `host` to port 80 of `address`, and returns the response body.
 pub fn ask(host: &Host, address: IpAddr) -> Option<String> {
-    let asked = host.enter(|| -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, PORT), TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET / HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
-    });
-    let text = asked.ok()?.ok()?;
-    text.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
+    Some(host.enter(|| get(address, TIMEOUT)).ok()?.ok()?.1)
+}
+
+/// Sends `GET /` to port 80 of `address`, from the calling thread's host. Returns the [`response`].
+pub fn get(address: IpAddr, timeout: Duration) -> io::Result<(u16, String)> {
+    let request = format!("GET / HTTP/1.0\r\nHost: {}\r\n\r\n", SocketAddr::new(address, PORT));
+    response(send((address, PORT).into(), &request, timeout)?)
+}
+
+/// Connects from the calling thread's host, and sends `request` as it is.
+pub fn send(to: SocketAddr, request: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let mut stream = TcpStream::connect_timeout(&to, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.write_all(request.as_bytes())?;
+    Ok(stream)
+}
+
+/// Reads until the server closes the connection. Returns the status code and the body.
+pub fn response(stream: TcpStream) -> io::Result<(u16, String)> {
+    let text = io::read_to_string(stream)?;
+    let parsed = text
+        .split_once("\r\n\r\n")
+        .and_then(|(head, body)| Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned())));
+    parsed.ok_or_else(|| io::Error::other(format!("no HTTP response: {text:?}")))
 }

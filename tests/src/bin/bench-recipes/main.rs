@@ -4,13 +4,13 @@
 
 mod client;
 
-use std::io::{self, Write};
-use std::net::TcpStream;
+use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::peers::nginx::Nginx;
+use leasehold_lab::peers::web;
 use leasehold_lab::{Process, until};
 use leasehold_tests::recipes::{Patroni, Recipe, VIP};
 use leasehold_tests::{examples, root};
@@ -153,9 +153,8 @@ fn start_service(recipe: &Recipe, name: &str) -> Result<Service> {
 
 /// An HTTP request without a process, which would take too long in the virtual machine.
 fn get(server: std::net::IpAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&(server, 80).into(), TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-    let reply = io::read_to_string(stream)?;
-    if reply.contains(" 200 OK") { Ok(reply) } else { Err(io::Error::other(reply)) }
+    match web::get(server, TIMEOUT)? {
+        (200, body) => Ok(body),
+        (status, _) => Err(io::Error::other(format!("HTTP status {status}"))),
+    }
 }
