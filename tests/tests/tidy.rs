@@ -35,8 +35,9 @@ const LAYERS: &[Layer] = &[
     layer(2, "leasehold-dataplane"),
     layer(2, "leasehold-model-checker"),
     layer(3, "leasehold-node-lease"),
-    layer(4, "leasehold"),
+    layer(4, "leasehold-daemon"),
     layer(4, "leasehold-sim"),
+    layer(5, "leasehold"),
     // The models and the simulation use the core crates. Tests of a real cluster run the binary.
     Layer {
         name: "leasehold-jepsen",
@@ -103,9 +104,9 @@ const ASK_PROTOCOL: [&str; 12] = [
     "node/core/src/events/recorder.rs",
     "node/core/src/forks/mod.rs",
     "node/lease/src/membership.rs",
-    "node/src/api/grpc/status/",
-    "node/src/member/introduction.rs",
-    "node/src/member/timing.rs",
+    "node/daemon/src/api/grpc/status/",
+    "node/daemon/src/member/introduction.rs",
+    "node/daemon/src/member/timing.rs",
 ];
 
 const LINES_MAX: usize = 500;
@@ -136,8 +137,8 @@ fn crates_use_lower_layers_only() {
 #[test]
 fn the_daemons_modules_use_lower_ranks_only() {
     let mut faults = Vec::new();
-    for (module, list) in [("", "main.rs"), ("api", "mod.rs"), ("director", "mod.rs")] {
-        let folder = format!("node/src/{module}");
+    for (module, list) in [("", "lib.rs"), ("api", "mod.rs"), ("director", "mod.rs")] {
+        let folder = format!("node/daemon/src/{module}");
         let (list, absolute) = (read(&folder, list), root().join(&folder));
         let mut files = Vec::new();
         collect(&absolute, &mut files);
@@ -261,7 +262,7 @@ fn module_faults(main: &str, path: &str, text: &str) -> Vec<String> {
         .map(|used| {
             format!(
                 "{path}: module {own} may not use {used}, whose rank is not lower; see the order \
-                 of the `mod` declarations in node/src"
+                 of the `mod` declarations in node/daemon/src"
             )
         })
         .collect()
@@ -318,7 +319,7 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
         if line.contains("catch_unwind") && !in_tests && !path.starts_with("jepsen/") {
             faults.push(format!(
                 "{path}:{number}: `catch_unwind` has no effect, because panics do not unwind; see \
-                 node/src/support/panics.rs"
+                 node/daemon/src/support/panics.rs"
             ));
         }
         if in_tests && line.contains("sleep(") && !explained {

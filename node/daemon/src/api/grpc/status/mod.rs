@@ -1,0 +1,60 @@
+//! The read-only calls: `Status`, `Explain`, `KernelTable`, `Events` and the failover preview.
+
+pub(super) mod events;
+mod failover_preview;
+mod health;
+pub mod host_report;
+mod kernel_table;
+pub(crate) mod presence;
+pub(crate) mod state_dump;
+pub(crate) mod view;
+pub(crate) mod virtual_servers;
+
+use leasehold_proto::control::{
+    ExplainRequest, ExplainResponse, KernelTableResponse, StatusRequest, StatusResponse,
+};
+use tonic::{Response, Status};
+
+use super::control::ControlService;
+use super::forwarding::reply;
+use crate::api::grpc::Reply;
+use crate::api::grpc::errors::internal;
+use crate::api::grpc::forwarding::leader::Leaders;
+
+impl ControlService {
+    pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {
+        let json = match request.members_only {
+            true => self.view.members(),
+            false => self.view.status(self.fetch_failover_preview().await.as_ref()),
+        };
+        let json = json.map_err(internal)?;
+        Ok(Response::new(StatusResponse { json }))
+    }
+
+    pub(super) async fn explain_instance(&self, request: ExplainRequest) -> Reply<ExplainResponse> {
+        let leader = self.find_leader(Leaders::Any).await;
+        // A leader that has lost its quorum still considers itself the leader.
+        if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
+            return Err(Status::unavailable(format!(
+                "{} has no quorum, so it can't explain {}: {}; see `leasehold status`",
+                self.view.name, request.instance, lost.voters
+            )));
+        }
+        if let Some(mut leader) = leader? {
+            return reply::read_only(leader.explain(request).await);
+        }
+        self.wait_for_reports().await;
+        let instance = request.instance;
+        let (json, text) = self.view.explain(&instance).await?;
+        Ok(Response::new(ExplainResponse { json, text }))
+    }
+
+    pub(super) async fn read_kernel_table(&self) -> Reply<KernelTableResponse> {
+        let state = self.state();
+        let read = tokio::task::spawn_blocking(move || kernel_table::read(&state.config)).await;
+        let table = read
+            .map_err(internal)?
+            .map_err(|error| Status::failed_precondition(kernel_table::refusal(&error)))?;
+        Ok(Response::new(KernelTableResponse { json: table.to_string() }))
+    }
+}

@@ -1,0 +1,27 @@
+//! A director's work: holding leases, binding VIPs, load balancing, health checks and
+//! notifications. Each folder except `script` is one thread, or the guard process. The modules are
+//! listed by rank, as explained in `lib.rs`.
+
+pub(crate) mod preflight;
+
+pub(crate) mod after_fork;
+pub mod cloud;
+pub(crate) mod connectivity;
+pub(crate) mod health;
+pub(crate) mod lease;
+
+pub mod guard;
+pub(crate) mod handover;
+pub mod kernel;
+pub(crate) mod notify;
+pub(crate) mod own_real_servers;
+pub(crate) mod services;
+pub(crate) mod tracking;
+pub(crate) mod vrrp;
+
+pub(crate) mod adverts;
+pub(crate) mod holding;
+pub mod leftovers;
+pub(crate) mod script;
+
+mod hmac_keys;

@@ -1,0 +1,152 @@
+//! Reads the cluster file and its secret, and builds the messages between its hosts.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail};
+use leasehold_model::{Config, Role};
+use leasehold_node_config::cluster_file::{self, ListedMember};
+use leasehold_node_config::{Diagnostic, document, text};
+use leasehold_node_core::bootstrap::HostState;
+use leasehold_node_core::cluster_file::{Contents, Settings, TimingSetting};
+use leasehold_proto::peer::Signed;
+use leasehold_raft::identity::{Purpose, SharedSecret, check_address, check_name};
+use leasehold_raft::lease::{Profile, Timing};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+pub const DEFAULT_PATH: &str = "/etc/leasehold/cluster.toml";
+
+/// The secret's file, in the directory of the cluster file.
+const DEFAULT_SECRET: &str = "secret";
+
+pub struct ClusterFile {
+    pub members: Vec<ListedMember>,
+    pub(crate) profile: Option<Profile>,
+    pub settings: Settings,
+    /// The text of the `[cluster]` section.
+    pub section: String,
+    pub secret_path: PathBuf,
+    name: String,
+    document: String,
+}
+
+impl ClusterFile {
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(path, &read_text(path)?)
+    }
+
+    pub fn parse(path: &Path, text: &str) -> anyhow::Result<Self> {
+        let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
+        let section = cluster_file::parse(&name, &text).map_err(|error| anyhow!("{error}"))?;
+        let members = section.members();
+        for member in &members {
+            let checked = check_name(&member.name).and_then(|()| check_address(&member.address));
+            checked.with_context(|| name.clone())?;
+        }
+        let profile = section.profile.as_deref().map(str::parse::<Profile>).transpose();
+        let timing = section.timing.as_deref().map(parse_timing).transpose();
+        let timing = timing.with_context(|| format!("{name}: timing in [cluster]"))?;
+        let secret = section.secret_file.as_deref().unwrap_or(DEFAULT_SECRET);
+        Ok(Self {
+            members,
+            profile: profile.with_context(|| name.clone())?,
+            settings: Settings { timing, quorum: section.quorum },
+            section: text,
+            secret_path: path.parent().unwrap_or(path).join(secret),
+            name,
+            document,
+        })
+    }
+
+    pub(crate) fn secret(&self) -> anyhow::Result<SharedSecret> {
+        Ok(SharedSecret::read(&self.secret_path)?)
+    }
+
+    /// The timing with which the cluster is founded. Hosts that need a long ttl need it from the start.
+    pub(crate) fn first_timing(&self) -> Timing {
+        let default = Timing::profile(Profile::Default);
+        let stated = self.settings.timing.and_then(|setting| setting.timing().ok()?);
+        let longer = stated.filter(|timing| timing.name().is_some() && timing.ttl > default.ttl);
+        self.profile.map(Timing::profile).or(longer).unwrap_or(default)
+    }
+
+    /// The configuration, if the file has any.
+    pub fn config(&self) -> anyhow::Result<Option<Config>> {
+        let (config, mut diagnostics) = parse_document(&self.name, &self.document);
+        diagnostics.extend(
+            config.iter().flat_map(|config| cluster_file::check_together(&self.members, config)),
+        );
+        if let Some(error) = diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
+            bail!("{error}");
+        }
+        Ok(config.filter(|config| *config != Config::default()))
+    }
+
+    pub(crate) fn contents(&self) -> anyhow::Result<Contents> {
+        Ok(Contents { config: self.config()?.map(Arc::new), settings: self.settings })
+    }
+}
+
+pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
+    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    Ok(text::decode(&bytes))
+}
+
+/// Parses the configuration in a file's decoded text.
+pub fn parse_document(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic>) {
+    match document::undecoded(name, toml) {
+        Some(error) => (None, vec![error]),
+        None => document::parse_toml(name, toml),
+    }
+}
+
+fn parse_timing(text: &str) -> anyhow::Result<TimingSetting> {
+    match humantime::parse_duration(text) {
+        Ok(ttl) => Ok(TimingSetting::of(Timing::with_ttl(ttl)?)),
+        Err(_) if text == "auto" => Ok(TimingSetting::Auto),
+        Err(_) => text
+            .parse()
+            .map(TimingSetting::Profile)
+            .map_err(|unknown| anyhow!("{unknown}; \"auto\" or a ttl such as \"750ms\" works too")),
+    }
+}
+
+/// The reply to an inquiry, which consists of a nonce.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct InquiryReply {
+    pub(crate) nonce: String,
+    pub(crate) name: String,
+    pub(crate) state: HostState,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Enrolment {
+    pub(crate) member: ListedMember,
+    /// The fingerprint of the CA, so that the message is valid for one cluster only.
+    pub(crate) ca: String,
+    pub(crate) csr: Vec<u8>,
+}
+
+/// Replies to an inquiry, with the key that it was signed with.
+pub(crate) fn reply_to_inquiry(
+    secret: &SharedSecret,
+    inquiry: &Signed,
+    name: &str,
+    state: HostState,
+) -> Result<Signed, Status> {
+    let role = signer(inquiry);
+    let reply = secret.open(role, Purpose::Inquiry, inquiry).and_then(|nonce| {
+        secret.sign(role, Purpose::Reply, &InquiryReply { nonce, name: name.to_owned(), state })
+    });
+    reply.ok_or_else(wrong_secret)
+}
+
+/// The role whose key a message claims to be signed with.
+pub(crate) fn signer(message: &Signed) -> Role {
+    if message.by_director { Role::Director } else { Role::Witness }
+}
+
+pub(crate) fn wrong_secret() -> Status {
+    Status::unauthenticated("it has another secret")
+}

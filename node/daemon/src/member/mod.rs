@@ -1,0 +1,19 @@
+//! The tasks of every member, director or witness: they maintain its address,
+//! certificate and disk reserve, record its events, and try the VIPs.
+
+pub(crate) mod address;
+mod certificate;
+pub(crate) mod client_probes;
+pub(crate) mod clones;
+pub mod cluster_file;
+pub(crate) mod datagrams;
+pub mod dial;
+pub(crate) mod disk_space;
+pub(crate) mod dns;
+pub(crate) mod events;
+pub(crate) mod incarnation;
+pub(crate) mod introduction;
+pub(crate) mod listen;
+pub mod own_address;
+pub mod secret;
+pub mod timing;

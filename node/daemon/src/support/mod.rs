@@ -1,0 +1,15 @@
+//! Utilities shared by the command line, the daemon and the guard: output, logging, threads, time.
+
+pub mod accounts;
+pub mod log;
+pub mod out;
+pub(crate) mod paced;
+pub mod panics;
+pub mod paths;
+pub mod priority;
+pub mod signals;
+pub mod status;
+pub mod sys;
+pub(crate) mod thread;
+pub mod utc;
+pub(crate) mod wake;

@@ -1,0 +1,100 @@
+//! All printing goes through this module: data to stdout, messages to stderr.
+
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::process::ExitCode;
+
+/// Prints `text`, ending in a newline. A closed pipe, as with `| head`, is no error.
+pub fn data(text: &str) -> anyhow::Result<()> {
+    let mut stdout = std::io::stdout().lock();
+    let written = stdout.write_all(text.as_bytes()).and_then(|()| match text.ends_with('\n') {
+        true => stdout.flush(),
+        false => stdout.write_all(b"\n"),
+    });
+    match written {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        other => Ok(other?),
+    }
+}
+
+/// Like [`data`], but prints no newline for an empty text.
+pub fn text(text: &str) -> anyhow::Result<()> {
+    if text.is_empty() { Ok(()) } else { data(text) }
+}
+
+/// Prints a command's confirmation, as a line of text or as JSON.
+pub fn done(message: &str, changed: bool, json: bool) -> anyhow::Result<()> {
+    match json {
+        true => data(&serde_json::json!({ "message": message, "changed": changed }).to_string()),
+        false => data(message),
+    }
+}
+
+/// The height of the terminal; `None` if stdout is not a terminal.
+pub fn terminal_rows() -> Option<usize> {
+    terminal_size().map(|(rows, _)| rows)
+}
+
+/// The width of the terminal; `None` if stdout is not a terminal.
+pub fn terminal_columns() -> Option<usize> {
+    terminal_size().map(|(_, columns)| columns)
+}
+
+fn terminal_size() -> Option<(usize, usize)> {
+    let stdout = std::io::stdout();
+    let size = rustix::termios::tcgetwinsize(&stdout).ok().filter(|_| stdout.is_terminal())?;
+    // A serial console reports a size of 0.
+    let or = |count: u16, default| if count == 0 { default } else { usize::from(count) };
+    Some((or(size.ws_row, 24), or(size.ws_col, 80)))
+}
+
+/// Redraws the terminal with as many lines of `text` as fit without scrolling.
+pub fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
+    let (lines, max_lines) = (text.lines().count(), rows.saturating_sub(2));
+    let more = (lines > max_lines).then(|| format!("(lines not shown: {})", lines - max_lines));
+    let shown = text.lines().take(max_lines).chain(more.as_deref());
+    let shown: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();
+    let mut stdout = std::io::stdout().lock();
+    write!(stdout, "\x1b[H{shown}\x1b[J")?;
+    Ok(stdout.flush()?)
+}
+
+pub fn note(text: &str) {
+    // If stderr is closed, the error can't be reported anywhere.
+    let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+/// A progress line on stderr that is overwritten in place, and erased on drop.
+#[derive(Default)]
+pub struct StatusLine {
+    is_shown: bool,
+}
+
+impl StatusLine {
+    pub fn show(&mut self, text: &str) {
+        self.is_shown = true;
+        let _ = write!(std::io::stderr(), "\r{text}\x1b[K");
+    }
+}
+
+impl Drop for StatusLine {
+    fn drop(&mut self) {
+        if self.is_shown {
+            self.show("");
+        }
+    }
+}
+
+/// Prints the error and its causes on one line: what failed, why, and if known, what to do.
+pub fn fail(error: &anyhow::Error) -> ExitCode {
+    let mut line = String::new();
+    for cause in error.chain() {
+        let text = cause.to_string();
+        // Many errors already include their cause in their own message.
+        if !line.contains(&text) {
+            line.push_str(if line.is_empty() { "leasehold: " } else { ": " });
+            line.push_str(&text);
+        }
+    }
+    note(&line);
+    ExitCode::FAILURE
+}

@@ -1,8 +1,0 @@
-//! Checks a valid configuration against the cluster's members and their reports.
-
-pub(crate) mod addresses;
-pub(crate) mod backends;
-pub(super) mod disk_space;
-pub(super) mod interfaces;
-pub(super) mod own_real_servers;
-pub(super) mod results;

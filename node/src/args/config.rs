@@ -1,0 +1,181 @@
+//! The arguments of the commands that read and change the configuration.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::Output;
+use crate::edit_args::{
+    AddInstance, AddRealServer, AddVirtualServer, RmInstance, RmRealServer, RmVirtualServer,
+    SetGlobal, SetInstance, SetRealServer, SetVirtualServer,
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct Apply {
+    /// The configuration file: FILE.toml, FILE.conf in keepalived's format, or - for TOML on
+    /// standard input. The default is this host's cluster file.
+    pub(crate) file: Option<PathBuf>,
+    /// Show what would happen, and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Accept a file without instances, which removes every VIP.
+    #[arg(long)]
+    pub(crate) allow_empty: bool,
+    /// Let the directors try the file first, and refuse it if a served VIP or pool that it still
+    /// lists would go down. On a terminal, the default is to ask.
+    #[arg(long)]
+    pub(crate) keep_serving: bool,
+    /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration)]
+    pub(crate) confirm_within: Option<std::time::Duration>,
+    /// Apply only if the current revision is N.
+    #[arg(long, value_name = "N")]
+    pub(crate) if_revision: Option<u64>,
+    /// The reason for the change, shown by `history`; at most 1024 bytes.
+    #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub(crate) message: String,
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// Print a whole cluster file, with the members, the timing and the quorum. Use this for backups.
+    #[arg(long, conflicts_with = "keepalived")]
+    pub(crate) cluster: bool,
+    /// Write what runs into this host's cluster file. The earlier file is kept beside it.
+    #[arg(long, conflicts_with_all = ["cluster", "keepalived", "revision"])]
+    pub(crate) to_cluster_file: bool,
+    /// Read this node's copy, which may be out of date. Works without a quorum.
+    #[arg(long)]
+    pub(crate) local: bool,
+    /// Print this revision instead of the current revision.
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: Option<u64>,
+    /// Print JSON that includes the revision: {"revision": N, "toml": "..."}. Pass N to `apply
+    /// --if-revision`.
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Print a keepalived.conf for the director NODE, and warn of settings that keepalived lacks.
+    #[arg(long, value_name = "NODE", conflicts_with = "json")]
+    pub(crate) keepalived: Option<String>,
+    /// Convert this TOML file instead of the cluster's configuration. Needs no daemon.
+    #[arg(long, value_name = "FILE", requires = "keepalived", conflicts_with_all = ["local", "revision"])]
+    pub(crate) from: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    /// NODE=FILE for each node that ran keepalived.
+    #[arg(required = true, value_name = "NODE=FILE", value_parser = node_and_file)]
+    pub(crate) files: Vec<(String, PathBuf)>,
+}
+
+fn node_and_file(argument: &str) -> Result<(String, PathBuf), String> {
+    match argument.split_once('=') {
+        Some((node, file)) if !node.is_empty() && !file.is_empty() => {
+            Ok((node.to_owned(), PathBuf::from(file)))
+        }
+        Some(_) | None => {
+            Err("expected NODE=FILE, such as ds1=/etc/keepalived/keepalived.conf".to_owned())
+        }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Vs {
+    /// Add a virtual server.
+    Add(AddVirtualServer),
+    /// Change settings of a virtual server.
+    Set(SetVirtualServer),
+    /// Remove a virtual server with its real servers.
+    #[command(visible_alias = "remove")]
+    Rm(RmVirtualServer),
+    /// List virtual servers and their real servers, as arguments for `add`.
+    List {
+        /// List only this virtual server.
+        #[arg(value_name = "VS")]
+        name: Vec<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Instance {
+    /// Add an instance.
+    Add(AddInstance),
+    /// Change settings of an instance.
+    Set(SetInstance),
+    /// Remove an instance with its virtual addresses.
+    #[command(visible_alias = "remove")]
+    Rm(RmInstance),
+    /// List instances, as arguments for `add`.
+    List {
+        /// List only this instance.
+        name: Option<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Global {
+    /// Change settings of `[global]`.
+    Set(SetGlobal),
+    /// List the settings, as arguments for `set`.
+    List {
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Rs {
+    /// Add a real server to a virtual server.
+    Add(AddRealServer),
+    /// Change settings of a real server.
+    Set(SetRealServer),
+    /// Remove a real server, after its connections have drained.
+    #[command(visible_alias = "remove")]
+    Rm(RmRealServer),
+    /// List real servers with their state, weight, connections and failed checks.
+    List {
+        /// List only the real servers of this virtual server, named as in `status`.
+        #[arg(value_name = "VS")]
+        name: Vec<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Stop sending new connections to a real server; existing connections continue.
+    Drain(Named),
+    /// Treat a real server as down, even if its checks pass.
+    Disable(Named),
+    /// Remove the override that `drain`, `disable` or `weight` set.
+    Enable(Named),
+    /// Override the weight of a real server: 0 to 65535.
+    Weight {
+        /// The virtual server (named as in `status`), the real server, and the weight.
+        #[arg(required = true, num_args = 3..=5, value_names = ["VS", "RS", "N"])]
+        words: Vec<String>,
+        #[command(flatten)]
+        output: Output,
+    },
+}
+
+/// A virtual server and a real server. The virtual server may span several arguments, as in `fwmark
+/// 7`.
+#[derive(Debug, Args)]
+pub(crate) struct Named {
+    /// The virtual server (ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME), followed by the real
+    /// server (ADDRESS:PORT).
+    #[arg(required = true, num_args = 2..=4, value_names = ["VS", "RS"])]
+    pub(crate) words: Vec<String>,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}

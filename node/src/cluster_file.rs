@@ -1,0 +1,163 @@
+//! The commands for this host's cluster file: `reload`, `diff` without revisions, and
+//! `export --to-cluster-file`.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use leasehold_daemon::member::cluster_file::ClusterFile;
+use leasehold_daemon::support::out;
+use leasehold_node_config::cluster_file::{self, ClusterSection};
+use leasehold_node_config::document;
+use leasehold_node_core::cluster_file::Settings;
+use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
+
+use super::args::Output;
+use super::client::{Target, if_too_old};
+use super::progress::with_elapsed_time;
+use super::{keep_serving, revisions, run};
+
+pub(super) const OLD_DAEMON: &str =
+    "the daemon runs an earlier version; upgrade and restart it first";
+
+/// Makes the daemon compare its file with the cluster, and returns the file's path.
+pub(super) fn compare(target: &Target, after_revision: u64) -> anyhow::Result<String> {
+    let request = CompareClusterFileRequest { after_revision };
+    let answer = target.ask(async |mut client| client.compare_cluster_file(request).await);
+    Ok(answer.map_err(if_too_old(OLD_DAEMON))?.path)
+}
+
+/// `given`, or else the file that the local daemon reads, or would read by default.
+pub(super) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result<PathBuf> {
+    if let Some(path) = given {
+        return Ok(path.clone());
+    }
+    ensure!(
+        !target.is_remote(),
+        "with --connect, there is no default file; run this on a director"
+    );
+    let of_daemon = compare(target, 0).ok().filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = of_daemon.or_else(|| run::default_cluster_file(target.data_dir()));
+    path.context(
+        "no daemon with a cluster file runs in this data directory; name a file or a revision",
+    )
+}
+
+pub(super) fn reload(target: &Target, dry_run: bool, output: Output) -> anyhow::Result<()> {
+    let call = |dry_run| {
+        let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
+            with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
+        });
+        answer.map_err(if_too_old(OLD_DAEMON))
+    };
+    if !dry_run && keep_serving::can_ask() {
+        let planned = call(true)?;
+        if planned.changed {
+            keep_serving::ask(&planned)?;
+        }
+    }
+    let answer = call(dry_run)?;
+    if answer.changed || output.json || answer.summary.is_empty() {
+        return revisions::print_applied(&answer, "the cluster file", dry_run, output.json);
+    }
+    answer.warnings.iter().for_each(|warning| out::note(warning));
+    out::data(&format!("nothing changed: {}", answer.summary))
+}
+
+/// Shows what applying the file would change. Both sides are in canonical form.
+pub(super) fn diff(target: &Target, path: Option<&PathBuf>, local: bool) -> anyhow::Result<()> {
+    let path = locate(target, path)?;
+    let (config, file) = super::config::read_for_diff(&path)?;
+    let running = super::config::fetch(target, local, None)?;
+    let stated = file.map(|file| file.settings).unwrap_or_default();
+    let before = if stated.is_empty() { stated } else { settings_of(&running)?.limited_to(stated) };
+    let text =
+        |settings, toml: &str| with_settings(ClusterSection::default(), settings).to_toml() + toml;
+    let after = config.map_or_else(|| running.toml.clone(), |config| document::to_toml(&config));
+    out::text(&revisions::unified_texts(
+        (&format!("revision {}", running.revision), &text(before, &running.toml)),
+        (&path.display().to_string(), &text(stated, &after)),
+    ))
+}
+
+/// The export as a whole cluster file.
+pub(super) fn whole(export: &ExportResponse) -> anyhow::Result<String> {
+    ensure!(!export.cluster_section.is_empty(), OLD_DAEMON);
+    Ok(format!("{}{}", export.cluster_section, export.toml))
+}
+
+/// Names the settings that a plain export leaves out, unless a new cluster has them anyway.
+pub(super) fn note_omitted_settings(export: &ExportResponse) {
+    let Ok(settings) = settings_of(export) else { return };
+    let Settings { timing, quorum } = settings.differing_from(Settings::OF_NEW_CLUSTER);
+    let timing = timing.map(|timing| format!("timing = \"{timing}\""));
+    let quorum = quorum.map(|quorum| format!("quorum = \"{quorum}\""));
+    let omitted = Vec::from_iter(timing.into_iter().chain(quorum)).join(" and ");
+    if !omitted.is_empty() {
+        out::note(&format!(
+            "this leaves out {omitted}; for a backup, use `leasehold export --cluster`"
+        ));
+    }
+}
+
+/// If this host has a cluster file, says that a rollback has left it as it was.
+pub(super) fn note_rollback(target: &Target) {
+    if let Some(path) = locate(target, None).ok().filter(|path| path.exists()) {
+        out::note(&format!(
+            "a rollback does not change {}; on each director whose file still has the edit, undo \
+             it or run `leasehold export --to-cluster-file`",
+            path.display()
+        ));
+    }
+}
+
+/// Makes this host's file match the export. The file keeps its own members, and gains no setting.
+pub(super) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
+    let path = locate(target, None)?;
+    let (file, name) = (ClusterFile::read(&path)?, path.display().to_string());
+    let running = settings_of(export)?.limited_to(file.settings);
+    let config = file.config().map(|config| document::to_toml(&config.unwrap_or_default()));
+    let done = format!("{name} equals revision {}", export.revision);
+    let section = if running != file.settings {
+        let section =
+            cluster_file::parse(&name, &file.section).map_err(|error| anyhow!("{error}"))?;
+        with_settings(section, running).to_toml()
+    } else if config.is_ok_and(|config| config == export.toml) {
+        return out::done(&format!("nothing changed: {done}"), false, json);
+    } else {
+        file.section
+    };
+    let text = format!("{}\n\n{}", section.trim(), export.toml);
+    let backup = replace(&path, &text).with_context(|| format!("writing {name}"))?;
+    compare(target, export.revision)?;
+    out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
+}
+
+/// Replaces a file atomically, and returns the path of its backup. Other users lose their access,
+/// because a configuration can have passwords.
+fn replace(path: &Path, text: &str) -> anyhow::Result<PathBuf> {
+    let path = path.canonicalize()?;
+    let mut names = (1..u32::MAX).map(|nth| path.with_added_extension(format!("~{nth}~")));
+    let (Some(directory), Some(backup)) = (path.parent(), names.find(|name| !name.exists())) else {
+        bail!("there is no place for a backup");
+    };
+    let (old, mut new) = (fs::metadata(&path)?, tempfile::NamedTempFile::new_in(directory)?);
+    fchown(&new, Some(old.uid()), Some(old.gid()))?;
+    new.as_file().set_permissions(fs::Permissions::from_mode(old.mode() & 0o770))?;
+    new.write_all(text.as_bytes())?;
+    new.as_file().sync_all()?;
+    fs::hard_link(&path, &backup)?;
+    new.persist(&path)?;
+    Ok(backup)
+}
+
+fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
+    ensure!(!export.cluster_section.is_empty(), OLD_DAEMON);
+    Ok(ClusterFile::parse(Path::new("the export"), &export.cluster_section)?.settings)
+}
+
+fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings) -> ClusterSection {
+    ClusterSection { timing: timing.map(|timing| timing.to_string()), quorum, ..section }
+}
