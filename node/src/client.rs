@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use hyper_util::rt::TokioIo;
+use leasehold_daemon::api::grpc::Advice;
 use leasehold_daemon::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 use leasehold_daemon::member::dial::cause;
 use leasehold_proto::control::control_client::ControlClient;
@@ -165,17 +166,9 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
         return format!("{reason}; the change may have been applied, so {}", verify(command));
     }
     let mut message = status.message().to_owned();
-    let mentions = |parts: &[&str]| parts.iter().any(|part| status.message().contains(part));
-    let has_remedy = mentions(&["`leasehold ", "try again", "retry"]);
-    if status.code() == Code::Unavailable && mentions(&["lead", "quorum", "majority"]) {
-        if !has_remedy {
-            message += "; check with `leasehold status` that a majority of the voters is up";
-        }
-    } else if let Some(command) = verify_with
-        && status.code() == Code::DeadlineExceeded
-        && mentions(&["unknown", "not known"])
-        && !has_remedy
-    {
+    if Advice::CheckQuorum.is_in(status) {
+        message += "; check with `leasehold status` that a majority of the voters is up";
+    } else if let Some(command) = verify_with.filter(|_| Advice::CheckOutcome.is_in(status)) {
         message += &format!("; {}", verify(command));
     }
     message
@@ -204,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_refusal_has_its_reason_effect_and_remedy_once() {
-        let status = tonic::Status::unavailable(NO_LEADER);
+        let status = Advice::CheckQuorum.add_to(tonic::Status::unavailable(NO_LEADER));
         let full = format!("{NO_LEADER}; {REMEDY}");
         assert_eq!(with_advice(&status, Some("history")), full);
         assert_eq!(with_advice(&status, None), full);
@@ -219,7 +212,7 @@ mod tests {
         let verify = "check with `leasehold history` before you try again";
         let unknown = "the outcome is unknown: the leader changed";
         assert_eq!(
-            advice(tonic::Status::deadline_exceeded(unknown)),
+            advice(Advice::CheckOutcome.add_to(tonic::Status::deadline_exceeded(unknown))),
             format!("{unknown}; {verify}")
         );
         let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);

@@ -9,8 +9,6 @@ use std::str::FromStr;
 
 use sha2::{Digest, Sha256};
 
-use super::signature::from_hex;
-
 const VERSION: &str = "lh1";
 
 /// Lets its bearer join once. The cluster stores the token's role and expiry.
@@ -133,7 +131,14 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    from_hex(text).filter(|_| text.bytes().all(|byte| byte.is_ascii_hexdigit()))?.try_into().ok()
+    let mut bytes = [0; N];
+    if text.len() != 2 * N || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    for (at, byte) in bytes.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]

@@ -10,12 +10,10 @@ pub(super) const FIRST: u8 = state::FIRST;
 const HEADER: usize = 9;
 
 /// Why a frame cannot be decoded.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum FrameError {
     /// Intact, but in a format that this version does not read.
-    #[error("format {0}, but this version reads only up to format {last}", last = state::FORMAT)]
     Version(u8),
-    #[error("{0}")]
     Damaged(String),
 }
 
@@ -99,6 +97,18 @@ fn checksum(frame: &[u8]) -> u32 {
     hasher.update(&frame[..5]);
     hasher.update(&frame[HEADER..]);
     hasher.finalize()
+}
+
+impl std::fmt::Display for FrameError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Version(version) => {
+                let latest = state::FORMAT;
+                write!(f, "format {version}, but this version reads only up to format {latest}")
+            }
+            Self::Damaged(what) => f.write_str(what),
+        }
+    }
 }
 
 #[cfg(test)]

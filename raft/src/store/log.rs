@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::{Engine, Meta, Op};
@@ -33,6 +34,12 @@ const READ_BYTES: usize = 64 << 10;
 /// The Raft log, the vote and the known commit index. Only one clone may write at a time.
 #[derive(Clone)]
 pub struct LogStore {
+    shared: Arc<Shared>,
+}
+
+/// A read-only handle on the log.
+#[derive(Clone)]
+pub struct LogReader {
     shared: Arc<Shared>,
 }
 
@@ -221,7 +228,7 @@ impl Tail {
     }
 }
 
-impl RaftLogReader<TypeConfig> for LogStore {
+impl RaftLogReader<TypeConfig> for LogReader {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
@@ -250,19 +257,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
 }
 
 impl RaftLogStorage<TypeConfig> for LogStore {
-    type LogReader = Self;
+    type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let known = self.shared.known();
         Ok(LogState { last_purged_log_id: known.purged, last_log_id: known.last })
     }
 
-    async fn get_log_reader(&mut self) -> Self {
-        self.clone()
+    async fn get_log_reader(&mut self) -> LogReader {
+        LogReader { shared: Arc::clone(&self.shared) }
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.write(vec![Op::Put(Meta::Vote, frame::encode(vote)?)], |_| {}).await?;
+        self.write(vec![Op::Put(Meta::Vote, encode(vote)?)], |_| {}).await?;
         // Readers compare votes to detect a change of leader. They may safely see the old vote
         // until the new one is durable, because nothing has been written under the new vote yet.
         self.shared.known().vote = Some(*vote);
@@ -333,7 +340,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let ops = vec![Op::PurgeUpTo(upto.index), Op::Put(Meta::Purged, frame::encode(&upto)?)];
+        let ops = vec![Op::PurgeUpTo(upto.index), Op::Put(Meta::Purged, encode(&upto)?)];
         self.write(ops, |known| {
             known.keep(|index| index > upto.index);
             known.purged = known.purged.max(Some(upto));
@@ -341,4 +348,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         })
         .await
     }
+}
+
+fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+    frame::encode(value).map_err(io::Error::from)
 }

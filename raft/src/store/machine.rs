@@ -35,8 +35,8 @@ pub(crate) type CopyRequest = (RangeInclusive<u64>, oneshot::Sender<Vec<u8>>);
 
 /// Applies the committed log.
 pub struct StateMachine {
-    /// The last applied entry and membership.
-    meta: SnapshotMeta,
+    last_applied: Option<LogId>,
+    last_membership: StoredMembership,
     state: Arc<State>,
     publish: watch::Sender<Arc<State>>,
     /// The total size of the entries applied since `compact` was last set, or else since startup.
@@ -64,7 +64,8 @@ impl StateMachine {
         let state = Arc::new(state);
         let (publish, watcher) = watch::channel(Arc::clone(&state));
         let machine = Self {
-            meta,
+            last_applied: meta.last_log_id,
+            last_membership: meta.last_membership,
             state,
             publish,
             grown: 0,
@@ -92,8 +93,7 @@ impl StateMachine {
         let answer = apply_entry(state, entry);
         log_grants(state, entry.log_id.index);
         if let EntryPayload::Membership(membership) = &entry.payload {
-            self.meta.last_membership =
-                StoredMembership::new(Some(entry.log_id), membership.clone());
+            self.last_membership = StoredMembership::new(Some(entry.log_id), membership.clone());
         }
         if let EntryPayload::Normal(proposal) = &entry.payload {
             self.grown += proposal.bytes();
@@ -103,7 +103,7 @@ impl StateMachine {
             self.grown = 0;
             self.compact.send_replace(entry.log_id.index);
         }
-        self.meta.last_log_id = Some(entry.log_id);
+        self.last_applied = Some(entry.log_id);
         answer
     }
 }
@@ -113,7 +113,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        Ok((self.meta.last_log_id, self.meta.last_membership.clone()))
+        Ok((self.last_applied, self.last_membership.clone()))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
@@ -145,7 +145,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder {
-            meta: self.meta.clone(),
+            meta: SnapshotMeta {
+                last_log_id: self.last_applied,
+                last_membership: self.last_membership.clone(),
+            },
             state: Arc::clone(&self.state),
             file: Arc::clone(&self.file),
             copies: self.copies.clone(),
@@ -173,7 +176,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Ok(content)
         })
         .await?;
-        self.meta = content.meta;
+        self.last_applied = content.meta.last_log_id;
+        self.last_membership = content.meta.last_membership;
         self.state = Arc::new(content.state);
         self.publish.send_replace(Arc::clone(&self.state));
         Ok(())
@@ -266,7 +270,7 @@ fn log_grants(state: &State, index: u64) {
     }
 }
 
-pub(super) fn is_full(error: &io::Error) -> bool {
+fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -33,7 +33,7 @@ mod tests;
 pub use self::disk_reserve::DiskReserve;
 pub use self::engine::{Engine, Meta, Op};
 pub use self::error::{EngineError, StoreError};
-pub use self::log::LogStore;
+pub use self::log::{LogReader, LogStore};
 pub(crate) use self::machine::CopyRequest;
 pub use self::machine::{SnapshotBuilder, StateMachine, StoredSnapshot};
 pub use self::open::{Opened, exists, open, open_existing, open_on};

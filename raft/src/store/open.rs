@@ -19,7 +19,7 @@ use super::machine::StateMachine;
 use super::mark::Mark;
 use super::redb::RedbEngine;
 use super::snapshot::{Content, SnapshotFile};
-use crate::{Entry, LogId};
+use crate::{Entry, LogId, SnapshotMeta};
 
 pub(super) const SUBDIRECTORY: &str = "raft";
 /// The log of older versions that were configured to use sled.
@@ -198,6 +198,11 @@ pub(super) fn remove(unfinished: &Path) -> io::Result<()> {
     })
 }
 
+/// Opens the engine of an existing store.
+pub(super) fn open_engine(path: &Path) -> Result<RedbEngine, StoreError> {
+    RedbEngine::open(path).map_err(StoreError::engine(path, "open the Raft log"))
+}
+
 /// Reads and checks the whole log, so that damage is found at startup and not during an election.
 fn check(
     engine: &dyn Engine,
@@ -206,7 +211,7 @@ fn check(
 ) -> Result<LogCache, StoreError> {
     let checked = LogValidator { engine, path };
     let Some(_) = checked.meta::<u8>(Meta::Format)? else {
-        return Err(checked.damaged("the format record is missing"));
+        return Err(StoreError::damaged(path, "the format record is missing"));
     };
     let purged = checked.meta(Meta::Purged)?;
     let mut sizes = BTreeMap::new();
@@ -221,24 +226,38 @@ fn check(
     };
     let snapshot = content.and_then(|content| content.meta.last_log_id);
     if known.purged > snapshot {
-        return Err(checked.damaged(format!(
-            "the log begins after {}, but the snapshot ends at {}",
-            show(known.purged),
-            show(snapshot)
-        )));
+        return Err(StoreError::damaged(
+            path,
+            format!(
+                "the log begins after {}, but the snapshot ends at {}",
+                show(known.purged),
+                show(snapshot)
+            ),
+        ));
     }
     if known.committed > known.last.max(snapshot) {
-        return Err(checked.damaged(format!(
-            "the log ends at {}, but the last committed entry is {}",
-            show(known.last),
-            show(known.committed)
-        )));
+        return Err(StoreError::damaged(
+            path,
+            format!(
+                "the log ends at {}, but the last committed entry is {}",
+                show(known.last),
+                show(known.committed)
+            ),
+        ));
     }
-    let applied = snapshot.map_or(0, |last| last.index);
-    if content.is_some_and(|content| content.state.applied != applied) {
-        return Err(checked.damaged("the snapshot's state does not match its last log index"));
+    if let Some(content) = content
+        && content.state.applied != applied(&content.meta)
+    {
+        return Err(StoreError::damaged(
+            path,
+            "the snapshot's state does not match its last log index",
+        ));
     }
     Ok(known)
+}
+
+fn applied(meta: &SnapshotMeta) -> u64 {
+    meta.last_log_id.map_or(0, |last| last.index)
 }
 
 fn show(id: Option<LogId>) -> String {
@@ -313,7 +332,7 @@ impl LogValidator<'_> {
         })
     }
 
-    fn damaged(&self, what: impl Into<String>) -> StoreError {
+    fn damaged(&self, what: String) -> StoreError {
         StoreError::damaged(self.path, what)
     }
 }

@@ -1,14 +1,13 @@
 //! Checks whether the store's disk is completing writes, without writing to the log.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-use super::machine::is_full;
 use crate::blocking::blocking;
 
 /// A disk probe. Clones share one file and a lock, so a stalled disk blocks at most one thread.
@@ -30,6 +29,9 @@ impl Probe {
             let file = File::options().create(true).truncate(false).write(true).open(&*path)?;
             file.write_all_at(b"\n", 0).and_then(|()| file.sync_data())
         });
-        synced.await.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
+        synced.await.or_else(|error| {
+            let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+            if is_full { Ok(()) } else { Err(error) }
+        })
     }
 }

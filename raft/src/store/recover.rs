@@ -11,8 +11,7 @@ use openraft::{EntryPayload, Membership};
 
 use super::engine::{Engine, Meta, Op};
 use super::error::StoreError;
-use super::open::{create, log_path, open_existing, open_read_only};
-use super::redb::RedbEngine;
+use super::open::{create, log_path, open_engine, open_existing, open_read_only};
 use super::snapshot::{Content, SnapshotFile};
 use super::{frame, machine};
 use crate::{Entry, LogId, Peer, SnapshotMeta, StoredMembership, Vote};
@@ -46,8 +45,12 @@ async fn read(dir: &Path) -> Result<(State, Option<LogId>, u64), StoreError> {
     let unreadable = |source| StoreError::io(dir, "read the Raft log")(source);
     let (applied, _) = opened.state_machine.applied_state().await.map_err(unreadable)?;
     let from = applied.map_or(0, |id| id.index + 1);
-    let entries = opened.log.try_get_log_entries(from..).await.map_err(unreadable)?;
-    let last = entries.last().map(|entry| entry.log_id).or(applied);
+    let mut last = applied;
+    let mut reader = opened.log.get_log_reader().await;
+    let entries = reader.try_get_log_entries(from..).await.map_err(unreadable)?;
+    if let Some(entry) = entries.last() {
+        last = Some(entry.log_id);
+    }
     // Bypass the state machine. It would log each grant, but these grants may never be committed.
     let mut state = State::clone(&opened.state.borrow());
     for entry in &entries {
@@ -101,8 +104,7 @@ pub fn create_recovered(
     let vote = frame::encode(&vote).map_err(|error| written(error.into()))?;
     let purged = frame::encode(&last).map_err(|error| written(error.into()))?;
     let path = log_path(&root);
-    let mut log =
-        RedbEngine::open(&path).map_err(StoreError::engine(&path, "open the Raft log"))?;
+    let mut log = open_engine(&path)?;
     let begun = [Op::Put(Meta::Vote, vote), Op::Put(Meta::Purged, purged)];
     log.write(&begun).map_err(StoreError::engine(&path, "initialise the Raft log"))?;
     drop(log);

@@ -55,9 +55,13 @@ struct Term {
     last_reported: BTreeMap<NodeId, (bool, BootNanos)>,
 }
 
-/// `None` if the outage began before this term. The time is then looked up later, because the voters
-/// may not have replied yet.
-type OutageStart = Option<BootNanos>;
+#[derive(Clone, Copy, Debug)]
+enum OutageStart {
+    At(BootNanos),
+    /// The outage began before this term. The time is looked up later, because the voters may not
+    /// have replied yet.
+    BeforeTerm,
+}
 
 #[derive(Debug)]
 struct UnreportedMove {
@@ -122,13 +126,13 @@ impl EventRecorder {
                 (Some(from), _) => {
                     let from = state.node_named(from).map(|found| found.0);
                     let failed = from.and_then(|from| self.liveness.failed.get(&from));
-                    failed.copied().or_else(|| term.last_served(from))
+                    failed.map_or_else(|| term.last_served(from), |at| OutageStart::At(*at))
                 }
                 (None, Some(free)) => {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
-                    Some(now.before(Duration::from_millis(free_ms)))
+                    OutageStart::At(now.before(Duration::from_millis(free_ms)))
                 }
-                (None, None) => Some(now),
+                (None, None) => OutageStart::At(now),
             };
             for group in groups {
                 term.outages.entry(group).or_insert(since);
@@ -152,8 +156,10 @@ impl EventRecorder {
         };
         // A late release, as after an election, does not show when the outage began.
         let limit = self.timing.ttl + self.state.idle_interval();
-        let since =
-            term.last_served(Some(from)).map(|at| if now.since(at) < limit { now } else { at });
+        let since = match term.last_served(Some(from)) {
+            OutageStart::At(served) if now.since(served) < limit => OutageStart::At(now),
+            earlier @ (OutageStart::At(_) | OutageStart::BeforeTerm) => earlier,
+        };
         for (group, _) in leases.iter().filter(|lease| self.state.is_held(lease.0, lease.1, from)) {
             term.outages.entry(*group).or_insert(since);
         }
@@ -241,7 +247,7 @@ impl EventRecorder {
         }
         let comparison = Comparison::of(&directors, &slots);
         for (group, UnreportedMove { mut moved, since, served, .. }) in due {
-            let since = since.unwrap_or(term.led_until);
+            let since = term.resolve(since);
             let why = match &moved.from {
                 Some(from) if moved.cause == Cause::Expired => {
                     let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
@@ -329,7 +335,15 @@ impl EventRecorder {
 
 impl Term {
     fn last_served(&self, node: Option<NodeId>) -> OutageStart {
-        self.last_lease_renewal.get(&node?).copied()
+        node.and_then(|node| self.last_lease_renewal.get(&node))
+            .map_or(OutageStart::BeforeTerm, |at| OutageStart::At(*at))
+    }
+
+    fn resolve(&self, since: OutageStart) -> BootNanos {
+        match since {
+            OutageStart::At(at) => at,
+            OutageStart::BeforeTerm => self.led_until,
+        }
     }
 }
 

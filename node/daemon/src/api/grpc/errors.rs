@@ -7,6 +7,32 @@ use tonic::Status;
 
 use crate::support::utc::utc;
 
+/// The remedy for an error whose message has none. It travels as metadata, and the client words it.
+#[derive(Clone, Copy, Debug)]
+pub enum Advice {
+    CheckQuorum,
+    /// The change may have been made.
+    CheckOutcome,
+}
+
+impl Advice {
+    pub fn add_to(self, mut status: Status) -> Status {
+        status.metadata_mut().insert(self.key(), 1.into());
+        status
+    }
+
+    pub fn is_in(self, status: &Status) -> bool {
+        status.metadata().contains_key(self.key())
+    }
+
+    fn key(self) -> &'static str {
+        match self {
+            Self::CheckQuorum => "leasehold-check-quorum",
+            Self::CheckOutcome => "leasehold-check-outcome",
+        }
+    }
+}
+
 /// Converts a refused or failed proposal to a gRPC error. The code shows whether a retry is safe.
 pub(crate) fn check_proposal(result: Result<Proposed, ProposeError>) -> Result<Proposed, Status> {
     match result {
@@ -21,8 +47,11 @@ pub(crate) fn check_proposal(result: Result<Proposed, ProposeError>) -> Result<P
             | Outcome::Admitted { .. }
             | Outcome::Each(_) => Ok(proposed),
         },
-        Err(error) if error.is_definite() => Err(not_made(error)),
-        Err(error) => Err(Status::deadline_exceeded(error.to_string())),
+        Err(error @ ProposeError::Rejected(_)) => Err(Status::unavailable(not_made(error))),
+        Err(error) if error.is_definite() => Err(no_leader(not_made(error))),
+        Err(error) => {
+            Err(Advice::CheckOutcome.add_to(Status::deadline_exceeded(error.to_string())))
+        }
     }
 }
 
@@ -31,9 +60,13 @@ pub(super) fn check_supported(state: &State, command: &Command) -> Result<(), St
     refuse_if(state.unsupported_reason(command))
 }
 
-/// The error for a change that certainly did not take effect, and may be retried.
-pub(super) fn not_made(why: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("{why}; the change was not made"))
+/// The message for a change that certainly did not take effect, and may be retried.
+pub(super) fn not_made(why: impl std::fmt::Display) -> String {
+    format!("{why}; the change was not made")
+}
+
+pub(super) fn no_leader(why: impl Into<String>) -> Status {
+    Advice::CheckQuorum.add_to(Status::unavailable(why))
 }
 
 /// An `INVALID_ARGUMENT` error with one line per fault, cut off at about 4 kB. The message is sent

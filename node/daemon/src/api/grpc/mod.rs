@@ -19,6 +19,7 @@ mod wait;
 pub use config::checks::backends;
 pub use config::edit;
 pub use config::plan::refusal;
+pub use errors::Advice;
 pub use transport::serve;
 
 type Reply<T> = tonic::Result<tonic::Response<T>>;

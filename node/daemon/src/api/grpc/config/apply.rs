@@ -22,7 +22,7 @@ use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
 use super::{confirm, validate};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{check_supported, not_made, refuse_if};
+use crate::api::grpc::errors::{check_supported, no_leader, not_made, refuse_if};
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::member::cluster_file::ClusterFile;
 
@@ -151,5 +151,5 @@ pub(crate) async fn retry<F: Future<Output = Attempt>>(
         }
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    attempt().await?.ok_or_else(|| not_made("no leader kept its majority long enough"))
+    attempt().await?.ok_or_else(|| no_leader(not_made("no leader kept its majority long enough")))
 }

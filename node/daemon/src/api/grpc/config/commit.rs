@@ -134,8 +134,8 @@ impl ControlService {
             return Ok(None);
         }
         let Proposed { index, outcome, .. } = check_proposal(proposed)?;
-        self.name_effects(self.complete(answer, index, &outcome, Some(awaited)).await?, before)
-            .await
+        let answer = self.complete(answer, index, &outcome, Some(awaited)).await?;
+        self.name_effects(answer, before).await
     }
 
     /// Adds the outcome of the log entry at `index`, and the directors' results if they are `awaited`.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::no_leader;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// How long a call waits for a leader: enough for an election, if there is a quorum.
@@ -58,7 +59,7 @@ impl ControlService {
             if Instant::now() >= until {
                 let why =
                     self.view.no_quorum().map_or(why, |lost| format!("no quorum: {}", lost.voters));
-                return Err(Status::unavailable(why));
+                return Err(no_leader(why));
             }
             let _ = tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await;
         }

@@ -5,6 +5,8 @@ use std::error::Error;
 
 use tonic::{Code, Status};
 
+use crate::api::grpc::errors::no_leader;
+
 /// Converts the result of a forwarded change. After a connection failure the change may have been
 /// made, and a blind retry could undo another operator's change. `check_with` is the subcommand
 /// that shows whether the change was made.
@@ -26,7 +28,7 @@ pub(crate) fn read_only<T>(answer: Result<T, Status>) -> Result<T, Status> {
         Some(why) if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) => {
             Status::deadline_exceeded(format!("the leader did not reply in time ({why})"))
         }
-        Some(why) => Status::unavailable(format!("the connection to the leader failed ({why})")),
+        Some(why) => no_leader(format!("the connection to the leader failed ({why})")),
     })
 }
 

@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 use super::reply;
 use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::{no_leader, not_made};
 
 #[derive(Serialize, Deserialize)]
 struct Upload {
@@ -54,9 +55,7 @@ impl ControlService {
             let upload = json(&Upload { base: base.revision, changes })?;
             upload_id = self.raft.upload(node, &address, upload).await.map_err(|status| {
                 let why = status.message();
-                crate::api::grpc::errors::not_made(format!(
-                    "the upload to the leader failed ({why})"
-                ))
+                no_leader(not_made(format!("the upload to the leader failed ({why})")))
             })?;
         }
         // After an upload, `config` is the JSON `null` rather than empty. An older leader that does
