@@ -62,7 +62,17 @@ impl Firewall {
     pub fn forward_drops(&mut self) -> io::Result<Vec<Dropping>> {
         // A change during the dump may hide chains, so the generation is asked for again after it.
         for _ in 0..=TRIES {
-            let generation = ruleset_generation();
+            let generation = match ruleset_generation() {
+                Err(error)
+                    if matches!(
+                        error.raw_os_error(),
+                        Some(libc::EPROTONOSUPPORT | libc::EINVAL)
+                    ) =>
+                {
+                    return Ok(Vec::new());
+                }
+                other => Some(other?),
+            };
             if generation == self.generation {
                 return Ok(self.dropping.clone());
             }

@@ -11,15 +11,16 @@ use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 /// A number that changes with each change of this namespace's nftables ruleset, by any program.
-/// `None` if the kernel does not tell, as when it has no nftables.
-pub(crate) fn ruleset_generation() -> Option<u32> {
+pub(crate) fn ruleset_generation() -> io::Result<u32> {
     let ask = NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() });
-    let reply = ask_nftables(ask, NLM_F_ACK).ok()?.pop()?.inner;
-    let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(reply)) = reply else {
-        return None;
-    };
     let id = |attribute| if let GenAttribute::Id(id) = attribute { Some(id) } else { None };
-    reply.attributes.into_iter().find_map(id)
+    let generation = ask_nftables(ask, NLM_F_ACK)?.into_iter().find_map(|reply| {
+        let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(reply)) = reply.inner else {
+            return None;
+        };
+        reply.attributes.into_iter().find_map(id)
+    });
+    generation.ok_or_else(|| io::Error::other("nftables did not name its generation"))
 }
 
 pub(crate) fn ask_nftables(ask: NfTablesMessage, flags: u16) -> io::Result<Vec<NetfilterMessage>> {
@@ -48,9 +49,11 @@ pub(crate) fn request(
     loop {
         let (datagram, _) = socket.recv_from_full()?;
         let mut rest = datagram.as_slice();
-        while !rest.is_empty() {
-            let reply = NetlinkMessage::deserialize(rest).map_err(io::Error::other)?;
-            rest = rest.get(reply.header.length as usize..).unwrap_or_default();
+        while let Some(length) = rest.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes)) {
+            let reply = NetlinkMessage::deserialize(rest);
+            rest = rest.get(length.max(1) as usize..).unwrap_or_default();
+            // Another program's chain may have a name that is not UTF-8.
+            let Ok(reply) = reply else { continue };
             if let NetlinkPayload::Error(error) = &reply.payload
                 && error.code.is_some()
             {

@@ -41,8 +41,10 @@ const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// The most `nft` runs used to find refused services. This finds about three among a thousand.
 const TRIES: usize = 40;
 
-/// An unchanged table is listed only for its counters: for at most `1 / COUNTING_SHARE` of the time.
+/// An unchanged table is listed only for its counters: for `1 / COUNTING_SHARE` of the time, unless
+/// they would then get older than `COUNTED_WITHIN`.
 const COUNTING_SHARE: u32 = 100;
+const COUNTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The nftables backend of this network namespace.
 #[derive(Debug)]
@@ -176,7 +178,7 @@ impl Nftables {
 
     /// Makes the kernel's table equal to `table`.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
-        let generation = ruleset_generation();
+        let generation = ruleset_generation().ok();
         let is_applied = self.applied.as_ref().map_or(table.is_empty(), |(is, _)| is == table);
         let needs_counters = !table.is_empty() && Instant::now() >= self.counters_due;
         if is_applied && generation.is_some() && generation == self.verified && !needs_counters {
@@ -222,7 +224,8 @@ impl Nftables {
         let (text, counters) = split_counters(&list(TABLE)?);
         // Go by the quicker of two listings, so that a single stall does not stop the counters.
         let before = std::mem::replace(&mut self.listing_took, begun.elapsed());
-        self.counters_due = begun + before.min(self.listing_took) * COUNTING_SHARE;
+        self.counters_due =
+            begun + COUNTED_WITHIN.min(before.min(self.listing_took) * COUNTING_SHARE);
         for (server, count) in &counters {
             let before = self.counted.get(server).copied().unwrap_or(0);
             *self.connections.entry(*server).or_default() += count.saturating_sub(before);

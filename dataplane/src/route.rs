@@ -93,8 +93,11 @@ impl Routes {
             refused.extend(failed(outcome, "remove the rule", || format_rule(rule)));
         }
         for route in some.routes.iter().rev() {
-            // If the interface is gone, so are its routes.
-            let Ok(message) = route_message(route, &links) else { continue };
+            let message = match route_message(route, &links) {
+                // If the interface is gone, so are its routes.
+                Err(DataplaneError::NoInterface { .. }) => continue,
+                other => other?,
+            };
             let outcome = self.handle.route().del(message).execute().await;
             refused.extend(failed(outcome, "remove the route", || format_route(route)));
         }

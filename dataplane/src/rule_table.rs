@@ -35,7 +35,7 @@ impl RuleTable {
             }
             return Ok(());
         }
-        let generation = ruleset_generation();
+        let generation = ruleset_generation().ok();
         if let Some((applied, listed)) = &self.applied
             && *applied == chains
             && ((generation.is_some() && generation == self.verified) || *listed == list(TABLE)?)

@@ -215,19 +215,24 @@ fn wrap_nft(folder: &Folder, before: &str) -> Result<PathBuf> {
     wrap_binary(&folder.join("with-slow-nft"), &format!("PATH={}:$PATH", folder.display()))
 }
 
+const WITH_SOURCE_NAT: &str = "[global]\ndataplane = \"nftables\"\n\
+    [[virtual_server]]\naddress = \"192.168.1.100:80\"\nsource_nat = true\n\
+    real_server = [{ address = \"192.168.1.9:80\" }]\n";
+
 /// A takeover has to wait for a running `nft`.
 #[test]
 fn a_slow_nft_is_run_less_often() -> Result<()> {
     let folder = Folder::readable();
     let log = folder.join("listings");
-    let before =
-        format!("case \"$*\" in list*-rules) sleep 0.2; date +%s%3N >>{} ;; esac", log.display());
+    // Each listing changes the ruleset, as another program might, so that the next is needed too.
+    let change = "/usr/sbin/nft 'add table inet other; delete table inet other'";
+    let before = format!(
+        "case \"$*\" in list*-rules) sleep 0.2; {change}; date +%s%3N >>{} ;; esac",
+        log.display()
+    );
     let binary = wrap_nft(&folder, &before)?;
     let cluster = Cluster::start(&Plan { binary, directors: 1, witness: false, ..plan()? })?;
-    let service = "[global]\ndataplane = \"nftables\"\n\
-                   [[virtual_server]]\naddress = \"192.168.1.100:80\"\nsource_nat = true\n\
-                   real_server = [{ address = \"192.168.1.9:80\" }]\n";
-    cluster.apply("toml", &(preferred("") + service))?;
+    cluster.apply("toml", &(preferred("") + WITH_SOURCE_NAT))?;
     let pause_ms = cluster.wait_longer_for("five listings", SOON * 3, || {
         let text = std::fs::read_to_string(&log).ok()?;
         // The first listings belong to the change, and show the daemon that `nft` is slow.
@@ -236,6 +241,45 @@ fn a_slow_nft_is_run_less_often() -> Result<()> {
     })?;
     assert!(pause_ms >= 20 * 200, "{pause_ms} ms");
     Ok(())
+}
+
+#[test]
+fn rules_are_listed_again_only_after_a_change_of_the_ruleset() -> Result<()> {
+    let folder = Folder::readable();
+    let log = folder.join("calls");
+    let binary = wrap_nft(&folder, &format!("echo \"$*\" >>{}", log.display()))?;
+    let cluster = Cluster::start(&Plan { binary, directors: 1, witness: false, ..plan()? })?;
+    cluster.apply("toml", &(preferred("") + WITH_SOURCE_NAT))?;
+    let counters_only = "list table inet leasehold\n".repeat(3);
+    cluster.wait_longer_for("only the counters to be read", SOON * 3, || {
+        std::fs::read_to_string(&log).ok().filter(|calls| calls.ends_with(&counters_only))
+    })?;
+    let nft = |words: &str| cluster.nodes()[0].host.run("nft", &[words]);
+    nft("delete table inet leasehold-rules")?;
+    cluster.wait_for("the repair", |_| nft("list table inet leasehold-rules").ok()).map(drop)
+}
+
+#[test]
+fn the_services_thread_rests_while_there_are_no_virtual_servers() -> Result<()> {
+    let (cluster, _) = leasehold_tests::serving()?;
+    let threads = format!("/proc/{}/task", cluster.daemon(0)?.pid());
+    let wake_ups = |name: &str| -> Option<u64> {
+        let all = std::fs::read_dir(&threads).ok()?.flatten();
+        let mut all =
+            all.filter_map(|task| std::fs::read_to_string(task.path().join("status")).ok());
+        let status = all.find(|status| status.starts_with(&format!("Name:\t{name}\n")))?;
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:\t")?.parse().ok())
+    };
+    let mut last = (0, Instant::now());
+    cluster.wait_longer_for("three seconds without a wake-up", SOON, || {
+        let count = wake_ups("services")?;
+        if count != last.0 {
+            last = (count, Instant::now());
+        }
+        (last.1.elapsed() > Duration::from_secs(3)).then_some(())
+    })
 }
 
 #[test]

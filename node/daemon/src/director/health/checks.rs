@@ -178,13 +178,13 @@ pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
         for real in &server.real_servers {
             let virtualhost = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
             for (index, check) in real.checks.iter().enumerate() {
-                // A change of other alert settings must not restart the check.
                 let is_program = matches!(check.kind, CheckKind::Misc(_));
                 let file = check.kind.file().and_then(|own| config.files.get(&own.track_file));
                 let settings = CheckSettings {
                     check: check.clone(),
                     virtualhost: virtualhost.cloned(),
                     alpha: is_alpha(server, real, check),
+                    // A change of other alert settings must not restart the check.
                     alerts: is_program.then(|| Box::new(config.global.alerts.of_scripts())),
                     file: file.cloned().map(Box::new),
                 };

@@ -204,14 +204,19 @@ impl Scheduled {
     /// true for the first probe that could not run. The check keeps its verdict meanwhile.
     fn note_local_failure(&mut self, outcome: &Outcome) -> bool {
         let ((service, _), real, _) = &self.id;
-        let could_probe = !self.cannot_probe;
-        self.cannot_probe = matches!(outcome, Outcome::Unknown(_));
-        if could_probe && let Outcome::Unknown(why) = outcome {
-            tracing::warn!("can't run a health check of {real} for {service}: {why}");
-        } else if !could_probe && !self.cannot_probe {
-            tracing::info!("the health check of {real} for {service} is running again");
+        match (outcome, self.cannot_probe) {
+            (Outcome::Unknown(why), false) => {
+                tracing::warn!("can't run a health check of {real} for {service}: {why}");
+                self.cannot_probe = true;
+                true
+            }
+            (Outcome::Passed(_) | Outcome::Failed(_), true) => {
+                tracing::info!("the health check of {real} for {service} is running again");
+                self.cannot_probe = false;
+                false
+            }
+            (Outcome::Unknown(_), true) | (Outcome::Passed(_) | Outcome::Failed(_), false) => false,
         }
-        could_probe && self.cannot_probe
     }
 
     fn log(&self, outcome: &Outcome, changed: bool) {

@@ -80,6 +80,7 @@ impl VirtualServers {
         config.virtual_servers.is_empty()
             && config.global.lvs_sync_daemon.is_none()
             && self.journal.keys().is_empty()
+            && !(self.journal.has(Owned::SyncDaemon) || self.journal.has(Owned::RuleTable))
     }
 
     /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether

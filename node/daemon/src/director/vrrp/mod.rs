@@ -259,9 +259,9 @@ impl VrrpThread {
         self.routers = Routers::new(before.into_values().collect());
         self.routers.handle_standings(None, |_| LeaseState::Nobody, now);
         self.carry_out();
-        self.inputs
-            .vrrp
-            .send_modify(|view| view.instances.retain(|name, _| !removed.contains(name)));
+        self.inputs.vrrp.send_modify(|view| {
+            Arc::make_mut(&mut view.instances).retain(|name, _| !removed.contains(name))
+        });
         let heard = self.foreigners.len();
         self.foreigners.retain(|name, _| own.contains_key(&**name));
         self.is_unreported |= self.foreigners.len() != heard;
@@ -320,7 +320,9 @@ impl VrrpThread {
         for index in &dirty {
             self.execute_commands(*index);
         }
-        self.show(&dirty);
+        if !dirty.is_empty() {
+            self.show(&dirty);
+        }
     }
 
     fn execute_commands(&mut self, index: usize) {
@@ -421,6 +423,6 @@ impl VrrpThread {
             };
             (instance.name.clone(), view)
         });
-        self.inputs.vrrp.send_modify(|view| view.instances.extend(instances));
+        self.inputs.vrrp.send_modify(|view| Arc::make_mut(&mut view.instances).extend(instances));
     }
 }

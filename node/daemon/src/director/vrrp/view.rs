@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use leasehold_dataplane::vrrp::wire::Reason;
 
@@ -19,7 +20,8 @@ pub(crate) struct InstanceView {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VrrpView {
-    pub(crate) instances: BTreeMap<String, InstanceView>,
+    /// Shared, so that a reader's copy does not hold up the adverts.
+    pub(crate) instances: Arc<BTreeMap<String, InstanceView>>,
     /// Packets that are malformed or match no instance, by reason.
     pub(crate) unknown: BTreeMap<Reason, u64>,
 }
