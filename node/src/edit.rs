@@ -152,7 +152,11 @@ fn edit_locally(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyR
         };
         match config::submit(target, &edited.config, request) {
             Ok(answer) => return Ok(with_summary(answer, edited)),
-            Err(error) if is_refused(&error) && fetch_current(target)?.1 != revision => {}
+            Err(error) if is_refused(&error) => {
+                if fetch_current(target)?.1 == revision {
+                    return Err(error);
+                }
+            }
             Err(error) => return Err(error),
         }
     }

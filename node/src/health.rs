@@ -34,7 +34,7 @@ fn describe(target: &Target, output: Output) -> anyhow::Result<(String, u8)> {
     let status = decode(&text)?;
     let code = of_status(&status)?.verdict.number();
     if output.json {
-        return Ok((show::part(&text, "/health")?.to_string(), code));
+        return Ok((show::part(&text, show::HEALTH)?.to_string(), code));
     }
     let mut sheet = Sheet::for_stdout();
     render(&mut sheet, &status, usize::MAX);

@@ -54,7 +54,7 @@ fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
 
 pub(super) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
     if json {
-        return out::data(&part(&fetch_text(target)?, "/nodes")?.to_string());
+        return out::data(&part(&fetch_text(target)?, NODES)?.to_string());
     }
     let mut sheet = Sheet::for_stdout();
     overview::nodes(&mut sheet, &fetch(target)?.nodes);
@@ -72,7 +72,7 @@ pub(super) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
         "no virtual server is called {name}; `leasehold rs list` shows their names"
     );
     if json {
-        let mut all = part(&text, "/virtual_servers")?;
+        let mut all = part(&text, VIRTUAL_SERVERS)?;
         return out::data(&Value::from_iter(listed.iter().map(|nth| all[nth].take())).to_string());
     }
     if listed.is_empty() {
@@ -118,6 +118,12 @@ fn request(target: &Target, members_only: bool) -> anyhow::Result<String> {
     Ok(target.ask(async |mut client| client.status(StatusRequest { members_only }).await)?.json)
 }
 
+/// The parts of the status that commands print with `--json`.
+pub(super) const HEALTH: &str = "/health";
+pub(super) const NODES: &str = "/nodes";
+pub(super) const TIMING: &str = "/cluster/timing";
+pub(super) const VIRTUAL_SERVERS: &str = "/virtual_servers";
+
 /// The part at a JSON pointer, as the daemon wrote it. [`Status`] would drop a newer daemon's
 /// fields, and add those that an older daemon lacks.
 pub(super) fn part(status: &str, pointer: &str) -> anyhow::Result<Value> {
@@ -148,7 +154,7 @@ mod tests {
         let mut status: Status = Status { health, ..Status::default() };
         status.cluster.timing = Some(Timing::default());
         let text = serde_json::to_string(&status).unwrap();
-        for wanted in ["/health", "/nodes", "/cluster/timing", "/virtual_servers"] {
+        for wanted in [HEALTH, NODES, TIMING, VIRTUAL_SERVERS] {
             assert!(!part(&text, wanted).unwrap().is_null());
         }
     }
@@ -157,6 +163,6 @@ mod tests {
     fn a_part_has_exactly_the_fields_that_the_daemon_wrote() {
         let nodes = r#"[{"name":"ds1","zone":"west"}]"#;
         let text = format!(r#"{{"nodes":{nodes}}}"#);
-        assert_eq!(part(&text, "/nodes").unwrap().to_string(), nodes);
+        assert_eq!(part(&text, NODES).unwrap().to_string(), nodes);
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
     let timing = decode(&text)?.cluster.timing;
     let timing = timing.context("the running daemon is an older version; restart it first")?;
     out::data(&match args.output.json {
-        true => show::part(&text, "/cluster/timing")?.to_string(),
+        true => show::part(&text, show::TIMING)?.to_string(),
         false => describe(&timing),
     })
 }

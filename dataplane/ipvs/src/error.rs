@@ -61,7 +61,7 @@ mod errno {
 fn hint(request: &Request, why: &io::Error) -> &'static str {
     use Request::{
         AddDestination, AddService, DeleteDestination, DeleteService, SetDestination, SetService,
-        StartSync, StopSync,
+        StartSync, StopSync, Zero,
     };
     let Some(number) = why.raw_os_error() else { return "" };
     match (request, number) {
@@ -93,7 +93,8 @@ fn hint(request: &Request, why: &io::Error) -> &'static str {
             | DeleteService(_)
             | AddDestination(..)
             | SetDestination(..)
-            | DeleteDestination(..),
+            | DeleteDestination(..)
+            | Zero(_),
             errno::ESRCH | errno::ENOENT,
         ) => "there is no such service",
         _ => "",

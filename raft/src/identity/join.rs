@@ -41,8 +41,8 @@ pub fn found(
     claim.write(CA_KEY, &authority.key_pem())?;
     claim.write(KEY, &key.serialize_pem())?;
     claim.write(CERTIFICATE, &authority.node_certificate(&key, node, NodeRights::Full)?)?;
-    let directory =
-        claim.finish(&Settings { timing, ..Settings::new(&cluster, node, name, addresses) })?;
+    let settings = Settings::new(&cluster, node, name, Role::Director, addresses);
+    let directory = claim.finish(&Settings { timing, ..settings })?;
     Ok(Founded { cluster, node, directory })
 }
 
@@ -158,6 +158,6 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
         claim.write(CA_KEY, key).map_err(unrecorded)?;
     }
     let settings =
-        Settings { role, timing, peers, ..Settings::new(&cluster, node, &name, addresses) };
+        Settings { timing, peers, ..Settings::new(&cluster, node, &name, role, addresses) };
     claim.finish(&settings).map_err(unrecorded)
 }

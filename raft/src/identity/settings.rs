@@ -97,8 +97,14 @@ struct Format {
 }
 
 impl Settings {
-    /// The settings of a director that has never started, and knows no peer and no timing.
-    pub(super) fn new(cluster: &str, node: NodeId, name: &str, addresses: Addresses) -> Self {
+    /// The settings of a member that has never started, and knows no peer and no timing.
+    pub(super) fn new(
+        cluster: &str,
+        node: NodeId,
+        name: &str,
+        role: Role,
+        addresses: Addresses,
+    ) -> Self {
         Self {
             format: FORMAT,
             cluster: cluster.to_owned(),
@@ -107,7 +113,7 @@ impl Settings {
             listen: addresses.listen,
             also_listen: addresses.also_listen,
             advertise: addresses.advertise,
-            role: Role::Director,
+            role,
             timing: serde_json::Value::Null,
             incarnation: 0,
             peers: Vec::new(),

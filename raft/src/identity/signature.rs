@@ -54,7 +54,7 @@ fn sign(key: &KeyPair, message: &[u8]) -> Option<String> {
     key.sign(&[CONTEXT, message].concat()).ok().map(|signature| hex(&signature))
 }
 
-pub(super) fn from_hex(text: &str) -> Option<Vec<u8>> {
+fn from_hex(text: &str) -> Option<Vec<u8>> {
     let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
     (0..text.len()).step_by(2).map(byte).collect()
 }

@@ -17,7 +17,10 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     let (old, new) = (to_table(&less), to_table(&more));
     let none = Table::new();
     let [was, is] = [&old, &new].map(|all| Some(table(all, "global", &none)));
-    all.extend(Some(change("global", "", was, is)).filter(|global| !global.settings.is_empty()));
+    let global = change("global", "", was, is);
+    if !global.settings.is_empty() {
+        all.push(global);
+    }
     for kind in
         ["instance", "sync_group", "script", "endpoint", "process", "file", "virtual_server_group"]
     {

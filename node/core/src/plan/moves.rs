@@ -218,6 +218,8 @@ fn why(
     let Some(ForetoldMove { cause, after, .. }) = lease.last_move else {
         return format!("it follows the lease of {}", slot.name);
     };
+    // A pin may be newer than the handover.
+    let cause = if slot.handover.is_some() && slot.pin == Some(to) { Cause::Moved } else { cause };
     let to = Director::name_of(directors, to);
     let reason = match cause {
         Cause::Created => "it is new".to_owned(),

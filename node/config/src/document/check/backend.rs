@@ -160,9 +160,9 @@ impl Check {
         self.warn_at(
             "persistence_timeout",
             "with nftables, persistence ignores the timeout: a client keeps its real server \
-                 until the set of real servers changes",
+             until the set of real servers changes",
             "nftables chooses the real server by a hash of the client's address, like \
-                 lb_algo sh",
+             lb_algo sh",
         );
     }
 }

@@ -221,7 +221,7 @@ impl Check {
                 "max_offset",
                 format!(
                     "the pattern can never match: min_offset {min_offset} is not below \
-                         max_offset {max_offset}"
+                     max_offset {max_offset}"
                 ),
                 "set max_offset above min_offset, or to 0 for no limit",
             );
@@ -275,7 +275,7 @@ impl Check {
                     "min_length",
                     format!(
                         "no reply can match: the minimum length {min} is above the maximum \
-                             length {max}"
+                         length {max}"
                     ),
                     check.by_syntax(
                         "raise max_length, which is 255 by default",

@@ -41,7 +41,7 @@ impl Check {
             self.warn(
                 format!(
                     "{operator} is passed to {program} as an argument, because scripts are run \
-                 without a shell"
+                     without a shell"
                 ),
                 SHELL,
             );

@@ -32,7 +32,7 @@ impl Check {
                 "priority",
                 "the priority of an instance must be 1 to 254",
                 "set 255 only as one director's own priority; instead of 0, omit this \
-                     setting, and each director without its own priority is a spare",
+                 setting, and each director without its own priority is a spare",
             );
         }
         for (director, own) in &instance.directors {
@@ -189,7 +189,7 @@ impl Check {
                 check.error(
                     format!("{own} and {first} are of different families"),
                     "an advert can list only one address family; move this address to \
-                             virtual_ipaddress_excluded",
+                     virtual_ipaddress_excluded",
                 );
             }
             check.vip(instance, vip);

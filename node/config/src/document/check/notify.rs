@@ -92,9 +92,9 @@ impl Check {
             self.error_at(
                 "lvs_notify_fifo_script",
                 "lvs_notify_fifo is the same FIFO as vrrp_notify_fifo, which already has a \
-                     script",
+                 script",
                 "remove one script; if two scripts read one FIFO, each gets only some of the \
-                     lines",
+                 lines",
             );
         }
         for ((name, path), script) in pipes {

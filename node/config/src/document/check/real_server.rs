@@ -195,7 +195,7 @@ impl Check {
                 "lthreshold",
                 format!("lthreshold {lower} is above uthreshold {upper}"),
                 "reduce lthreshold; a full real server is used again when its connection \
-                     count falls below lthreshold",
+                 count falls below lthreshold",
             );
         }
     }

@@ -286,7 +286,7 @@ impl Check {
                 field(server),
                 format!(
                     "{address} is ambiguous: several instances have this link-local address, \
-                         on different links"
+                     on different links"
                 ),
                 "use an address that only one instance has",
             );
@@ -302,7 +302,7 @@ impl Check {
                 "instance",
                 format!("{address} is a virtual address of instance {owner}"),
                 "remove `instance`; a virtual server is served by the director that holds \
-                     its address",
+                 its address",
             );
         }
         let has_address = addresses.clone().any(|address| vip_index.of(address).is_some());

@@ -77,7 +77,7 @@ impl Check {
                 "lb_kind",
                 format!(
                     "{name} is shared, so it can't use NAT: replies could reach a different \
-                         director than the request did"
+                     director than the request did"
                 ),
                 "set lb_kind = \"DR\" or \"TUN\"",
             );
@@ -87,7 +87,7 @@ impl Check {
                 "ha_suspend",
                 format!(
                     "{name} is shared, so health checks can't be paused: a director must \
-                         check the real servers before it serves"
+                     check the real servers before it serves"
                 ),
                 "remove ha_suspend",
             );
@@ -99,7 +99,7 @@ impl Check {
                 "lb_algo",
                 format!(
                     "{name} is shared, so lb_algo {scheduler} would break connections \
-                         whenever a director starts or stops serving"
+                     whenever a director starts or stops serving"
                 ),
                 "set lb_algo = \"mh\", which picks the same real server on every director",
             );

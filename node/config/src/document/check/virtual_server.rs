@@ -110,7 +110,7 @@ impl Check {
                 "quorum",
                 format!(
                     "the quorum can never be reached: it needs a total weight of {wanted}, \
-                         but the real servers have {weights}"
+                     but the real servers have {weights}"
                 ),
                 "lower the quorum, or raise the weights",
             );
