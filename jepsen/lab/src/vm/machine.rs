@@ -13,6 +13,9 @@ use crate::{LabError, Result, until};
 /// The timeout for the VM to boot: about a hundred times the usual boot time.
 const UP_WITHIN: Duration = Duration::from_secs(120);
 
+/// How long the process of a halted kernel gets to clean up.
+const EXIT_WITHIN: Duration = Duration::from_secs(3);
+
 /// How many lines of the kernel's console an error message includes.
 const CONSOLE_LINES: usize = 30;
 
@@ -36,12 +39,24 @@ pub(super) fn boot(mut command: Command, job: &Job, shared: &Path) -> Result<Str
     let output = std::thread::spawn(move || pass_on(output));
     let mut machine = Machine(child);
     let up = shared.join("up");
-    let ended = machine.wait("the VM to boot", UP_WITHIN, || up.exists()).and_then(|end| {
+    let has_halted = || {
+        fs::read(shared.join("console")).is_ok_and(|console| {
+            String::from_utf8_lossy(&console).contains("reboot: System halted")
+        })
+    };
+    let mut ended = machine.wait("the VM to boot", UP_WITHIN, || up.exists()).and_then(|end| {
         if end {
             return Ok(true);
         }
-        machine.wait("the VM to power off", job.limit, || false)
+        machine.wait("the VM to power off", job.limit, || {
+            shared.join("status").exists() && has_halted()
+        })
     });
+    // If a timer fires after the halt, User Mode Linux panics, and then hangs or aborts. The job is
+    // over by then.
+    if has_halted() {
+        ended = machine.wait("the VM to exit", EXIT_WITHIN, || false).or(Ok(true));
+    }
     // Kill the VM first, so that its output ends.
     drop(machine);
     let last_output = output.join().unwrap_or_else(|_| "(the output could not be read)".to_owned());
@@ -106,5 +121,26 @@ impl Drop for Machine {
         // The VM may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::vm::Shared;
+
+    #[test]
+    fn a_machine_may_hang_or_fail_only_after_its_halt() -> Result<()> {
+        let job = Job { limit: Duration::from_secs(30), ..Job::new(["true"]) };
+        let run = |console: &str, end: &str| {
+            let (shared, mut machine) = (Shared::new()?, Command::new("sh"));
+            let script = format!("touch up status; echo done; echo {console} >&2; {end}");
+            machine.current_dir(&shared.0).args(["-c", &script]);
+            boot(machine, &job, &shared.0)
+        };
+        assert_eq!(run("reboot: System halted", "exec sleep 60")?, "done\n");
+        assert_eq!(run("reboot: System halted", "exit 1")?, "done\n");
+        assert!(run("Kernel panic", "exit 1").is_err());
+        Ok(())
     }
 }
