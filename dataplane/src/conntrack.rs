@@ -100,6 +100,7 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
     request(&reader, dump, NLM_F_DUMP, |message| {
+        let message = message?;
         let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner else {
             return Ok(());
         };
@@ -117,7 +118,7 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
         }
         // The whole entry includes its zone and its id, which a newer flow does not match.
         let delete = NetfilterMessage::new(message.header, ConntrackMessage::Delete(entry));
-        match request(&writer, delete, NLM_F_ACK, |_| Ok(())) {
+        match request(&writer, delete, NLM_F_ACK, |reply| reply.map(drop)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         }

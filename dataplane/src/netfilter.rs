@@ -27,7 +27,8 @@ pub(crate) fn ask_nftables(ask: NfTablesMessage, flags: u16) -> io::Result<Vec<N
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     let (socket, mut replies) = (Socket::new(NETLINK_NETFILTER)?, Vec::new());
     request(&socket, NetfilterMessage::new(all_families, ask), flags, |reply| {
-        replies.push(reply);
+        // Another program's chain may have a name that is not UTF-8, and so can't be parsed.
+        replies.extend(reply.ok());
         Ok(())
     })?;
     Ok(replies)
@@ -38,7 +39,7 @@ pub(crate) fn request(
     socket: &Socket,
     message: NetfilterMessage,
     flags: u16,
-    mut handle: impl FnMut(NetfilterMessage) -> io::Result<()>,
+    mut handle: impl FnMut(io::Result<NetfilterMessage>) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut message = NetlinkMessage::from(message);
     message.header.flags = NLM_F_REQUEST | flags;
@@ -52,15 +53,14 @@ pub(crate) fn request(
         while let Some(length) = rest.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes)) {
             let reply = NetlinkMessage::deserialize(rest);
             rest = rest.get(length.max(1) as usize..).unwrap_or_default();
-            // Another program's chain may have a name that is not UTF-8.
-            let Ok(reply) = reply else { continue };
-            if let NetlinkPayload::Error(error) = &reply.payload
-                && error.code.is_some()
-            {
-                return Err(error.to_io());
+            match reply.map(|reply| reply.payload) {
+                Ok(NetlinkPayload::InnerMessage(inner)) => handle(Ok(inner))?,
+                Ok(NetlinkPayload::Error(error)) if error.code.is_some() => {
+                    return Err(error.to_io());
+                }
+                Ok(_) => return Ok(()),
+                Err(error) => handle(Err(io::Error::other(error)))?,
             }
-            let NetlinkPayload::InnerMessage(inner) = reply.payload else { return Ok(()) };
-            handle(inner)?;
         }
     }
 }

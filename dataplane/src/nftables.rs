@@ -178,10 +178,10 @@ impl Nftables {
 
     /// Makes the kernel's table equal to `table`.
     fn replace(&mut self, table: &Table) -> Result<(), NftError> {
-        let generation = ruleset_generation().ok();
         let is_applied = self.applied.as_ref().map_or(table.is_empty(), |(is, _)| is == table);
+        let generation = is_applied.then(ruleset_generation).and_then(Result::ok);
         let needs_counters = !table.is_empty() && Instant::now() >= self.counters_due;
-        if is_applied && generation.is_some() && generation == self.verified && !needs_counters {
+        if generation.is_some() && generation == self.verified && !needs_counters {
             return Ok(());
         }
         // At a takeover there is nothing to compare or to count, and no time to lose.

@@ -80,7 +80,6 @@ impl GuardPipe {
         state: &State,
         vips: &Arc<BTreeSet<Zoned>>,
         leading: bool,
-        farewells: Farewells,
     ) {
         // Send the VIPs first: the guard must not release a lease without unbinding its addresses.
         if !Arc::ptr_eq(&self.sent.vips, vips) {
@@ -105,6 +104,9 @@ impl GuardPipe {
                 self.write(&Line::Held(changes));
             }
         }
+    }
+
+    pub(crate) fn update_farewells(&mut self, farewells: Farewells) {
         if let Some(changes) = changes(&mut self.sent.farewells, farewells, |all| Some(all.clone()))
         {
             self.write(&Line::Farewells(changes));

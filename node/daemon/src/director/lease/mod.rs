@@ -87,8 +87,11 @@ impl Host for Machine {
         self.guard.handle_timing(member.timing());
         self.load.poll();
         let every = guard::heartbeat_interval(member.timing());
-        let farewells = self.farewells.borrow().clone();
-        self.guard.update_cleanup(member.state(), member.fenced(), leading, farewells);
+        self.guard.update_cleanup(member.state(), member.fenced(), leading);
+        if self.farewells.has_changed().unwrap_or(false) {
+            let farewells = self.farewells.borrow_and_update().clone();
+            self.guard.update_farewells(farewells);
+        }
         self.guard.beat(boot_now(), every / 2);
         self.guard.last_beat().max(boot_now().before(every)).after(every)
     }

@@ -300,10 +300,12 @@ impl VrrpThread {
 
     fn handle_arrival(&mut self, arrival: &Arrival) {
         let reason = match &arrival.packet {
-            Ok(packet) if self.routers.handle_packet(&arrival.interface, packet, boot_now()) => {
-                return;
+            Ok(packet) => {
+                if self.routers.handle_packet(&arrival.interface, packet, boot_now()) {
+                    return;
+                }
+                Reason::VridUnknown
             }
-            Ok(_) => Reason::VridUnknown,
             Err(malformed) => (*malformed).into(),
         };
         self.inputs.vrrp.send_modify(|view| *view.unknown.entry(reason).or_default() += 1);
