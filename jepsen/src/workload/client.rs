@@ -41,7 +41,7 @@ pub async fn connect(data_dir: &Path) -> Result<ControlClient<Channel>, Ended> {
     }
 }
 
-/// Classifies a call's error. According to docs/api.md, nothing has changed if a member replies
+/// Classifies a call's error. By the specification, nothing has changed if a member replies
 /// `UNAVAILABLE` or `ABORTED`, or rejects the request as invalid. A broken connection leaves the
 /// call in doubt.
 #[must_use]

@@ -15,6 +15,10 @@ pub use patroni::Patroni;
 
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 
+const NOTIFY_SCRIPT: &str = "/etc/vip-notify.sh";
+/// The file on each host that gets what a page's notify script logs.
+pub const SYSLOG: &str = "/run/syslog";
+
 pub struct Recipe {
     observer: Option<Observer>,
     /// The network at `eth1`, if the page has one.
@@ -56,6 +60,13 @@ impl Recipe {
         })?;
         for (node, last) in cluster.nodes().iter().zip(181..) {
             node.host.add_address("eth0", &format!("192.168.1.{last}/24"))?;
+            if file.contains(NOTIFY_SCRIPT) {
+                // The hosts have no syslog.
+                let logger = format!("\nlogger() {{ echo \"$1\" >> {SYSLOG}; }}\n");
+                let script = examples(&page, "sh")[0].replacen('\n', &logger, 1);
+                node.host.feed("install", &["-m", "755", "/dev/stdin", NOTIFY_SCRIPT], &script)?;
+                node.host.run("install", &["-m", "666", "/dev/null", SYSLOG])?;
+            }
         }
         let subnet = ["10.9.0.", "203.0.113."].into_iter().find(|prefix| file.contains(prefix));
         let second_lan =

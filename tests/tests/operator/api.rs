@@ -171,7 +171,8 @@ fn the_keys_of_a_witness_allow_exactly_what_the_documentation_says() -> Result<(
         format!("node-{server}.{}.leasehold", status["cluster"]["id"].as_str().expect("an id"));
     let (address, keys) = (cluster.peer_address(leader)?, client.keys_of(&cluster, 2));
     let output = client.run(&cluster, 2, &["witness", &address, &name, &keys, &own, &server])?;
-    let page = fs::read_to_string(root().join("docs/witness.md")).expect("the page");
+    let page =
+        fs::read_to_string(root().join("docs/contributors/SPECIFICATION.md")).expect("the page");
     let table = format!("| --- | --- |\n{}\n", output.trim_end().trim_end_matches("done"));
     assert!(page.contains(&table), "{table}");
     Ok(())

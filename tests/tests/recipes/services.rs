@@ -2,7 +2,7 @@
 
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{Process, Result, site};
-use leasehold_tests::recipes::Recipe;
+use leasehold_tests::recipes::{Recipe, SYSLOG};
 
 /// Fails the holder's service, and expects the reply from another director.
 fn fail_over(
@@ -22,8 +22,20 @@ fn fail_over(
 fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
     let recipe = Recipe::start("haproxy", "web")?;
     let (proxies, _web) = recipe.haproxy()?;
+    recipe.wait_for_verdict("OK")?;
+    recipe.wait_for_service(Some(1), "w1")?;
     fail_over(&recipe, &proxies, Process::freeze_tree, "w1")?;
+    recipe.cluster.wait_for("the notify script", |_| {
+        recipe.host(1).run("grep", &["web is now MASTER", SYSLOG]).ok()
+    })?;
     proxies.iter().for_each(Process::thaw_tree);
+    recipe.wait_for_service(Some(1), "w1")?;
+
+    let blocks = recipe.blocks("toml");
+    let (start, _) = blocks[0].split_once("[script.haproxy]").expect("the script");
+    recipe
+        .cluster
+        .apply("toml", &(start.replace("track_script", "track_endpoint") + &blocks[1]))?;
     fail_over(&recipe, &proxies, Process::kill_tree, "w1")?;
     recipe.assert_one_answerer()
 }
@@ -31,6 +43,9 @@ fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
 #[test]
 fn the_vip_leaves_a_dead_dnsmasq() -> Result<()> {
     let recipe = Recipe::start("dns", "dns")?;
+    let blocks = recipe.blocks("toml");
+    let checked = blocks[0].replace("track_endpoint", &format!("{}track_endpoint", blocks[1]));
+    recipe.cluster.apply("toml", &checked)?;
     fail_over(&recipe, &recipe.dnsmasq()?, Process::kill_tree, "127.0.0.1")?;
     recipe.assert_one_answerer()
 }

@@ -262,14 +262,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manual_lists_every_code_and_severity() {
-        let page = include_str!("../../../../docs/conditions.md");
+    fn the_specification_lists_every_code_and_severity() {
+        let page = include_str!("../../../../docs/contributors/SPECIFICATION.md");
         for code in Code::ALL {
             let row = page.lines().find(|line| line.starts_with(&format!("| `{}` |", code.name())));
-            let row = row.unwrap_or_else(|| panic!("docs/conditions.md lacks {code:?}"));
+            let row = row.unwrap_or_else(|| panic!("the specification lacks {code:?}"));
             assert!(row.contains(code.severity().name()) && row.contains(code.remedy()), "{row}");
         }
-        let page = include_str!("../../../../docs/placement.md");
         for severity in Severity::ALL {
             assert!(page.contains(&format!("`{}`", severity.name())), "{severity:?}");
         }

@@ -333,7 +333,7 @@ const DAEMON_SETTINGS: &[Row] = &[
     (
         "config_save_dir tmp_config_directory",
         NotApplicable,
-        "every revision is kept; see `leasehold history`",
+        "up to 100 earlier revisions are kept; see `leasehold history`",
     ),
     (
         "data_use_instance json_version state_dump_file stats_dump_file json_dump_file \

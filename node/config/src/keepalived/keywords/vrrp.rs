@@ -67,7 +67,7 @@ const INSTANCE: &[Row] = &[
         Supported,
         "see the table of options for this block; must be the same on every director",
     ),
-    ("promote_secondaries", NotYet, "set net.ipv4.conf.IF.promote_secondaries=1 yourself"),
+    ("promote_secondaries", NotApplicable, "the daemon sets this sysctl by itself"),
     ("accept", NotApplicable, "the holder always accepts packets for its VIPs"),
     ("no_accept", NotYet, "the holder always accepts packets for its VIPs"),
     ("vrf", NotYet, "adverts are sent on the instance's interface"),

@@ -175,7 +175,7 @@ pub(super) fn settle(world: &mut World) -> Option<u64> {
 
 type Arrange<'a> = &'a dyn Fn(&mut World);
 
-/// Situations that a reader of docs/placement.md must be able to work out.
+/// Situations that a reader of the specification must be able to work out.
 #[test]
 fn the_holder_is_the_director_that_the_manual_predicts() {
     let situations: [(Arrange<'_>, u64); 10] = [
