@@ -1,10 +1,12 @@
 //! Renders the status as text: the verdict first, then the tables.
 
+use leasehold_daemon::support::utc::utc;
 use leasehold_model::Code;
 use leasehold_node_core::events::time_of_day;
 use leasehold_node_core::status::{
-    Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
+    Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
 };
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::FORMAT;
 
 use super::health;
@@ -27,11 +29,13 @@ pub(super) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     nodes(sheet, &status.nodes);
     let rows = |server: &VirtualServer| 1 + server.real_servers.len();
     let has_fault = |server: &VirtualServer| {
-        !server.quorum || server.real_servers.iter().any(|real| real.state != "up")
+        !server.quorum
+            || server.real_servers.iter().any(|real| !["up", "unknown"].contains(&&*real.state))
     };
     let (shown, hidden) = shorten(&status.virtual_servers, limit, rows, has_fault);
     let stated = status.conditions().iter().take(limit / 2);
     let stated: Vec<_> = stated.map(|condition| condition.reason.as_str()).collect();
+    tracked(sheet, status, limit, &stated);
     virtual_servers(sheet, &shown, &stated);
     note_hidden(sheet, hidden, "virtual servers");
     sheet.gap();
@@ -188,10 +192,43 @@ fn adverts(sheet: &mut Sheet, instances: &[&Instance], status: &Status) {
     }
 }
 
+/// Adds the table of the items that this member tracks, without the reasons that are `stated` above.
+fn tracked(sheet: &mut Sheet, status: &Status, limit: usize, stated: &[&str]) {
+    if status.tracked.is_empty() {
+        return;
+    }
+    let has_fault = |check: &Check| !["passed", "read"].contains(&&*check.result);
+    let (shown, hidden) = shorten(&status.tracked, limit, |_| 1, has_fault);
+    let mut rows = vec![heading(["TRACKED HERE", "RESULT", "SINCE (UTC)", "TOOK", "DETAIL"])];
+    for check in shown {
+        let item = format!("{} {}", check.kind, check.name.as_deref().unwrap_or_default());
+        let is_new =
+            |why: &&str| !stated.iter().any(|line| line.contains(&item) && line.contains(why));
+        rows.push([
+            plain(&item),
+            state_cell(&check.result),
+            plain(since(check).as_deref().unwrap_or("-")),
+            plain(check.duration_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"))),
+            plain(check.detail.as_deref().filter(is_new).unwrap_or_default()),
+        ]);
+    }
+    sheet.gap();
+    sheet.table(&rows);
+    note_hidden(sheet, hidden, "tracked items");
+}
+
+/// Since when a check has had its result, in UTC: the time within the last day, and else the date.
+fn since(check: &Check) -> Option<String> {
+    let since = check.since_unix_ms?;
+    let is_recent = unix_ms().saturating_sub(since) < 24 * 3_600_000;
+    utc(since).split(' ').nth(usize::from(is_recent)).map(str::to_owned)
+}
+
 /// Adds the table of virtual servers, each followed by one row per real server. It does not repeat
 /// the faults that are `stated` above it.
 pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], stated: &[&str]) {
-    let mut rows = vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "NOTE"])];
+    let mut rows =
+        vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "CHECKS (UTC)"])];
     let count = |value: Option<u32>| value.map_or_else(|| "-".to_owned(), |n| n.to_string());
     let bare = |name: String, state: &str, note: &str| {
         [plain(name), plain(""), plain(""), state_cell(state), plain(""), plain(note)]
@@ -199,7 +236,7 @@ pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
     for server in servers {
         let name = format!("{} {}", server.name, server.scheduler);
         rows.push(if server.quorum {
-            bare(name, "up", "")
+            bare(name, server.state.as_deref().unwrap_or("up"), "")
         } else {
             bare(name, "down", "too few real servers")
         });
@@ -214,7 +251,11 @@ pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
             ]);
         }
         if let Some(sorry) = &server.sorry_server {
-            let state = if sorry.serves { "serving" } else { "unused" };
+            let state = match server.state.as_deref() {
+                Some("unknown") => "unknown",
+                _ if sorry.serves => "serving",
+                _ => "unused",
+            };
             rows.push(bare(format!("  -> {}", sorry.address), state, "(sorry server)"));
         }
     }
@@ -224,13 +265,27 @@ pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
     }
 }
 
-/// The NOTE column: why a real server is down, any override, and which directors disagree on its
-/// health.
+/// The last column: each check's result, any override, and which directors disagree on the real
+/// server's health.
 fn note(real: &RealServer, stated: &[&str]) -> String {
     let subject = format!("real server {} ", real.address);
     let is_new =
         |why: &&str| !stated.iter().any(|line| line.starts_with(&subject) && line.ends_with(why));
-    let mut notes = Vec::from_iter(real.why.as_deref().filter(is_new).map(str::to_owned));
+    let describe = |check: &Check| {
+        let mut text = format!("{} {}", check.kind, check.result);
+        text.extend(since(check).map(|since| format!(" since {since}")));
+        text.extend(check.detail.as_deref().filter(is_new).map(|why| format!(": {why}")));
+        text
+    };
+    let mut notes: Vec<_> = real.check_results.iter().map(describe).collect();
+    if notes.is_empty() {
+        let note = match real.why.as_deref() {
+            Some(why) => Some(why).filter(is_new),
+            None if real.checks == 0 => Some("no check"),
+            None => (real.state == "unknown").then_some("ask the holder"),
+        };
+        notes.extend(note.map(str::to_owned));
+    }
     if let Some(setting) = &real.r#override {
         notes.push(format!("override: {setting}"));
     }
@@ -243,9 +298,9 @@ fn note(real: &RealServer, stated: &[&str]) -> String {
 
 fn state_cell(state: &str) -> Cell {
     let tone = match state {
-        "up" | "served" => Tone::Good,
+        "up" | "served" | "passed" => Tone::Good,
         "unreachable" | "down" | "unassigned" | "unserved" => Tone::Bad,
-        "unknown" | "unused" => Tone::Plain,
+        "unknown" | "unused" | "joining" | "pending" | "read" => Tone::Plain,
         _ => Tone::Warning,
     };
     (tone, state.to_owned())
@@ -279,7 +334,7 @@ mod tests {
     fn a_real_server_is_shown_with_its_override_and_disagreeing_directors() {
         let real = |address: &str, setting: Value, down: Value, up: Value| {
             json!({"address": address, "forward": "DR", "weight": 1, "state": "up",
-                   "active": 0, "inactive": null, "override": setting,
+                   "checks": 1, "active": 0, "inactive": null, "override": setting,
                    "down_for": down, "up_for": up})
         };
         let refused = json!([{"director": "ds1", "why": "refused"}]);
@@ -297,7 +352,7 @@ mod tests {
         assert_eq!(
             sheet.text,
             "\
-VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  NOTE
+VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  CHECKS (UTC)
 192.168.1.100:53/udp wlc               up
   -> 10.0.0.7:53          DR   0       down   -/-        refused
   -> 10.0.0.8:53          DR   1       up     0/-

@@ -15,12 +15,13 @@ use super::{health, show};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 11] = [
+const NOT_READY: [Code; 12] = [
     Code::ForkLost,
     Code::NoQuorum,
     Code::NotReached,
     Code::ClusterFile,
     Code::MemberUnreachable,
+    Code::MemberJoining,
     Code::Stopping,
     Code::Lagging,
     Code::TrackingPending,

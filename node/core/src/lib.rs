@@ -4,6 +4,7 @@
 //! arguments, and results are return values.
 
 pub mod bootstrap;
+pub mod carry_over;
 pub mod catch_up;
 pub mod client_probes;
 pub mod cluster_file;
@@ -16,6 +17,7 @@ pub mod gateways;
 mod group_index;
 pub mod hello;
 mod holdings;
+pub mod last_result;
 pub mod leader;
 pub mod listen_address;
 pub mod member;
@@ -26,7 +28,6 @@ pub mod other_clusters;
 pub mod placement;
 pub mod plan;
 pub mod real_servers;
-pub mod renames;
 pub mod renewals;
 pub mod report;
 pub mod sent_probes;

@@ -4,6 +4,9 @@
 //! for [`Transition`]s. MASTER always follows BACKUP. If a lease was lost and granted again between
 //! two snapshots, scripts see BACKUP and then MASTER, so they always learn the current epoch. At
 //! each step a sync group is reported after its members.
+//!
+//! A name comes or goes without FAULT or BACKUP if its lease goes on as before, because the scripts
+//! of those states often stop the service behind the VIP.
 
 mod facts;
 
@@ -12,8 +15,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::net::IpAddr;
 
-use leasehold_model::Epoch;
+use leasehold_model::{Epoch, GroupId};
 
 pub use facts::{Facts, Held, MemberFacts, UnitFacts};
 
@@ -108,8 +112,10 @@ impl StableState {
 }
 
 /// The last reported state of an instance or group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct LastNotified {
+    lease: Option<GroupId>,
+    vips: Vec<IpAddr>,
     state: Option<StableState>,
     epoch: Epoch,
     priority: u8,
@@ -117,6 +123,15 @@ struct LastNotified {
 }
 
 impl LastNotified {
+    /// Whether `unit`, which has the same lease, still covers what this name stood for.
+    fn goes_on_in(&self, kind: Kind, unit: &UnitFacts) -> bool {
+        let mut vips = unit.members.iter().flat_map(|member| &member.vips);
+        match kind {
+            Kind::Instance => vips.any(|vip| self.vips.contains(vip)),
+            Kind::Group => unit.group.is_some() || !self.notifies_deletion,
+        }
+    }
+
     fn is_at(&self, target: &Target) -> bool {
         self.state == Some(target.state)
             && (target.state != StableState::Master || self.epoch == target.epoch)
@@ -147,6 +162,7 @@ pub struct Notifier {
 impl Notifier {
     /// Queues the transitions that lead to `facts`. An unchanged snapshot queues nothing.
     pub fn handle_facts(&mut self, facts: &Facts) {
+        self.follow_leases(facts);
         self.notify_deletions(facts);
         self.handle_some_facts(facts);
     }
@@ -155,17 +171,6 @@ impl Notifier {
     pub fn handle_some_facts(&mut self, facts: &Facts) {
         for unit in &facts.units {
             self.notify_unit(unit, facts.stopping);
-        }
-    }
-
-    /// Handles a new name of an instance whose lease stays open here. Scripts then see only MASTER for
-    /// that name, because FAULT or BACKUP could stop the service behind the VIP.
-    pub fn handle_rename(&mut self, old: String, new: String) {
-        if !self.notified.contains_key(&(Kind::Instance, new.clone()))
-            && let Some(notified) = self.notified.remove(&(Kind::Instance, old))
-        {
-            let notified = LastNotified { state: Some(StableState::Backup), ..notified };
-            self.notified.insert((Kind::Instance, new), notified);
         }
     }
 
@@ -190,6 +195,28 @@ impl Notifier {
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.notified.is_empty() && self.queue.is_empty()
+    }
+
+    /// Forgets the former names of each lease, and lets the new names of a held lease skip BACKUP.
+    fn follow_leases(&mut self, facts: &Facts) {
+        let masters = self.notified.values().filter(|last| last.state == Some(StableState::Master));
+        let served: BTreeSet<_> =
+            masters.filter_map(|last| Some((last.lease?, last.epoch))).collect();
+        let units: BTreeMap<_, _> =
+            facts.units.iter().filter_map(|unit| Some((unit.lease?, unit))).collect();
+        self.notified.retain(|(kind, name), last| {
+            last.lease.and_then(|lease| units.get(&lease)).is_none_or(|unit| {
+                unit.keys().any(|key| key == (*kind, name)) || !last.goes_on_in(*kind, unit)
+            })
+        });
+        for (lease, unit) in units {
+            if unit.held.as_ref().is_some_and(|held| served.contains(&(lease, held.epoch))) {
+                for (kind, name) in unit.keys() {
+                    let last = self.notified.entry((kind, name.to_owned())).or_default();
+                    last.state.get_or_insert(StableState::Backup);
+                }
+            }
+        }
     }
 
     fn notify_deletions(&mut self, facts: &Facts) {
@@ -229,7 +256,15 @@ impl Notifier {
             return;
         }
         let target = target(unit);
-        self.notify_priorities(&keys, &target);
+        self.notify_priorities(unit.lease, &keys, &target);
+        // A missing result neither begins a fault nor ends it.
+        let is_in_fault = |(key, _): &(_, _)| {
+            self.notified.get(key).is_some_and(|last| last.state == Some(StableState::Fault))
+        };
+        let is_pending = unit.members.iter().any(|member| member.is_pending);
+        if target.state == StableState::Backup && is_pending && keys.iter().any(is_in_fault) {
+            return;
+        }
         // MASTER is reached through BACKUP; the other states directly.
         let steps: &[StableState] = match target.state {
             StableState::Master => &[StableState::Backup, StableState::Master],
@@ -245,17 +280,19 @@ impl Notifier {
 
     /// Updates the stored priorities. A priority change gets its own notification only if the state
     /// stays the same. The notification of a state change already includes the priority.
-    fn notify_priorities(&mut self, keys: &[((Kind, String), MemberFacts)], target: &Target) {
+    fn notify_priorities(
+        &mut self,
+        lease: Option<GroupId>,
+        keys: &[((Kind, String), MemberFacts)],
+        target: &Target,
+    ) {
         for (key, member) in keys {
             if self.stopped.contains(key) {
                 continue;
             }
-            let notified = self.notified.entry(key.clone()).or_insert(LastNotified {
-                state: None,
-                epoch: Epoch(0),
-                priority: member.priority,
-                notifies_deletion: false,
-            });
+            let notified = self.notified.entry(key.clone()).or_default();
+            notified.lease = lease;
+            notified.vips.clone_from(&member.vips);
             notified.notifies_deletion = member.notifies_deletion;
             let changed =
                 std::mem::replace(&mut notified.priority, member.priority) != member.priority;

@@ -9,6 +9,9 @@ use std::fmt;
 use leasehold_model::{Config, Down, RealName};
 use serde::Serialize;
 
+/// The reason that every version reports for a real server that waits for its first results.
+pub const UNPROVEN: &str = "no health check has passed yet";
+
 /// A director and its report of failed real servers.
 #[derive(Clone, Debug)]
 pub struct DirectorReport<'a> {

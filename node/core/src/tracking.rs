@@ -22,6 +22,7 @@ mod links;
 mod parse;
 #[cfg(test)]
 mod role_tests;
+mod roles;
 mod steady;
 #[cfg(test)]
 mod tests;
@@ -190,8 +191,8 @@ pub fn predict_report(
         *delta = delta.saturating_sub(old.priority_delta).saturating_add(new.priority_delta);
         let known = now.conditions.of(Some(&name)).iter().find(|known| is_fault(known));
         let other = known.filter(|known| old.fault != Some((known.code, known.reason.clone())));
-        let other =
-            other.filter(|known| known.code != Code::RoleStandby || follows_role(after, &name));
+        let ends_role = follows_role(before, &name) && !follows_role(after, &name);
+        let other = other.filter(|known| known.code != Code::RoleStandby || !ends_role);
         if follows_role(after, &name) && !follows_role(before, &name) {
             report.conditions.add(&name, Code::RoleClaimed, "may have the role");
         }
@@ -215,13 +216,14 @@ fn evaluate_part(
         let fault = Some((Code::NeverHolds, NEVER_HOLDS.to_owned()));
         verdicts.insert(name.to_owned(), Verdict { fault, ..Verdict::default() });
     }
+    let roles = &roles::role_checks(config, director);
     for unit in config.units_at(director) {
         let group = unit.sync_group.map(|group| group.tracking_at(director));
         for (name, instance) in unit.members {
             let tracking = part(combined(config, &instance.tracking_at(director), group.as_ref()));
             let owner = instance.priority_of(director) == OWNER;
             let was_fit = before.get(name).is_some_and(|verdict| verdict.fault.is_none());
-            let judge = Evaluator { config, facts, instance, director, owner, was_fit };
+            let judge = Evaluator { config, facts, roles, instance, director, owner, was_fit };
             verdicts.insert(name.to_owned(), judge.verdict(&tracking));
         }
     }
@@ -279,6 +281,7 @@ fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracki
 struct Evaluator<'a> {
     config: &'a Config,
     facts: &'a Facts,
+    roles: &'a Tracking,
     instance: &'a Instance,
     director: &'a str,
     owner: bool,
@@ -343,10 +346,6 @@ impl Evaluator<'_> {
         }
     }
 
-    fn checks_role(&self, item: &Item<'_>) -> bool {
-        self.instance.follow_role && item.weight == 0 && [SCRIPT, ENDPOINT].contains(&item.kind)
-    }
-
     fn items<'a>(&'a self, tracking: &'a Tracking) -> Vec<Item<'a>> {
         let item =
             |kind, name, state, (weight, reverse)| Item { kind, name, state, weight, reverse };
@@ -385,7 +384,8 @@ impl Evaluator<'_> {
     }
 
     fn remarks(&self, items: &[Item<'_>], tracking: &Tracking) -> Vec<String> {
-        let failed = items.iter().filter_map(|Item { kind, name, state, weight, reverse }| {
+        let items = items.iter().filter(|item| !self.opposes_role(item));
+        let failed = items.filter_map(|Item { kind, name, state, weight, reverse }| {
             let ItemState::Failed(why) = state else { return None };
             (*weight != 0 && !reverse).then(|| format!("{kind} {name} {why}"))
         });
@@ -405,7 +405,7 @@ impl Evaluator<'_> {
         if weight == 0 {
             let code = match kind {
                 ENDPOINT if self.facts.silent_endpoints.contains(name) => Code::TrackingFault,
-                _ if self.checks_role(item) => Code::RoleStandby,
+                _ if self.checks_role(item) || self.opposes_role(item) => Code::RoleStandby,
                 SCRIPT => Code::ScriptFailed,
                 _ => Code::TrackingFault,
             };
@@ -416,7 +416,10 @@ impl Evaluator<'_> {
                     Err((Code::TrackingPending, format!("{kind} {name} has no result yet")))
                 }
                 (ItemState::Failed(why), false) => fault(why),
-                (ItemState::Unusable(why), _) if code == Code::RoleStandby => fault(why),
+                (ItemState::Unusable(why), _) if self.checks_role(item) => fault(why),
+                (ItemState::Healthy, true) if code == Code::RoleStandby => {
+                    fault("shows the opposite role")
+                }
                 // Keep this text: `predict_report` compares it with the faults of older members.
                 (ItemState::Healthy, true) => fault("is well, and must not be"),
                 (ItemState::Healthy, false)

@@ -89,3 +89,26 @@ fn a_stop_is_notified_after_the_lease_is_released() -> Result<()> {
     cluster.mark_down(0);
     Ok(())
 }
+
+#[test]
+fn neither_a_slow_first_check_nor_a_rename_is_a_fault() -> Result<()> {
+    let folder = Folder::writable();
+    let (pipe, lines) = folder.private_pipe("pipe");
+    let cluster =
+        Cluster::start(&Plan { directors: 1, profile: "wan", ..Plan::new(find_binary()?) })?;
+    for (name, states) in [("old", &["BACKUP", "MASTER"][..]), ("new", &["MASTER"])] {
+        let text = format!(
+            "[global.alerts]\nnotify_fifo = '{}'\n{}track_script.slow = 0\n\
+             [script.slow]\nscript = '/bin/sleep 0.2'\ntimeout_ms = 9000\n\
+             [sync_group.{name}_group]\nmembers = ['{name}']\n",
+            pipe.display(),
+            instance(name, 88, &[[192, 168, 1, 100].into()]),
+        );
+        cluster.apply("toml", &text)?;
+        for state in states {
+            assert_eq!(next(&lines), format!("INSTANCE \"{name}\" {state} 100"));
+            assert_eq!(next(&lines), format!("GROUP \"{name}_group\" {state} 0"));
+        }
+    }
+    Ok(())
+}

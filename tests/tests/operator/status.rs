@@ -1,8 +1,8 @@
-//! `status` and the page show versions, priorities, pins and pauses, and each fault once.
+//! `status` and the page show versions, priorities, pins, pauses and checks, and each fault once.
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Program, Result, Scratch, find_binary};
-use leasehold_tests::http::{HTTP, wait_for_metric};
+use leasehold_tests::http::{HTTP, get, wait_for_metric};
 use leasehold_tests::{INSTANCE, root};
 
 #[test]
@@ -39,15 +39,56 @@ fn a_pinned_and_paused_instance_has_a_standby_without_its_interface() -> Result<
     {
         assert_eq!(page.matches(text).count(), 1, "{text}: {page}");
     }
+    assert!(!page.contains('`'), "{page}");
+    browser.wait_for_line("script chk passed since", SOON)?;
     browser.kill_tree()
 }
 
 #[test]
-fn unreachable_members_and_their_addresses_are_in_the_same_order() -> Result<()> {
-    let mut cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
-    for name in ["west", "east"] {
-        cluster.admit(name, "director", "relaxed")?;
+fn a_new_member_is_joining_and_a_stopped_member_is_stopped() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
+    cluster.admit("west", "director", "relaxed")?;
+    let status = cluster.eventually_prints(0, &["status"], "west: joining")?;
+    assert!(!status.contains("unreachable"), "{status}");
+    cluster.stop(2)?;
+    let status = cluster.eventually_prints(0, &["status"], "ds3: stopped")?;
+    assert!(!status.contains("firewall admits"), "{status}");
+    Ok(())
+}
+
+#[test]
+fn a_real_server_is_up_only_where_its_check_has_passed() -> Result<()> {
+    let cluster =
+        Cluster::start(&Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) })?;
+    let mut text = instance(INSTANCE, 51, &[[192, 168, 1, 100].into()])
+        + "director.ds1.priority = 150\n[[virtual_server]]\naddress = '192.168.1.100:80'\n\
+           lb_algo = 'rr'\nha_suspend = true\n";
+    for (last, program) in [(7, "true"), (8, "false"), (9, "sleep 600")] {
+        text += &format!(
+            "[[virtual_server.real_server]]\naddress = '192.168.1.{last}:80'\n\
+             check = [{{ type = 'misc', script = '/bin/{program}', delay_loop_ms = 600000 }}]\n"
+        );
     }
-    let line = "east, west: unreachable at 192.168.1.3:7400, 192.168.1.2:7400";
-    cluster.eventually_prints(0, &["status"], line).map(drop)
+    for director in &cluster.nodes()[..2] {
+        director.host.sysctl("net.ipv4.ip_forward", "1")?;
+    }
+    cluster.apply("toml", &text)?;
+    let unchecked = ("unknown down unknown", 0);
+    for (member, (expected, samples)) in
+        [("up down unknown", 2), unchecked, unchecked].into_iter().enumerate()
+    {
+        let states = || {
+            let status = cluster.status(member).unwrap_or_default();
+            let all = &status["virtual_servers"][0]["real_servers"];
+            [0, 1, 2].map(|nth| all[nth]["state"].as_str().unwrap_or_default()).join(" ")
+        };
+        cluster.eventually(expected, states, |states| states == expected)?;
+        let (_, metrics) = get(&cluster.nodes()[member].host, "/metrics").expect("an answer");
+        assert_eq!(metrics.matches("leasehold_real_server_up{").count(), samples);
+    }
+    let listed = cluster.eventually_prints(0, &["rs", "list"], "misc passed since")?;
+    for text in ["misc failed since", "exited with 1", "misc pending"] {
+        assert!(listed.contains(text), "{listed}");
+    }
+    Ok(())
 }

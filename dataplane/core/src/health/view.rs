@@ -340,6 +340,13 @@ impl Health {
         self.effective(server, real, &Overrides::new()).state.is_up()
     }
 
+    /// Whether the real server's checks have a verdict. Without it, the server's state is assumed.
+    #[must_use]
+    pub fn has_verdict(&self, server: &VirtualServer, real: &RealServer) -> bool {
+        let known = self.servers.get(&server.key()).and_then(|view| view.real.get(&real.address));
+        known.is_some_and(|known| known.finding.verdict.is_some())
+    }
+
     /// Whether the quorum is met. If not, the sorry server, if there is one, serves alone.
     #[must_use]
     pub fn has_quorum(&self, server: &VirtualServer) -> bool {

@@ -61,6 +61,12 @@ pub(crate) const VERSIONS: [(&str, HttpVersion); 4] = [
     ("2", HttpVersion::Http2),
 ];
 
+/// The `type` of such a check in the document.
+#[must_use]
+pub fn check_type(kind: &CheckKind) -> &'static str {
+    Kind::of(kind).word()
+}
+
 impl Kind {
     pub(crate) const ALL: [Self; 8] = [
         Self::Tcp,

@@ -36,6 +36,7 @@ pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
     check_directors, validate,
 };
+pub use checks::check_type;
 pub use manual::{SettingRow, manual_tables, setting_rows};
 pub(crate) use read::{Reading, read};
 pub use schema::json_schema;

@@ -1,6 +1,7 @@
 //! The cluster's verdict, and the list of conditions behind it. `status`, `health`, `doctor`, the
 //! page and the metrics all render this one list.
 
+mod absences;
 mod flapping;
 pub(crate) mod scripts;
 mod secrets;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{Code, Condition, Severity};
 use serde::{Deserialize, Serialize};
 
+pub use absences::is_joining;
 pub use flapping::flapping;
 pub(crate) use survey::survey;
 

@@ -12,6 +12,7 @@ use leasehold_raft_core::state::State;
 use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
 use crate::placement::{Candidacy, Clients, Director, Lag, Slot, member_conditions};
+use crate::real_servers::UNPROVEN;
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
 pub(crate) fn survey<'a>(
@@ -38,7 +39,7 @@ pub(crate) fn survey<'a>(
                 found.add(Some(clients.holder.name), [failure.instance], failure.condition);
             }
         }
-        let count = all.iter().filter(|(_, own)| could_serve(own)).count();
+        let count = all.iter().filter(|(_, own)| could_serve(own, slot)).count();
         match able.last_mut().filter(|(name, _)| slot.owner.is_some() && *name == slot.name) {
             Some((_, shares)) => *shares += count,
             None => able.push((slot.name, count)),
@@ -73,13 +74,15 @@ pub(crate) fn survey<'a>(
     }
 }
 
-/// A standby counts, because it gets the role if the holder fails.
-fn could_serve(candidacy: &Candidacy) -> bool {
+/// A standby counts, because it gets the role if the holder fails. A primary does not become a
+/// replica in that way.
+fn could_serve(candidacy: &Candidacy, slot: &Slot<'_>) -> bool {
+    let follows_role = slot.members.iter().any(|(_, instance)| instance.follow_role);
     !candidacy.has(Code::ClientCheckFailedBefore)
         && candidacy.conditions.iter().all(|found| {
             let is_doubt = found.code == Code::CloudAttachFailed;
             found.severity < if is_doubt { Severity::Warning } else { Severity::Impaired }
-                || found.code == Code::RoleStandby
+                || (found.code == Code::RoleStandby && follows_role)
         })
 }
 
@@ -102,10 +105,13 @@ fn real_servers(
     let is_checked =
         |name: &RealName| config.real_server(name).is_some_and(|(server, _)| counts(server));
     let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
-        format!("real server {} of {} is down: {why}", name.address, name.virtual_server())
+        let text =
+            format!("real server {} of {} is down: {why}", name.address, name.virtual_server());
+        let severity = if why == UNPROVEN { Severity::Notice } else { Severity::Warning };
+        Condition::new(Code::RealServerDown, text).with_severity(severity)
     });
     let more = (down.unnamed > 0).then(|| format!("{} more real servers are down", down.unnamed));
-    named.chain(more).map(|why| Condition::new(Code::RealServerDown, why)).collect()
+    named.chain(more.map(|why| Condition::new(Code::RealServerDown, why))).collect()
 }
 
 /// The director's conditions for one group, each with the severity that it has for the cluster.

@@ -1,6 +1,7 @@
 //! The notifier's input: this director's current state, built from the configuration and the
 //! director's eligibility report.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
@@ -26,6 +27,8 @@ pub struct UnitFacts {
     pub group: Option<MemberFacts>,
     /// The instances, in the group's order; exactly one without a sync group.
     pub members: Vec<MemberFacts>,
+    /// Identifies the lease, whatever the names are.
+    pub lease: Option<GroupId>,
     pub held: Option<Held>,
 }
 
@@ -45,6 +48,10 @@ pub struct MemberFacts {
     pub priority: u8,
     /// Why this director can't hold the instance.
     pub fault: Option<String>,
+    /// A tracked item has no result yet.
+    pub is_pending: bool,
+    /// Empty for a sync group.
+    pub vips: Vec<IpAddr>,
     /// `notify_deleted` is set. Without it, removal from the configuration is reported as FAULT.
     pub notifies_deletion: bool,
     /// `notify_priority_changes` is on.
@@ -66,15 +73,17 @@ impl UnitFacts {
 }
 
 impl Facts {
-    /// Builds the snapshot for `director`. `held` looks up the open lease of an instance by name.
+    /// Builds the snapshot for `director`. `lease` and `held` look up the lease of an instance by name,
+    /// the latter only if it is open.
     #[must_use]
     pub fn gather(
         config: &Config,
         director: &str,
         report: &Eligibility,
+        lease: impl Fn(&str) -> Option<GroupId>,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
-        Self::of_units(config.units(), director, report, held)
+        Self::of_units(config.units(), director, report, lease, held)
     }
 
     /// Like [`gather`](Self::gather), but for some of the configuration's units.
@@ -83,11 +92,13 @@ impl Facts {
         units: Vec<Unit<'_>>,
         director: &str,
         report: &Eligibility,
+        lease: impl Fn(&str) -> Option<GroupId>,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
         let is_concerned =
             |unit: &Unit<'_>| !unit.excludes(director) || held(unit.members[0].0).is_some();
         let units = units.into_iter().filter(is_concerned).map(|unit| UnitFacts {
+            lease: unit.members.first().and_then(|(name, _)| lease(name)),
             held: unit.members.first().and_then(|(name, _)| held(name)),
             group: unit.sync_group.map(|group| MemberFacts {
                 name: unit.name.to_owned(),
@@ -143,7 +154,9 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
         MemberFacts {
             name: (*name).to_owned(),
             priority: candidacy.rank.priority,
-            fault: candidacy.bars().find(|bar| is_fault(bar.code, instance)).map(describe_bar),
+            fault: candidacy.bars().find(|bar| is_fault(bar.code)).map(describe_bar),
+            is_pending: candidacy.has(Code::TrackingPending),
+            vips: instance.vips().map(|vip| vip.address).collect(),
             ..MemberFacts::default().with_settings(&instance.notify_at(director))
         }
     };
@@ -151,14 +164,12 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
 }
 
 /// Whether this reason for ineligibility is reported as FAULT. Other reasons, such as a stop,
-/// leave the instance in BACKUP. So does the wait for a role's first check.
-fn is_fault(code: Code, instance: &Instance) -> bool {
-    if code == Code::TrackingPending {
-        return !instance.follow_role;
-    }
+/// leave the instance in BACKUP. So does the wait for a first result.
+fn is_fault(code: Code) -> bool {
     !matches!(
         code,
         Code::Stopping
+            | Code::TrackingPending
             | Code::Yielding
             | Code::ScriptCannotStart
             | Code::RoleStandby

@@ -15,6 +15,7 @@ fn unit(group: Option<&str>, members: &[&str]) -> UnitFacts {
     UnitFacts {
         group: group.map(|name| MemberFacts { priority: 0, ..member(name) }),
         members: members.iter().map(|name| member(name)).collect(),
+        lease: None,
         held: None,
     }
 }
@@ -71,14 +72,36 @@ fn an_instance_held_from_the_start_is_backup_first() {
     assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 7"]);
 }
 
-#[test]
-fn a_renamed_master_is_only_notified_as_master() {
-    let mut world = begun();
-    world.web().held = held(7);
+/// Sync group `G` of `a` and `b`, after its first notifications.
+fn grouped(held: Option<Held>) -> World {
+    let mut group = UnitFacts { lease: Some(GroupId(1)), held, ..unit(Some("G"), &["a", "b"]) };
+    for (member, last) in group.members.iter_mut().zip(1..) {
+        member.vips.push([192, 0, 2, last].into());
+    }
+    let mut world = World::of(vec![group]);
     world.poll();
-    world.web().members[0].name = "www".to_owned();
-    world.notifier.handle_rename("web".to_owned(), "www".to_owned());
-    assert_eq!(world.poll(), ["INSTANCE \"www\" MASTER 100 7"]);
+    world
+}
+
+#[test]
+fn a_new_name_is_only_notified_of_the_state_that_its_lease_has() {
+    for (held, state) in [(held(7), "MASTER 100 7"), (None, "BACKUP 100 0")] {
+        let mut world = grouped(held);
+        world.web().members[0].name = "www".to_owned();
+        assert_eq!(world.poll(), [format!("INSTANCE \"www\" {state}")]);
+        for name in [Some("H"), None, Some("G")] {
+            world.web().group = name.map(member);
+            let expected = name.map(|name| format!("GROUP \"{name}\" {state}"));
+            assert_eq!(world.poll(), Vec::from_iter(expected));
+        }
+    }
+}
+
+#[test]
+fn an_instance_that_takes_its_vips_out_of_a_held_group_is_removed() {
+    let mut world = grouped(held(7));
+    world.web().members[1] = member("c");
+    assert_eq!(world.poll(), ["INSTANCE \"b\" FAULT 100 7", "INSTANCE \"c\" MASTER 100 7"]);
 }
 
 #[test]
@@ -286,8 +309,13 @@ fn facts_combine_the_configuration_and_the_directors_report() {
         ..Eligibility::default()
     };
     report.priority_delta.insert("in".to_owned(), -20);
-    let facts =
-        Facts::gather(&synced(), "ds1", &report, |name| (name == "out").then(|| held(4)).flatten());
+    let facts = Facts::gather(
+        &synced(),
+        "ds1",
+        &report,
+        |_| None,
+        |name| (name == "out").then(|| held(4)).flatten(),
+    );
     let [unit] = &facts.units[..] else { panic!("one lease, one unit: {facts:?}") };
     assert_eq!(unit.held, held(4));
     assert_eq!(unit.group, Some(MemberFacts { name: "G".to_owned(), ..MemberFacts::default() }));
@@ -310,7 +338,7 @@ fn a_directors_notify_overrides_apply_only_to_that_director() {
     let inside = config.instances.get_mut("in").expect("it is there");
     inside.directors.entry("ds1".to_owned()).or_default().notify = own;
     for (director, notifies) in [("ds1", true), ("ds2", false)] {
-        let facts = Facts::gather(&config, director, &Eligibility::default(), |_| None);
+        let facts = Facts::gather(&config, director, &Eligibility::default(), |_| None, |_| None);
         assert_eq!(facts.units[0].members[1].notifies_deletion, notifies, "{director}");
     }
 }
@@ -320,26 +348,29 @@ fn stopping_or_being_impaired_is_no_fault() {
     let mut report = Eligibility { stopping: true, ..Eligibility::default() };
     report.interfaces_up.extend(["eth0".to_owned(), "eth1".to_owned()]);
     report.conditions.add("out", Code::BalancingFailed, "no IPVS");
-    let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
+    let facts = Facts::gather(&synced(), "ds1", &report, |_| None, |_| None);
     assert!(facts.stopping);
     assert!(facts.units[0].members.iter().all(|member| member.fault.is_none()));
     report.conditions.add("in", Code::TrackingFault, "script web failed");
-    let facts = Facts::gather(&synced(), "ds1", &report, |_| None);
+    let facts = Facts::gather(&synced(), "ds1", &report, |_| None, |_| None);
     assert_eq!(facts.units[0].members[1].fault.as_deref(), Some("fault: script web failed"));
 }
 
 #[test]
-fn waiting_for_a_first_result_is_no_fault_in_an_instance_that_follows_a_role() {
-    let mut config = synced();
-    config.instances.get_mut("in").expect("it is there").follow_role = true;
-    let interfaces_up = ["eth0", "eth1"].map(str::to_owned).into();
-    let mut report = Eligibility { interfaces_up, ..Eligibility::default() };
-    for name in ["out", "in"] {
-        report.conditions.add(name, Code::TrackingPending, "script role has no result yet");
+fn waiting_for_a_first_result_neither_begins_nor_ends_a_fault() {
+    let mut world = World::of(Vec::new());
+    for (code, expected) in [
+        (Some(Code::TrackingPending), Some("GROUP \"G\" BACKUP 0 0")),
+        (Some(Code::ScriptFailed), Some("GROUP \"G\" FAULT 0 0")),
+        (Some(Code::TrackingPending), None),
+        (None, Some("GROUP \"G\" BACKUP 0 0")),
+    ] {
+        let interfaces_up = ["eth0", "eth1"].map(str::to_owned).into();
+        let mut report = Eligibility { interfaces_up, ..Eligibility::default() };
+        code.into_iter().for_each(|code| report.conditions.add("in", code, "script chk"));
+        world.facts = Facts::gather(&synced(), "ds1", &report, |_| None, |_| None);
+        assert_eq!(world.poll().pop().as_deref(), expected, "{code:?}");
     }
-    let facts = Facts::gather(&config, "ds1", &report, |_| None);
-    let has_fault = facts.units[0].members.iter().map(|member| member.fault.is_some());
-    assert_eq!(Vec::from_iter(has_fault), [true, false]);
 }
 
 /// Random snapshots: the held epoch, a fault, whether the group exists, and the priority.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{BootNanos, Code, Eligibility, GroupId, NodeId, Role, Severity};
+use leasehold_model::{BootNanos, Code, Down, Eligibility, GroupId, NodeId, Role, Severity};
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +52,9 @@ pub struct FailoverPreview {
     /// What tracking adds to the priorities, by director and instance.
     #[serde(default)]
     pub priority_deltas: BTreeMap<String, BTreeMap<String, i16>>,
+    /// The failed real servers of each director that has some. Empty from an older leader.
+    #[serde(default)]
+    pub real_servers_down: BTreeMap<String, Down>,
 }
 
 /// What would happen to a group if its holder failed.
@@ -127,6 +130,9 @@ impl FailoverPreview {
             findings: Some(findings),
             versions: by_member(directors, |report| report.version.clone()),
             priority_deltas: by_member(directors, |report| Some(report.priority_delta.clone())),
+            real_servers_down: by_member(directors, |report| {
+                report.down.clone().filter(|down| down.count() > 0)
+            }),
             checking: checking(state, directors),
             unreached_voters: unreached_voters(directors),
             moving: has_pending_move(board),

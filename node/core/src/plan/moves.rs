@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use leasehold_model::{BootNanos, Cause, Code, Config, Eligibility, GroupId, NodeId, Role};
 
 use super::{Move, Subject};
+use crate::carry_over::{Groups, carry_over};
 use crate::placement::{
     Comparison, Director, FORECAST_ROUNDS, Forecast, ForetoldMove, Placer, Slot, describe_bar,
 };
-use crate::renames::renames;
 
 /// The text for the holders of a shared instance, when they are not listed by name.
 const SHARED_HOLDERS: &str = "the sharing directors";
@@ -26,6 +26,14 @@ pub struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
+    pub(super) fn groups(&self) -> Groups {
+        let mut groups = Groups::new();
+        for slot in self.slots {
+            groups.extend(slot.members.iter().map(|(name, _)| ((*name).to_owned(), slot.group)));
+        }
+        groups
+    }
+
     /// Calls `read` with this view, in which `predict` has replaced each report.
     pub(super) fn with_reports<T>(
         &self,
@@ -76,6 +84,7 @@ struct SettledLease {
 /// incomplete, because placement did not settle within the round limit.
 pub(super) fn predicted_moves(
     before: &Config,
+    groups_before: &Groups,
     after: &Config,
     cluster: &ClusterView<'_>,
 ) -> (Vec<Move>, bool) {
@@ -91,13 +100,8 @@ pub(super) fn predicted_moves(
     let name = |node: NodeId| Director::name_of(cluster.directors, node);
     let was_shared =
         |name: &str| before.instances.get(name).is_some_and(|instance| instance.shared);
-    // The old name of each instance that keeps its lease under a new name.
-    let keeps_lease = |(_, new): &(String, String)| {
-        !before.instances.contains_key(new)
-            && homes.get(new.as_str()).is_some_and(|(slot, _)| slot.holder.is_some())
-    };
-    let renamed = renames(&before.instances, after).into_iter().filter(keeps_lease);
-    let old_names: BTreeMap<_, _> = renamed.map(|(old, new)| (new, old)).collect();
+    let mut held = cluster.held.clone();
+    carry_over(&mut held, groups_before, &cluster.groups());
     let mut all = Vec::new();
     for instance in after.instances.keys() {
         let Some((slot, lease)) = homes.get(instance.as_str()) else { continue };
@@ -105,7 +109,7 @@ pub(super) fn predicted_moves(
             all.extend(shared(cluster, &settled, instance, was_shared(instance)));
             continue;
         }
-        let from = cluster.held.get(old_names.get(instance).unwrap_or(instance)).copied();
+        let from = held.get(instance).copied();
         let is_new = !before.instances.contains_key(instance);
         if from == lease.holder && !(is_new && from.is_none()) {
             continue;
@@ -114,9 +118,8 @@ pub(super) fn predicted_moves(
         let (from, to) = (from.map(name), lease.holder.map(name));
         all.push(Move { subject: Subject::Instance, name: instance.clone(), from, to, why });
     }
-    let stays: BTreeSet<_> = after.instances.keys().chain(old_names.values()).collect();
-    for instance in before.instances.keys().filter(|name| !stays.contains(name)) {
-        let from = cluster.held.get(instance).copied().map(name);
+    for instance in before.instances.keys().filter(|name| !after.instances.contains_key(*name)) {
+        let from = held.get(instance).copied().map(name);
         let Some(from) = from.or_else(|| was_shared(instance).then(|| SHARED_HOLDERS.to_owned()))
         else {
             continue;

@@ -54,7 +54,9 @@ impl Transition<'_> {
     pub fn plan(&self, all: &AllFindings) -> Plan {
         let (moves, more_moves) = self.cluster_after.with_reports(
             |director, report| self.predict(all, director, report),
-            |cluster| predicted_moves(self.before, self.after, cluster),
+            |cluster| {
+                predicted_moves(self.before, &self.cluster_before.groups(), self.after, cluster)
+            },
         );
         Plan { changes: changes(self.before, self.after), moves, more_moves }
     }

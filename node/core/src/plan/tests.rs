@@ -221,7 +221,7 @@ fn a_pending_handover_ends_at_a_newer_pin() {
         slots[0].pin = Some(NodeId(pin));
         let cluster =
             ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
-        let (moves, _) = moves::predicted_moves(&config, &config, &cluster);
+        let (moves, _) = moves::predicted_moves(&config, &cluster.groups(), &config, &cluster);
         assert_eq!(
             moves[0].to_string(),
             format!("web: ds1 -> {to} (an operator moved it to {to})")
@@ -258,7 +258,8 @@ fn a_rename_that_keeps_the_lease_is_no_move() {
     let directors = site.directors();
     let cluster =
         ClusterView { directors: &directors, slots: &slots, leader: NodeId(1), held: &held };
-    assert!(moves::predicted_moves(&before, &after, &cluster).0.is_empty());
+    let groups = [("web".to_owned(), slots[0].group)].into();
+    assert!(moves::predicted_moves(&before, &groups, &after, &cluster).0.is_empty());
 }
 
 #[test]

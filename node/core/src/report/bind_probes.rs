@@ -6,11 +6,12 @@
 //! lease or probe, the director stays ineligible until a probe succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Config, Instance};
 
-use crate::renames::{carry_over, renames};
+use crate::carry_over::{Groups, carry_over};
 use crate::timers::{BIND_RETRY, HOLDER_RETRY};
 
 #[derive(Debug, Default)]
@@ -19,6 +20,7 @@ pub struct BindProbes {
     /// The instances that have not been bound since the daemon started, each with the due time of
     /// its probe.
     unprobed: BTreeMap<String, BootNanos>,
+    groups: Arc<Groups>,
 }
 
 #[derive(Debug)]
@@ -107,13 +109,17 @@ impl BindProbes {
         self.unprobed.values_mut().for_each(|due| *due = now);
     }
 
+    /// Keeps the failures of renamed instances. Call this before `handle_config`.
+    pub fn handle_groups(&mut self, groups: &Arc<Groups>) {
+        let before = std::mem::replace(&mut self.groups, groups.clone());
+        if !Arc::ptr_eq(&before, groups) {
+            carry_over(&mut self.failures, &before, groups);
+        }
+    }
+
     /// Forgets instances that left the configuration, and schedules an immediate probe for changed
     /// instances.
     pub fn handle_config(&mut self, config: &Config, now: BootNanos) {
-        let failed = self.failures.iter();
-        let failed = failed.filter_map(|(name, failure)| Some((name, failure.instance.as_ref()?)));
-        let renames = renames(failed, config);
-        carry_over(&mut self.failures, renames);
         self.failures.retain(|name, _| config.instances.contains_key(name));
         self.unprobed.retain(|name, _| config.instances.contains_key(name));
         for (name, failure) in &mut self.failures {
@@ -202,16 +208,11 @@ mod tests {
 
     #[test]
     fn a_renamed_instance_keeps_its_failure() {
-        let named = |name: &str| {
-            let text = format!(
-                "[instance.{name}]\nvirtual_router_id = 1\ninterface = 'eth0'\n\
-                 virtual_ipaddress = ['192.0.2.1/24']"
-            );
-            leasehold_node_config::document::parse_toml("a.toml", &text).0.unwrap()
-        };
+        let named = |name: &str| Arc::new([(name.to_owned(), leasehold_model::GroupId(1))].into());
         let (now, mut probes) = (BootNanos(1), BindProbes::default());
-        probes.handle_probe("web", &named("web"), refused(), now);
-        probes.handle_config(&named("www"), now);
+        probes.handle_groups(&named("web"));
+        probes.handle_probe("web", &config(1), refused(), now);
+        probes.handle_groups(&named("www"));
         assert_eq!(Vec::from_iter(probes.list().map(|(name, _)| name)), ["www"]);
     }
 

@@ -12,6 +12,7 @@ use leasehold_model::{
 };
 
 use super::Fact;
+use crate::real_servers::UNPROVEN;
 use crate::timers::CHECKED_WITHIN;
 
 #[derive(Debug, Default)]
@@ -128,7 +129,7 @@ fn summary(config: &Config, health: &Health, why: impl Fn(&RealName) -> Option<S
                 continue;
             }
             let name = RealName::new(server, real.address);
-            let why = why(&name).unwrap_or_else(|| "no health check has passed yet".to_owned());
+            let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
             named.insert(name, short(why));
         }
     }

@@ -84,11 +84,13 @@ pub struct VirtualServer {
     pub protocol: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocols: Option<Vec<String>>,
-    /// Whether enough real servers are up.
+    /// False if too few real servers are known to be up.
     pub quorum: bool,
     pub real_servers: Vec<RealServer>,
     pub scheduler: String,
     pub sorry_server: Option<SorryServer>,
+    /// `up`, `down` or `unknown`. `None` up to 0.3.0.
+    pub state: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -97,6 +99,8 @@ pub struct RealServer {
     /// The connections. `None`, like `inactive`, if this member does not serve the virtual server.
     pub active: Option<u32>,
     pub address: String,
+    /// Empty if this member does not run the checks.
+    pub check_results: Vec<Check>,
     pub checks: usize,
     pub configured_weight: u16,
     pub down_for: Vec<FailedCheck>,
@@ -123,4 +127,26 @@ pub struct FailedCheck {
 pub struct SorryServer {
     pub address: String,
     pub serves: bool,
+}
+
+/// The last run of a real server's check, or of a tracked item. Empty keys are left out, because
+/// there can be tens of thousands of checks.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, remote = "Self")]
+pub struct Check {
+    /// Why it did not pass, or what a file contains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u32>,
+    /// Such as `tcp` or `script`.
+    pub kind: String,
+    /// The name of a tracked item.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// `pending`, `passed`, `failed`, `error` or `read`.
+    pub result: String,
+    /// Since when every run has had this result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_unix_ms: Option<u64>,
 }

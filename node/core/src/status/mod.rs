@@ -21,7 +21,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cluster_health::{ClusterHealth, ListedCondition};
 pub use instances::{
-    Adverts, FailedCheck, ForeignMaster, Instance, Priority, RealServer, SorryServer, VirtualServer,
+    Adverts, Check, FailedCheck, ForeignMaster, Instance, Priority, RealServer, SorryServer,
+    VirtualServer,
 };
 
 /// The cluster as one member sees it. The daemon gives its own `Servers`, which builds one virtual
@@ -35,6 +36,8 @@ pub struct Status<Servers = Vec<VirtualServer>> {
     pub instances: Vec<Instance>,
     pub node: Node,
     pub nodes: Vec<Member>,
+    /// The items that this member tracks.
+    pub tracked: Vec<Check>,
     /// The adverts that are malformed or match no instance, by reason.
     pub vrrp_unknown: BTreeMap<String, u64>,
     /// Last in the JSON, out of the alphabetical order.
@@ -199,7 +202,7 @@ pub struct Member {
     #[serde(deserialize_with = "if_known")]
     pub role: Option<Role>,
     pub spare_addresses: Vec<String>,
-    /// `up`, `drained`, `stopping`, `silent` or `unknown`.
+    /// `up`, `drained`, `joining`, `stopping`, `silent` or `unknown`.
     pub state: String,
     pub troubles: Option<BTreeSet<String>>,
     pub unreached_voters: Option<BTreeSet<String>>,

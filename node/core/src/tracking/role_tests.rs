@@ -42,3 +42,41 @@ fn a_dry_run_assumes_that_a_new_role_is_claimed() {
     let report = predict_report(&Config::default(), &config(), "ds1", &Eligibility::default());
     assert!(report.conditions.find(Some("db"), Code::RoleClaimed).is_some());
 }
+
+/// The conditions of `readers`, which tracks `entry`, while only the endpoint `passing` passes.
+fn of_readers(entry: &str, passing: &str, is_silent: bool) -> Vec<Code> {
+    let text = format!(
+        "[instance.db]\nvirtual_router_id = 1\ninterface = 'eth0'\nfollow_role = true\n\
+         virtual_ipaddress = ['10.0.0.1/24']\ntrack_endpoint.primary = 0\n\
+         [instance.readers]\nvirtual_router_id = 2\ninterface = 'eth0'\n\
+         virtual_ipaddress = ['10.0.0.2/24']\ntrack_endpoint.{entry}\n\
+         [endpoint]\nprimary.url = 'http://localhost:8008/primary'\n\
+         replica.url = 'http://127.0.0.1:8008/replica'\nweb.url = 'http://localhost/'"
+    );
+    let config = leasehold_node_config::document::parse_toml("test.toml", &text).0.unwrap();
+    let mut facts = Facts::default();
+    for name in config.endpoints.keys() {
+        facts.endpoints.insert(name.clone(), ItemState::Failed("failed".to_owned()));
+    }
+    facts.endpoints.insert(passing.to_owned(), ItemState::Healthy);
+    facts.silent_endpoints.extend(is_silent.then(|| "replica".to_owned()));
+    let verdicts = evaluate(&config, "ds1", &facts, &BTreeMap::new());
+    verdicts["readers"].conditions().map(|found| found.code).collect()
+}
+
+#[test]
+fn a_check_for_replicas_is_meant_to_fail_only_on_the_primary() {
+    for (entry, passing, code) in [
+        ("replica = 0", "replica", None),
+        ("replica = 0", "primary", Some(Code::RoleStandby)),
+        ("replica = 0", "web", Some(Code::TrackingFault)),
+        ("replica = 50", "primary", None),
+        ("replica = 50", "web", Some(Code::TrackingWarning)),
+        ("primary.reverse = true", "primary", Some(Code::RoleStandby)),
+        ("web.reverse = true", "web", Some(Code::TrackingFault)),
+        ("web = 0", "primary", Some(Code::TrackingFault)),
+    ] {
+        assert_eq!(of_readers(entry, passing, false), Vec::from_iter(code), "{entry}, {passing}");
+    }
+    assert_eq!(of_readers("replica = 0", "primary", true), [Code::TrackingFault]);
+}

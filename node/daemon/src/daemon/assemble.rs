@@ -330,6 +330,8 @@ impl Daemon {
             lateness: channels.lateness.reader(),
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
+            check_results: channels.check_results.clone(),
+            tracked_results: channels.tracked_results.clone(),
             no_quorum: channels.no_quorum.reader(),
             liveness: channels.liveness.reader(),
             paths: channels.paths.reader(),

@@ -15,14 +15,16 @@ use leasehold_node_core::tracking::Facts;
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewells;
+use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
 use crate::director::holding::Holding;
 use crate::director::lease::Lateness;
 use crate::director::notify::Tallies;
 use crate::director::services::Loads;
-use crate::director::tracking::Numbers;
+use crate::director::tracking::{Numbers, TrackedResults};
 use crate::director::vrrp::VrrpView;
 use crate::member::datagrams::LinkPaths;
+use crate::support::on_demand::OnDemand;
 
 /// All channels. This struct is dropped once the threads run, so that a channel closes when its
 /// writer exits.
@@ -76,6 +78,10 @@ pub(super) struct Channels {
     pub(super) tallies: Latest<Tallies>,
     /// tracking → metrics, preflight: the result of every tracked item.
     pub(super) tracked: Latest<Facts>,
+    /// tracking → status: the last run of every tracked item.
+    pub(super) tracked_results: OnDemand<TrackedResults>,
+    /// health → status: the last run of every check of a real server.
+    pub(super) check_results: OnDemand<CheckResults>,
 }
 
 impl Channels {

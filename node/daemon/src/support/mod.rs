@@ -2,6 +2,7 @@
 
 pub mod accounts;
 pub mod log;
+pub(crate) mod on_demand;
 pub mod out;
 pub(crate) mod paced;
 pub mod panics;

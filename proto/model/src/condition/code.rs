@@ -116,6 +116,8 @@ codes! {
          secret witness`, and restart that witness";
     MemberUnreachable, "member_unreachable", Ineligible, [OfMember, NotVoting],
         "start its daemon, and check that its firewall admits TCP and UDP on that port";
+    MemberJoining, "member_joining", Notice, [OfMember, NotVoting],
+        "start its daemon, or wait a few seconds if it runs";
     Drained, "drained", Ineligible, [OfMember],
         "run `leasehold undrain` when the maintenance is over";
     Stopping, "stopping", Ineligible, [OfMember, NotVoting],

@@ -79,7 +79,9 @@ impl Site {
             "/status.json" => {
                 let status = async move {
                     let outlook = site.control.fetch_failover_preview().await;
-                    run_blocking(move || site.control.view.status(outlook.as_ref()).ok()).await
+                    let last = site.control.view.last_results().await;
+                    run_blocking(move || site.control.view.status(outlook.as_ref(), &last).ok())
+                        .await
                 };
                 (JSON, self.status.get(status).await)
             }

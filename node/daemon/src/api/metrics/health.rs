@@ -5,7 +5,8 @@ use leasehold_node_core::cluster_health::{ClusterHealth, HealthVerdict};
 
 use super::exposition::Exposition;
 
-pub(super) fn write(out: &mut Exposition, health: &ClusterHealth) {
+/// Without the leader's findings, a condition that is not listed may still exist.
+pub(super) fn write(out: &mut Exposition, health: &ClusterHealth, has_findings: bool) {
     out.gauge(
         "leasehold_health",
         "The cluster's verdict: 0 ok, 1 degraded, 2 down.",
@@ -18,11 +19,12 @@ pub(super) fn write(out: &mut Exposition, health: &ClusterHealth) {
     );
     let verdict = |code: Code| {
         let worst = health.conditions.iter().find(|condition| condition.code == code);
-        worst.map_or(0, |condition| u64::from(HealthVerdict::of(condition.severity).number()))
+        let number = worst.map(|found| u64::from(HealthVerdict::of(found.severity).number()));
+        number.or(has_findings.then_some(0))
     };
     out.gauges(
         "leasehold_condition",
-        "The verdict that the conditions with this code alone would give: 0, 1 or 2.",
-        Code::ALL.iter().map(|code| ([("code", code.name())], verdict(*code))),
+        "The verdict that the conditions with this code alone would give: 0, 1 or 2. Absent if unknown.",
+        Code::ALL.iter().filter_map(|code| Some(([("code", code.name())], verdict(*code)?))),
     );
 }

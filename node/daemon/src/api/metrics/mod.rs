@@ -41,7 +41,8 @@ impl Sources {
         let (mut out, presence) = (Exposition::default(), self.view.presence());
         let vrrp = self.view.vrrp.borrow().clone();
         self.node(&mut out);
-        health::write(&mut out, &self.view.cluster_health(&presence, preview));
+        let has_findings = preview.is_some_and(|preview| preview.findings.is_some());
+        health::write(&mut out, &self.view.cluster_health(&presence, preview), has_findings);
         cluster::write(&mut out, self, &presence);
         instances::write(&mut out, &self.view, &presence, &vrrp);
         servers::write(&mut out, &self.view, &presence.state);

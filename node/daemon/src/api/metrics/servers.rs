@@ -12,7 +12,8 @@ use crate::api::grpc::status::virtual_servers::load;
 struct Real<'a> {
     virtual_server: &'a str,
     address: String,
-    effective: Effective,
+    /// `None` if this node has no result.
+    effective: Option<Effective>,
     /// `None` if the real server is not in this node's table.
     load: Option<Load>,
 }
@@ -39,7 +40,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     if !view.is_director {
         return;
     }
-    let health = view.health.borrow().clone();
+    let checks = view.own_checks(state);
     let loads = view.loads.borrow().clone();
     let never_served = state.config.never_served_by(&view.name);
     let servers =
@@ -47,10 +48,10 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     let servers: Vec<_> = servers.map(|server| (server.name(), server)).collect();
     out.gauges(
         "leasehold_virtual_server_quorum",
-        "Whether enough real servers pass this node's checks.",
-        servers
-            .iter()
-            .map(|(name, server)| ([("virtual_server", &**name)], health.has_quorum(server))),
+        "Whether enough real servers pass this node's checks. Absent without results.",
+        servers.iter().filter_map(|(name, server)| {
+            Some(([("virtual_server", &**name)], checks.quorum(server)?))
+        }),
     );
     let (homes, mut reals) = (state.config.vip_index(), Vec::new());
     let (groups, open) = (state.groups_at(view.node), view.open.borrow().clone());
@@ -66,22 +67,30 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     for (virtual_server, server) in &servers {
         let entrances = homes.of_server(server).into_iter();
         let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server)).collect();
-        reals.extend(server.real_servers.iter().map(|real| Real {
-            virtual_server,
-            address: real.address.to_string(),
-            effective: health.effective(server, real, &state.overrides),
-            load: load(&keys, server.destination(real.address), &loads),
+        reals.extend(server.real_servers.iter().map(|real| {
+            Real {
+                virtual_server,
+                address: real.address.to_string(),
+                effective: checks
+                    .know_state(server, real)
+                    .then(|| checks.health.effective(server, real, &state.overrides)),
+                load: load(&keys, server.destination(real.address), &loads),
+            }
         }));
     }
+    real_servers(out, &reals, loads.has_traffic);
+}
+
+fn real_servers(out: &mut Exposition, reals: &[Real<'_>], has_traffic: bool) {
     out.gauges(
         "leasehold_real_server_up",
-        "Whether the real server passes this node's checks and is not disabled.",
-        reals.iter().map(|real| (real.labels(), real.effective.state.is_up())),
+        "Whether the real server passes this node's checks and is not disabled. Absent without a result.",
+        reals.iter().filter_map(|real| Some((real.labels(), real.effective?.state.is_up()))),
     );
     out.gauges(
         "leasehold_real_server_weight",
         "The real server's effective weight; 0 if it is down or drained.",
-        reals.iter().map(|real| (real.labels(), u64::from(real.effective.weight))),
+        reals.iter().filter_map(|real| Some((real.labels(), u64::from(real.effective?.weight)))),
     );
     let samples = |of: fn(&Load) -> u64| {
         reals.iter().filter_map(move |real| Some((real.labels(), of(real.load.as_ref()?))))
@@ -94,7 +103,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
         "Connections that were scheduled.",
         samples(|load| load.traffic.connections),
     );
-    if loads.has_traffic {
+    if has_traffic {
         for (name, help, of) in TRAFFIC {
             out.counters(&format!("leasehold_real_server_{name}"), help, samples(of));
         }

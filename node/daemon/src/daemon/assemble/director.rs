@@ -115,6 +115,7 @@ impl Daemon {
             sources: self.dialer.sources.clone(),
             numbers: channels.numbers.writer(),
             tracked: channels.tracked.writer(),
+            tracked_results: channels.tracked_results.clone(),
             orders: self.orders.clone(),
         };
         thread::spawn("tracking", move || tracking::run(inputs))?;
@@ -151,6 +152,7 @@ impl Daemon {
             numbers: channels.numbers.reader(),
             health: channels.health.writer(),
             reasons: channels.reasons.writer(),
+            check_results: channels.check_results.clone(),
             server_changes,
         };
         let both = async move || {

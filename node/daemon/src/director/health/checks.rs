@@ -14,6 +14,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     Alerts, BootNanos, Check, CheckKind, Config, RealName, RealServer, TrackFile, VirtualServer,
 };
+use leasehold_node_core::last_result::LastResult;
 use tokio::sync::watch;
 
 use super::method::{self, Method, Outcome};
@@ -26,6 +27,8 @@ const START_STAGGER: Duration = Duration::from_micros(200);
 
 /// Identifies a check: the virtual server, the real server, and the index among its checks.
 pub(super) type CheckId = (Name, SocketAddr, usize);
+
+pub(crate) type CheckResults = BTreeMap<CheckId, LastResult>;
 
 /// A change of this many checks leaves megabytes of freed memory behind, within `TRIM_AFTER`.
 const LARGE_CHANGE: usize = 1000;
@@ -135,6 +138,11 @@ impl Checks {
         };
         let ((service, protocol), address, _) = check.id.clone();
         (RealName { service, protocol, address }, why)
+    }
+
+    pub(super) fn last_results(&self) -> CheckResults {
+        let all = self.running.iter();
+        all.map(|(id, running)| (id.clone(), self.scheduler.last_result(running.number))).collect()
     }
 
     pub(super) fn finding(&self, server: &VirtualServer, real: &RealServer) -> Finding {

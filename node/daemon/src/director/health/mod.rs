@@ -30,9 +30,11 @@ use tokio::sync::watch;
 
 use crate::director::notify::ServerChangeSender;
 use crate::director::tracking::Numbers;
+use crate::support::on_demand::OnDemand;
 use crate::support::paced::Paced;
 use crate::support::wake;
 use change_reporter::{ChangeReporter, HealthSnapshot};
+pub(crate) use checks::CheckResults;
 use checks::Checks;
 use summary::Reasons;
 
@@ -50,6 +52,7 @@ pub(crate) struct Inputs {
     pub(crate) numbers: watch::Receiver<Numbers>,
     pub(crate) health: watch::Sender<Health>,
     pub(crate) reasons: watch::Sender<Reasons>,
+    pub(crate) check_results: OnDemand<CheckResults>,
     pub(crate) sources: Sources,
     /// How many sockets the checks may have open at once.
     pub(crate) sockets: usize,
@@ -59,7 +62,7 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { mut state, mut open, health, reasons, .. } = inputs;
+    let Inputs { mut state, mut open, health, reasons, check_results, .. } = inputs;
     let mut thread = Thread {
         node: inputs.node,
         checks: Checks::new(inputs.numbers, inputs.sources, inputs.sockets),
@@ -90,6 +93,7 @@ pub(crate) async fn run(inputs: Inputs) {
                 thread.handle_state(&state);
             }
             () = wake::at_boot(held_until) => thread.handle_hold_down_end(),
+            () = check_results.asked() => check_results.answer(thread.checks.last_results()),
             (name, why) = thread.checks.next_change() => thread.handle_result(name, why),
         }
     }

@@ -8,6 +8,8 @@ use std::time::Duration;
 use leasehold_dataplane::checker::{Checker, Effect};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::BootNanos;
+use leasehold_node_core::last_result::{LastResult, ResultKind};
+use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -31,7 +33,7 @@ pub(super) struct Scheduler {
     added: Number,
     due: BTreeSet<(BootNanos, Number)>,
     last_turn: BootNanos,
-    probes: JoinSet<(Number, Method, Outcome)>,
+    probes: JoinSet<(Number, Method, Outcome, Duration)>,
     file_numbers: watch::Receiver<Numbers>,
     sockets: Arc<Semaphore>,
 }
@@ -39,6 +41,7 @@ pub(super) struct Scheduler {
 pub(super) struct Scheduled {
     pub(super) id: CheckId,
     pub(super) checker: Checker,
+    last: LastResult,
     /// `None` while the probe has it.
     method: Option<Method>,
     probe: Option<AbortHandle>,
@@ -72,6 +75,7 @@ impl Scheduler {
         let check = Scheduled {
             id,
             checker,
+            last: LastResult::default(),
             method: Some(method),
             probe: None,
             due: None,
@@ -92,11 +96,15 @@ impl Scheduler {
         }
     }
 
+    pub(super) fn last_result(&self, number: Number) -> LastResult {
+        self.checks.get(&number).map(|check| check.last.clone()).unwrap_or_default()
+    }
+
     pub(super) fn set_suspended(&mut self, number: Number, is_suspended: bool) {
         if let Some(check) =
             self.checks.get_mut(&number).filter(|check| check.is_suspended != is_suspended)
         {
-            check.is_suspended = is_suspended;
+            (check.is_suspended, check.last) = (is_suspended, LastResult::default());
             self.schedule(number);
         }
     }
@@ -109,9 +117,9 @@ impl Scheduler {
             tokio::select! {
                 biased;
                 Some(ended) = self.probes.join_next() => {
-                    let Ok((number, method, outcome)) = ended else { continue };
+                    let Ok((number, method, outcome, took)) = ended else { continue };
                     let Some(check) = self.checks.get_mut(&number) else { continue };
-                    let has_changed = check.handle_outcome(method, &outcome);
+                    let has_changed = check.handle_outcome(method, &outcome, took);
                     self.schedule(number);
                     if has_changed {
                         return (&self.checks[&number], outcome);
@@ -154,9 +162,10 @@ impl Scheduler {
         check.probe = Some(self.probes.spawn(async move {
             let _socket = if method.has_socket() { sockets.acquire().await.ok() } else { None };
             let file_numbers = file_numbers.borrow().clone();
+            let begun = boot_now();
             // Boxed, so that a probe takes its memory only once it has a socket.
             let outcome = Box::pin(method.probe(&file_numbers)).await;
-            (number, method, outcome)
+            (number, method, outcome, boot_now().since(begun))
         }));
     }
 
@@ -192,7 +201,13 @@ async fn wait_until(at: Option<BootNanos>) {
 
 impl Scheduled {
     /// Returns whether the outcome must be reported.
-    fn handle_outcome(&mut self, method: Method, outcome: &Outcome) -> bool {
+    fn handle_outcome(&mut self, method: Method, outcome: &Outcome, took: Duration) -> bool {
+        let (kind, detail) = match outcome {
+            Outcome::Passed(_) => (ResultKind::Passed, ""),
+            Outcome::Failed(why) => (ResultKind::Failed, why.as_str()),
+            Outcome::Unknown(why) => (ResultKind::Error, why.as_str()),
+        };
+        self.last.record(kind, detail, Some(took), unix_ms());
         (self.method, self.probe) = (Some(method), None);
         let is_first = !self.checker.has_probed();
         let has_changed = self.checker.handle_result(outcome.answer(), boot_now());

@@ -47,6 +47,7 @@ async fn a_change_during_a_takeover_has_the_epoch_of_the_lease() {
             numbers,
             health: watch::channel(Health::default()).0,
             reasons: watch::channel(Reasons::default()).0,
+            check_results: OnDemand::default(),
             sockets: 16,
             server_changes,
         };

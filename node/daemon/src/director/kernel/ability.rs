@@ -169,6 +169,7 @@ impl KernelThread {
             fenced: &self.ability.fenced,
         };
         let mut unable = obstacles(config, &machine);
+        self.ability.probes.handle_groups(&state.groups);
         self.ability.probes.handle_config(config, now);
         // Read the latest state, because `Desired` is not updated when another director's lease
         // changes.

@@ -27,7 +27,6 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey, Unit};
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::notify::{Facts, Held, Notifier};
-use leasehold_node_core::renames::renames;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::unix_ms;
@@ -256,14 +255,9 @@ impl NotifyThread {
         if !Arc::ptr_eq(&before, &self.config) {
             self.never_served = self.config.never_served_by(&self.inputs.name);
             self.sinks.reconcile(&self.config, &before).await;
-            for (old, new) in renames(&before.instances, &self.config) {
-                let group = group_of(&state, &self.inputs.name, &new);
-                if group.is_some_and(|group| self.epochs.contains_key(group)) {
-                    self.notifier.handle_rename(old, new);
-                }
-            }
         }
         self.update_silence();
+        let lease = |name: &str| group_of(&state, &self.inputs.name, name).copied();
         let held = |name: &str| {
             let group = group_of(&state, &self.inputs.name, name)?;
             let cause = || state.leases.get(group).map(|lease| lease.cause.to_string());
@@ -276,9 +270,9 @@ impl NotifyThread {
         let moved = is_move.then(|| moved_units(&state, old_epochs, &self.epochs));
         // A unit that this director never holds counts as deleted once its lease has gone.
         if let Some(units) = moved.filter(|units| !units.iter().any(|unit| unit.excludes(name))) {
-            self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, held));
+            self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, lease, held));
         } else {
-            self.notifier.handle_facts(&Facts::gather(&state.config, name, &report, held));
+            self.notifier.handle_facts(&Facts::gather(&state.config, name, &report, lease, held));
         }
         self.notified = (report, self.epochs.clone());
         while let Some(transition) = self.notifier.poll_transition() {

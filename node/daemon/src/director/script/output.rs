@@ -67,7 +67,7 @@ impl Output {
         if let Ok(length) = nix::unistd::read(&self.reader, &mut bytes) {
             self.keep(&bytes[..length]);
         }
-        let text = String::from_utf8_lossy(&self.tail);
+        let text = without_escapes(&String::from_utf8_lossy(&self.tail));
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let tidy = |line: &str| {
             line.chars()
@@ -87,6 +87,22 @@ impl Output {
     }
 }
 
+/// Removes a terminal's escape sequences, such as colours (ECMA-48).
+fn without_escapes(text: &str) -> String {
+    let mut parts = text.split('\x1b');
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let split = match part.split_at_checked(1) {
+            Some(("[", rest)) => rest.split_once(|last| !(' '..='?').contains(&last)),
+            // A title or a link ends with a bell, or with the next escape.
+            Some(("]", rest)) => rest.split_once('\x07'),
+            _ => part.split_once(|last| !(' '..='/').contains(&last)),
+        };
+        plain.extend(split.map(|(_, after)| after));
+    }
+    plain
+}
+
 /// Drains the pipes, so that the program never blocks. Runs until the caller drops it.
 pub(super) async fn listen(outputs: &mut [Output]) -> Infallible {
     join_all(outputs.iter_mut().map(Output::listen)).await;
@@ -96,5 +112,21 @@ pub(super) async fn listen(outputs: &mut [Output]) -> Infallible {
 impl Drop for Output {
     fn drop(&mut self) {
         self.release();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn colours_and_links_leave_only_their_text() {
+        for text in [
+            "\x1b[1;31m[down]\x1b[0m now",
+            "\x1b[31m[down]\x1b(B\x1b[m now\x1b[3",
+            "\x1b]8;;file:///log\x1b\\[down]\x1b]8;;\x07 now\x1b",
+        ] {
+            assert_eq!(without_escapes(text), "[down] now");
+        }
     }
 }

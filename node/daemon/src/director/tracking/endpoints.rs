@@ -6,9 +6,11 @@ use std::time::Duration;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::health::{CheckError, HttpError, HttpFault, Prober};
 use leasehold_model::{Config, TrackEndpoint, Tracking};
+use leasehold_node_core::last_result::{LastResult, ResultKind};
 use leasehold_node_core::tracking::{ItemState, Streak};
+use leasehold_raft::clock::unix_ms;
 use tokio::sync::mpsc;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Observed;
 use super::scripts::Alive;
@@ -31,6 +33,7 @@ struct Running {
 
 #[derive(Clone, Default)]
 struct Results {
+    last: LastResult,
     passes: Streak,
     state: ItemState,
     responses: Streak,
@@ -42,6 +45,7 @@ struct Results {
 pub(super) struct Report {
     name: String,
     task: u64,
+    took: Duration,
     failure: Option<String>,
     /// The probe failed locally, or got no HTTP response.
     is_silent: bool,
@@ -86,13 +90,15 @@ impl Endpoints {
     /// Returns whether the endpoint's state changed.
     pub(super) fn handle_report(
         &mut self,
-        Report { name, task, failure, is_silent }: Report,
+        Report { name, task, took, failure, is_silent }: Report,
     ) -> bool {
         let Some(running) = self.running.get_mut(&name).filter(|running| running.task == task)
         else {
             return false;
         };
         let (results, TrackEndpoint { rise, fall, .. }) = (&mut running.results, &running.settings);
+        let kind = if failure.is_some() { ResultKind::Failed } else { ResultKind::Passed };
+        results.last.record(kind, failure.as_deref().unwrap_or_default(), Some(took), unix_ms());
         let has_new_state = results.passes.handle_result(failure.is_none(), *rise, *fall);
         let has_new_reason = results.responses.handle_result(!is_silent, 1, *fall);
         if has_new_reason {
@@ -114,6 +120,10 @@ impl Endpoints {
             .iter()
             .map(|(name, running)| (name.clone(), running.results.state.clone()))
             .collect()
+    }
+
+    pub(super) fn last_results(&self) -> impl Iterator<Item = (&String, &LastResult)> {
+        self.running.iter().map(|(name, running)| (name, &running.results.last))
     }
 
     pub(super) fn silent(&self) -> BTreeSet<String> {
@@ -165,9 +175,11 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         start.tick().await;
+        let begun = Instant::now();
         let (failure, is_silent) = probe.run().await;
+        let took = begun.elapsed();
         sender
-            .send(Observed::Endpoint(Report { name: name.clone(), task, failure, is_silent }))
+            .send(Observed::Endpoint(Report { name: name.clone(), task, took, failure, is_silent }))
             .await
             .ok()?;
     }

@@ -7,6 +7,7 @@
 mod endpoints;
 mod events;
 mod files;
+mod last_results;
 pub(crate) mod preflight;
 mod processes;
 #[cfg(test)]
@@ -24,20 +25,23 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
+use leasehold_node_core::carry_over::carry_over;
 use leasehold_node_core::plan::changes_tracking;
-use leasehold_node_core::renames::{carry_over, renames};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
     Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
 };
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Cause, HeldInstance, State};
 use tokio::sync::{mpsc, watch};
 
 use crate::director::script::split;
+use crate::support::on_demand::OnDemand;
 use crate::support::paced::Paced;
 use endpoints::Endpoints;
+pub(crate) use last_results::TrackedResults;
 use scripts::{Alive, Scripts};
 
 /// The capacity of the observation queue. When it is full, sources wait.
@@ -68,11 +72,12 @@ pub(crate) struct Inputs {
     pub(crate) numbers: watch::Sender<Numbers>,
     /// Publishes all results, for metrics and preflights.
     pub(crate) tracked: watch::Sender<Facts>,
+    pub(crate) tracked_results: OnDemand<TrackedResults>,
 }
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let Inputs { node, name, sources, mut state, report, orders, numbers, tracked } = inputs;
+    let Inputs { node, name, sources, mut state, report, orders, numbers, tracked, .. } = inputs;
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = report.subscribe();
@@ -93,6 +98,7 @@ pub(crate) async fn run(inputs: Inputs) {
             tracked.send_replace(tracker.facts.clone());
             tracker.report(&report);
             tracker.publish_numbers(&numbers);
+            tracker.record_watched(unix_ms());
         }
         if tracker.verdicts.values().any(|verdict| verdict.fault.is_some()) {
             // Clone the state: Raft can't publish a new state while the current state is borrowed.
@@ -114,6 +120,10 @@ pub(crate) async fn run(inputs: Inputs) {
             Some(observed) = receiver.recv() => {
                 verdicts_are_current = !tracker.handle_observed(observed, boot_now());
             }
+            () = inputs.tracked_results.asked() => {
+                inputs.tracked_results.answer(tracker.last_results());
+                verdicts_are_current = true;
+            }
             () = tokio::time::sleep(pause), if due.is_some() => tracker.handle_timeout(boot_now()),
         }
     }
@@ -129,6 +139,9 @@ struct Tracker {
     /// servers. The leader waits for this director's results for it.
     awaited: Revision,
     tracked: Tracking,
+    interfaces: BTreeSet<String>,
+    /// The results of the interfaces, processes and files.
+    watched: TrackedResults,
     scripts: Scripts,
     endpoints: Endpoints,
     files: Source<BTreeMap<String, TrackFile>>,
@@ -168,7 +181,7 @@ impl Tracker {
             return;
         }
         let before = std::mem::replace(&mut self.config, config.clone());
-        carry_over(&mut self.verdicts, renames(&before.instances, config));
+        carry_over(&mut self.verdicts, &self.groups.iter().cloned().collect(), &state.groups);
         let groups = state.all_groups().map(|(name, group)| (name.clone(), *group)).collect();
         if self.groups != groups
             || changes_tracking(&before, config)
@@ -185,6 +198,7 @@ impl Tracker {
         self.facts.silent_endpoints = self.endpoints.silent();
         self.reconcile_files(&followed, sender);
         self.reconcile_processes(&followed, sender);
+        self.reconcile_interfaces();
         self.tracked = followed;
     }
 
@@ -366,7 +380,8 @@ impl Tracker {
         let verdicts = evaluate(&self.config, &self.name, &self.facts, &self.verdicts);
         for (name, verdict) in &verdicts {
             let before = self.verdicts.get(name).and_then(|verdict| verdict.fault.as_ref());
-            match (before, &verdict.fault) {
+            match (before.filter(|(code, _)| *code != Code::TrackingPending), &verdict.fault) {
+                (_, Some((Code::TrackingPending, _))) => {}
                 (Some((Code::NeverHolds, _)), None) | (_, Some((Code::NeverHolds, _))) => {}
                 (None, Some((Code::RoleStandby, why))) => {
                     tracing::info!(instance = %name, "standby: {why}")

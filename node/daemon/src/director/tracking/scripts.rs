@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Config, ScriptResult, TrackScript, Tracking};
+use leasehold_node_core::last_result::{LastResult, ResultKind};
 use leasehold_node_core::tracking::{ItemState, Steadiness, Streak};
+use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Observed;
 use crate::director::script::{Ended, Job, RunResult, WordsError, run_check};
@@ -29,6 +31,7 @@ struct Running {
     interval: Duration,
     streak: Streak,
     steadiness: Steadiness,
+    last: LastResult,
     /// The script counts as failed only because of `init_fail`: no run has failed, but fewer than
     /// `rise` runs have succeeded.
     is_rising: bool,
@@ -58,6 +61,7 @@ pub(super) struct Report {
     ended: Ended,
     /// The user and the last lines of output: see [`RunResult`].
     details: String,
+    took: Duration,
 }
 
 impl Scripts {
@@ -83,6 +87,7 @@ impl Scripts {
             let unusable = same.and_then(|same| same.unusable.clone());
             let is_rising = same.map_or(script.init_fail, |same| same.is_rising);
             let steadiness = same.map(|same| same.steadiness).unwrap_or_default();
+            let last = same.map(|same| same.last.clone()).unwrap_or_default();
             let (streak, why) = match same {
                 Some(same) => (same.streak, same.why.clone()),
                 None if script.init_fail => {
@@ -100,6 +105,7 @@ impl Scripts {
                 interval,
                 streak,
                 steadiness,
+                last,
                 is_rising,
                 has_run: false,
                 why,
@@ -111,7 +117,7 @@ impl Scripts {
     }
 
     pub(super) fn handle_report(&mut self, report: Report, config: &Config, now: BootNanos) {
-        let Report { name, task, ended, details } = report;
+        let Report { name, task, ended, details, took } = report;
         let (Some(running), Some(script)) =
             (self.running.get_mut(&name), config.scripts.get(&name))
         else {
@@ -121,6 +127,14 @@ impl Scripts {
             return;
         }
         running.has_run = true;
+        let (kind, detail) = match ended {
+            Ended::Exited(0) => (ResultKind::Passed, String::new()),
+            Ended::NotStarted(_) | Ended::Unusable(_) => (ResultKind::Error, ended.to_string()),
+            Ended::Exited(_) | Ended::Signalled(_) | Ended::TimedOut => {
+                (ResultKind::Failed, format!("{ended}{details}"))
+            }
+        };
+        running.last.record(kind, &detail, Some(took), unix_ms());
         if let Ended::Unusable(_) = ended {
             if running.unusable.replace(ended.to_string()) != running.unusable {
                 tracing::error!(script = %name, "the script {ended}");
@@ -158,6 +172,10 @@ impl Scripts {
             Some((name.clone(), running.steadiness.result(passes)))
         };
         self.running.iter().filter_map(result).collect()
+    }
+
+    pub(super) fn last_results(&self) -> impl Iterator<Item = (&String, &LastResult)> {
+        self.running.iter().map(|(name, running)| (name, &running.last))
     }
 
     pub(super) fn conditions(&self) -> BTreeMap<String, ItemState> {
@@ -207,9 +225,17 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         start.tick().await;
+        let begun = Instant::now();
         let RunResult { ended, details, leftover: left } = run_once(&job).await;
-        let report =
-            |ended, details| Observed::Script(Report { name: name.clone(), task, ended, details });
+        let report = |ended, details| {
+            Observed::Script(Report {
+                name: name.clone(),
+                task,
+                ended,
+                details,
+                took: begun.elapsed(),
+            })
+        };
         sender.send(report(ended, details)).await.ok()?;
         // Start no new run while an unkillable run exists. Meanwhile each interval counts as a
         // failure.

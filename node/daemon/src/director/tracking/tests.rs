@@ -46,6 +46,7 @@ impl World {
             orders: order,
             numbers: number,
             tracked: watch::Sender::default(),
+            tracked_results: OnDemand::default(),
         }));
         let mut config = Config::default();
         config.instances.insert("VI_1".to_owned(), Instance::new(51, "eth0"));
@@ -105,8 +106,7 @@ impl World {
     async fn expect(&self, delta: i16, fault: Option<&str>) {
         let mut seen = self.report.subscribe();
         let fits = |report: &Eligibility| {
-            let found = fault_of(report);
-            let fault = match (found, fault) {
+            let fault = match (fault_of(report), fault) {
                 (None, None) => true,
                 (Some(found), Some(part)) => found.contains(part),
                 (None, Some(_)) | (Some(_), None) => false,

@@ -1,7 +1,7 @@
 //! The cluster's health as this member sees it: the leader's findings, and what only it knows.
 
-use leasehold_model::{Code, Condition, ForeignMaster, Severity};
-use leasehold_node_core::cluster_health::{ClusterHealth, Collector, LeaderFindings, flapping};
+use leasehold_model::{Code, Condition, ForeignMaster, Severity, Tag};
+use leasehold_node_core::cluster_health::{ClusterHealth, Collector, flapping};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::forks::loss_condition;
 use leasehold_node_core::placement::FailoverPreview;
@@ -19,11 +19,13 @@ impl View {
         preview: Option<&FailoverPreview>,
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
-        let findings = findings.map(|found| with_addresses(found, presence));
+        let findings = findings.map(|found| found.with_absences(&presence.state, unix_ms()));
         let own = findings.is_none().then(|| self.eligibility.borrow().conditions.clone());
         let mut found = Collector::default();
         for (instance, condition) in own.iter().flat_map(|own| own.iter()) {
-            found.add(Some(&self.name), instance, condition.clone());
+            if let Some(condition) = as_listed(condition) {
+                found.add(Some(&self.name), instance, condition);
+            }
         }
         // Just after a start or an election, no report has the loss that the log has.
         let reported = own.iter().flat_map(|own| own.iter()).map(|(_, own)| own.code);
@@ -139,19 +141,10 @@ fn add_unserved<'a>(
     }
 }
 
-/// Adds to the condition of unreachable members their addresses, and since when they are missing.
-fn with_addresses(mut findings: LeaderFindings, presence: &Presence) -> LeaderFindings {
-    let state = &presence.state;
-    for condition in &mut findings.conditions {
-        if condition.code == Code::MemberUnreachable {
-            let named = |name: &String| state.members.values().find(|member| member.name == *name);
-            let members = condition.members.iter().filter_map(named);
-            let addresses: Vec<_> = members.map(|member| member.address.as_str()).collect();
-            let absences =
-                condition.members.iter().filter_map(|name| state.journal.absent.get(name));
-            condition.since_unix_ms = absences.map(|absence| absence.since_unix_ms).min();
-            condition.reason = format!("unreachable at {}", addresses.join(", "));
-        }
-    }
-    findings
+/// A condition of this member as the leader would list it, as far as that needs no comparison.
+fn as_listed(own: &Condition) -> Option<Condition> {
+    let is_normal = own.code == Code::RoleStandby || own.code.has(Tag::Pending);
+    let severity = if is_normal { Severity::Notice } else { own.severity };
+    let is_listed = !matches!(own.code, Code::RoleClaimed | Code::NeverHolds);
+    is_listed.then(|| own.clone().with_severity(severity))
 }

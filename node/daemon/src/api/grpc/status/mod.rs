@@ -1,5 +1,6 @@
 //! The read-only calls: `Status`, `Explain`, `KernelTable`, `Events` and the failover preview.
 
+mod checks;
 pub(super) mod events;
 mod failover_preview;
 mod health;
@@ -25,7 +26,10 @@ impl ControlService {
     pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {
         let json = match request.members_only {
             true => self.view.members(),
-            false => self.view.status(self.fetch_failover_preview().await.as_ref()),
+            false => {
+                let preview = self.fetch_failover_preview().await;
+                self.view.status(preview.as_ref(), &self.view.last_results().await)
+            }
         };
         let json = json.map_err(internal)?;
         Ok(Response::new(StatusResponse { json }))

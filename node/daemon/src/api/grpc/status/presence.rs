@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_model::{GroupId, Instance, NodeId};
+use leasehold_node_core::cluster_health::is_joining;
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::leader::Reports;
 use leasehold_node_core::placement::Successor;
 use leasehold_node_core::renewals::Liveness;
+use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 
 use super::view::View;
@@ -96,6 +98,7 @@ impl Presence {
             _ if member.drained => "drained",
             Some(true) if is_stopping => "stopping",
             Some(true) => "up",
+            Some(false) if is_joining(&self.state, &member.name, unix_ms()) => "joining",
             Some(false) => "silent",
             None => "unknown",
         }

@@ -22,14 +22,18 @@ use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
 use tonic::Status;
 
+use super::checks::LastResults;
 use super::presence::Presence;
 use super::virtual_servers;
 use crate::api::grpc::errors::{no_instance, refuse_if};
+use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
 use crate::director::services::Loads;
+use crate::director::tracking::TrackedResults;
 use crate::director::vrrp::{InstanceView, VrrpView};
 use crate::member::{address, datagrams};
+use crate::support::on_demand::OnDemand;
 
 /// Read access to the state of the cluster and of this node, for `status`, `explain` and metrics.
 #[derive(Clone)]
@@ -44,6 +48,8 @@ pub(crate) struct View {
     pub(crate) lateness: watch::Receiver<Lateness>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
+    pub(crate) check_results: OnDemand<CheckResults>,
+    pub(crate) tracked_results: OnDemand<TrackedResults>,
     pub(crate) no_quorum: watch::Receiver<Option<NoQuorum>>,
     pub(crate) liveness: watch::Receiver<Liveness>,
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
@@ -70,24 +76,28 @@ impl View {
 
     /// The status document as JSON. The fields that only the leader can compute are empty if there
     /// is no failover preview.
-    pub(crate) fn status(&self, outlook: Option<&FailoverPreview>) -> serde_json::Result<String> {
+    pub(crate) fn status(
+        &self,
+        outlook: Option<&FailoverPreview>,
+        last: &LastResults,
+    ) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
         let witnesses = self.health_reports(state);
         // Copy the values, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
-        let health = self.health.borrow().clone();
         let reasons = self.reasons.borrow().clone();
         let loads = self.loads.borrow().clone();
         let names = state.members.values().map(|member| member.name.as_str());
         let virtual_servers = virtual_servers::StatusInputs {
             config: &state.balanced_config(),
-            overrides: &state.overrides,
-            health: &health,
+            state,
+            checks: self.own_checks(state),
+            last,
+            preview: outlook,
             reasons: &reasons,
             loads: &loads,
             reports: &witnesses,
-            name: &self.name,
             never_served: names.map(|name| (name, state.config.never_served_by(name))).collect(),
         };
         let Membership { cluster, node, nodes } = self.membership(&presence, &witnesses, outlook);
@@ -97,6 +107,7 @@ impl View {
             instances: self.instances(&presence, &vrrp, outlook),
             node,
             nodes,
+            tracked: last.of_tracked(),
             vrrp_unknown: by_reason(&vrrp.unknown),
             virtual_servers,
         })

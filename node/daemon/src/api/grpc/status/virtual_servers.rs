@@ -4,35 +4,43 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use leasehold_dataplane::checker::RealServerState;
-use leasehold_dataplane::service::{Health, Key, Load};
+use leasehold_dataplane::service::{Key, Load};
 use leasehold_model::{
-    Config, Forward, Overrides, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
-    VirtualServer,
+    Config, Down, Forward, Override, RealName, RealServer, ServerKey, Service, TunnelKind,
+    VipIndex, VirtualServer,
 };
-use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, health_of};
+use leasehold_node_core::placement::FailoverPreview;
+use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, UNPROVEN, health_of};
 use leasehold_node_core::status::{self, FailedCheck, SorryServer};
+use leasehold_raft::state::State;
 use serde::{Serialize, Serializer};
 
+use super::checks::{LastResults, OwnChecks};
 use crate::director::health::summary::Reasons;
 use crate::director::services::Loads;
 
 /// The inputs for the status of virtual servers.
 pub(super) struct StatusInputs<'a> {
     pub(super) config: &'a Config,
-    pub(super) overrides: &'a Overrides,
-    /// The results of this node's health checks.
-    pub(super) health: &'a Health,
+    pub(super) state: &'a State,
+    pub(super) checks: OwnChecks,
+    pub(super) last: &'a LastResults,
+    pub(super) preview: Option<&'a FailoverPreview>,
     pub(super) reasons: &'a Reasons,
     pub(super) loads: &'a Loads,
     /// Each director's health check results, as far as this node has them.
     pub(super) reports: &'a [DirectorReport<'a>],
-    /// This node's name.
-    pub(super) name: &'a str,
     /// See [`Config::never_served_by`]; by member.
     pub(super) never_served: BTreeMap<&'a str, BTreeSet<ServerKey>>,
 }
 
 impl StatusInputs<'_> {
+    /// The real servers that fail the checks of the instance's holder.
+    fn down_on_holder(&self, instance: &str) -> Option<&Down> {
+        let holder = self.state.leases.get(self.state.groups.get(instance)?)?.holder?;
+        self.preview?.real_servers_down.get(&self.state.name_of(holder))
+    }
+
     /// The checks of a director that never serves `server` say nothing about it.
     fn concerns(&self, director: &str, server: &VirtualServer) -> bool {
         self.never_served.get(director).is_none_or(|never| !never.contains(&server.key()))
@@ -48,7 +56,6 @@ impl Serialize for StatusInputs<'_> {
             self.config
                 .virtual_servers
                 .iter()
-                .filter(|server| self.concerns(self.name, server))
                 .map(|virtual_server| server(self, &homes, virtual_server)),
         )
     }
@@ -64,9 +71,21 @@ fn server(
     let mut instances: Vec<_> =
         entrances.iter().filter_map(|(_, name)| name.map(str::to_owned)).collect();
     instances.dedup();
-    let quorum = facts.health.has_quorum(server);
+    let on_holder = instances.iter().find_map(|name| facts.down_on_holder(name));
     let real = |real: &RealServer| {
-        real_server(facts, server, real, load(&keys, server.destination(real.address), facts.loads))
+        let load = load(&keys, server.destination(real.address), facts.loads);
+        let own = real_server(facts, server, real, load);
+        match facts.checks.know_state(server, real) {
+            true => own,
+            false => unchecked(own, facts, RealName::new(server, real.address), on_holder),
+        }
+    };
+    let real_servers: Vec<_> = server.real_servers.iter().map(real).collect();
+    let is_empty = real_servers.iter().all(|real| !["up", "unknown"].contains(&&*real.state));
+    let (quorum, state) = match (facts.checks.quorum(server), is_empty) {
+        (Some(true), _) => (true, "up"),
+        (Some(false), _) | (None, true) => (false, "down"),
+        (None, false) => (true, "unknown"),
     };
     let protocol = match server.service {
         Service::Fwmark(_) => "fwmark",
@@ -82,12 +101,13 @@ fn server(
         protocol: protocol.to_owned(),
         protocols: set.map(|set| set.protocols.iter().map(|of| of.name().to_owned()).collect()),
         quorum,
-        real_servers: server.real_servers.iter().map(real).collect(),
+        real_servers,
         scheduler: server.lb_algo.name().to_owned(),
         sorry_server: server
             .sorry_server
             .as_ref()
             .map(|sorry| SorryServer { address: sorry.address.to_string(), serves: !quorum }),
+        state: Some(state.to_owned()),
     }
 }
 
@@ -98,8 +118,8 @@ fn real_server(
     load: Option<Load>,
 ) -> status::RealServer {
     let name = RealName::new(server, real.address);
-    let word = facts.overrides.get(&name).copied();
-    let effective = facts.health.effective(server, real, facts.overrides);
+    let word = facts.state.overrides.get(&name).copied();
+    let effective = facts.checks.health.effective(server, real, &facts.state.overrides);
     let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
     // With `ha_suspend`, only the holder runs the checks.
     let witnesses = if server.ha_suspend { &[] } else { facts.reports };
@@ -116,6 +136,10 @@ fn real_server(
     status::RealServer {
         active: load.map(|load| load.active),
         address: real.address.to_string(),
+        check_results: match facts.checks.cover(server) {
+            true => facts.last.of_real_server(server, real),
+            false => Vec::new(),
+        },
         checks: real.checks.len(),
         configured_weight: real.weight,
         down_for,
@@ -131,6 +155,28 @@ fn real_server(
             .filter(|_| effective.state == RealServerState::Failed)
             .cloned(),
     }
+}
+
+/// Corrects the entry of a real server for which this member has no result. Reports list only
+/// failures, so they can't show that a server is up.
+fn unchecked(
+    own: status::RealServer,
+    facts: &StatusInputs<'_>,
+    name: RealName,
+    on_holder: Option<&Down>,
+) -> status::RealServer {
+    // A director that runs the checks sends traffic by its own results.
+    let on_holder = on_holder.filter(|_| own.check_results.is_empty());
+    let why = on_holder.and_then(|down| down.named.get(&name)).filter(|why| *why != UNPROVEN);
+    let (state, weight) = match (facts.state.overrides.get(&name), why) {
+        (Some(Override::Disable), _) => (RealServerState::Disabled.name(), 0),
+        (_, Some(_)) => (RealServerState::Failed.name(), 0),
+        (Some(Override::Drain), None) => (RealServerState::Drained.name(), 0),
+        (Some(Override::Weight(weight)), None) => ("unknown", *weight),
+        (None, None) => ("unknown", own.configured_weight),
+    };
+    let up_for = if own.down_for.is_empty() { Vec::new() } else { own.up_for };
+    status::RealServer { state: state.to_owned(), up_for, weight, why: why.cloned(), ..own }
 }
 
 fn address(service: &Service) -> String {
