@@ -1,6 +1,8 @@
 //! The cluster file: a `[cluster]` section that lists the members, and optionally the
 //! configuration in the same file.
 
+mod rewrite;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -9,6 +11,8 @@ use leasehold_model::{Config, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::{Diagnostic, Place, document};
+
+pub use rewrite::rewrite;
 
 const DEFAULT_PORT: u16 = 7400;
 

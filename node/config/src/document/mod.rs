@@ -8,6 +8,7 @@ mod check;
 pub(crate) mod checks;
 pub(crate) mod codec;
 pub(crate) mod hex;
+mod hints;
 pub(crate) mod mail;
 mod manual;
 pub(crate) mod pattern;

@@ -7,9 +7,10 @@ use leasehold_model::Config;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
+use super::codec::Table;
 use super::settings::DOCUMENT;
-use super::spelling;
 use super::syntax::{self, Lines};
+use super::{hints, write};
 use crate::diagnostic::{Diagnostic, DiagnosticSet, PathId, Places, Severity};
 
 pub(crate) struct Reading {
@@ -57,11 +58,38 @@ impl<'a> At<'a> {
     }
 
     pub(super) fn table(&self) -> Option<&'a DeTable<'a>> {
-        self.value().as_table().or_else(|| self.mistyped("a table"))
+        self.value()
+            .as_table()
+            .or_else(|| self.mistyped_with_hint("a table", &self.tracking_hint()))
+    }
+
+    /// keepalived lists what it tracks. Here each name is a key, whose value is its weight.
+    fn tracking_hint(&self) -> String {
+        let listed = self.value().as_array().into_iter().flatten().map(Spanned::get_ref);
+        let names =
+            listed.chain([self.value()]).filter_map(|name| name.as_str()?.split(' ').next());
+        let pairs = Vec::from_iter(names.map(|name| format!("{} = {{}}", write::key(name))));
+        if pairs.is_empty() || !self.name.starts_with("track_") {
+            return String::new();
+        }
+        format!(
+            "write {} = {{ {} }}, with any weight in place of {{}}",
+            self.name,
+            pairs.join(", ")
+        )
     }
 
     pub(super) fn array(&self) -> Option<&'a DeArray<'a>> {
-        self.value().as_array().or_else(|| self.mistyped("a list"))
+        self.value().as_array().or_else(|| {
+            let hint = match self.is("table") {
+                true => {
+                    "put a section's header in double brackets, and an inline table in brackets"
+                        .to_owned()
+                }
+                false => format!("put it in brackets: {} = [...]", self.name),
+            };
+            self.mistyped_with_hint("a list", &hint)
+        })
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
@@ -125,11 +153,18 @@ impl At<'_> {
     }
 
     pub(super) fn mistyped<V>(&self, wanted: &str) -> Option<V> {
+        self.mistyped_with_hint(wanted, "")
+    }
+
+    fn mistyped_with_hint<V>(&self, wanted: &str, hint: &str) -> Option<V> {
         let name = match self.parent {
             Some(list) if self.name.parse::<usize>().is_ok() => format!("an item of {}", list.name),
             Some(_) | None => self.name.to_owned(),
         };
-        self.refuse(format!("{name} must be {wanted}, not a TOML {}", self.value().type_str()), "")
+        self.refuse(
+            format!("{name} must be {wanted}, not a TOML {}", self.value().type_str()),
+            hint,
+        )
     }
 
     pub(super) fn require(&self, key: &str) {
@@ -138,20 +173,14 @@ impl At<'_> {
         }
     }
 
-    pub(super) fn refuse_unknown_keys(&self, table: &DeTable<'_>, noun: &str, known: &[&str]) {
-        for key in table.keys().filter(|key| !known.contains(&&**key.get_ref())) {
-            let message = format!("{} is not a setting of {noun}", key.get_ref());
+    pub(super) fn refuse_unknown_keys(&self, table: &DeTable<'_>, known: &Table) {
+        for (key, value) in table.iter().filter(|(key, _)| known.key(key.get_ref()).is_none()) {
+            let message = format!("{} is not a setting of {}", key.get_ref(), known.noun);
             if self.reader.diagnostics.borrow().is_full_of_errors() {
                 // This error only triggers the "too many errors" notice, so it needs no hint.
                 return self.reader.report(Severity::Error, &key.span(), &message, "");
             }
-            let hint = match spelling::nearest(key.get_ref(), known) {
-                Some("preempt") if key.get_ref().starts_with("no") => {
-                    "to turn preemption off, write preempt = false".to_owned()
-                }
-                Some(near) => format!("did you mean {near}?"),
-                None => format!("valid settings: {}", known.join(", ")),
-            };
+            let hint = hints::for_unknown_key(known, key.get_ref(), value.get_ref());
             self.reader.report(Severity::Error, &key.span(), &message, &hint);
         }
     }

@@ -3,8 +3,10 @@
 mod bad;
 mod conformance;
 mod corpus;
+mod hints;
 mod keywords;
 mod merged;
+mod rewrite;
 mod robust;
 mod roundtrip;
 mod saved;

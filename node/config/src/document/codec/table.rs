@@ -94,11 +94,11 @@ impl<T: Value> Settings<T> {
 
     /// Like `table`, with a short form that editing commands accept as one argument.
     pub(crate) fn short_table(self, noun: &'static str, short: Short) -> Codec<T> {
-        let shape = Shape::Table(Table { noun, keys: self.keys.clone(), short });
-        let names = self.names();
+        let table = Table { noun, keys: self.keys.clone(), short };
+        let shape = Shape::Table(table.clone());
         let (reader, writer) = two_handles(self);
         let read = move |at: &At<'_>| {
-            at.refuse_unknown_keys(at.table()?, noun, &names);
+            at.refuse_unknown_keys(at.table()?, &table);
             for key in reader.keys.iter().filter(|key| key.is_required()) {
                 at.require(key.name);
             }
