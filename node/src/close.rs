@@ -12,7 +12,7 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_raft::identity::Directory;
 
 use super::args::Close;
-use super::need_root;
+use super::{need_root, units};
 
 pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     need_root("close needs root: it unbinds addresses and closes the fence")?;
@@ -20,6 +20,10 @@ pub(super) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     if args.all {
         runtime.block_on(free_all())?;
         return out::data("no fence is left on this machine");
+    }
+    // After a failed first start, an error here would follow the real cause in the journal.
+    if units::file_of_empty_host(data_dir).is_some() {
+        return out::data("this host is not a member yet, so there is nothing to close");
     }
     // This takes the daemon's and the guard's locks, so no process can reopen the fence.
     let directory = Directory::open(data_dir)?;

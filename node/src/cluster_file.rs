@@ -6,15 +6,15 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail, ensure};
-use leasehold_daemon::member::cluster_file::ClusterFile;
+use anyhow::{Context, bail, ensure};
+use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
 use leasehold_daemon::support::out;
 use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
 use leasehold_node_core::cluster_file::Settings;
 use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
 
-use super::args::Output;
+use super::args::{Apply, Reload};
 use super::client::{Target, if_too_old};
 use super::progress::with_elapsed_time;
 use super::{keep_serving, revisions, run};
@@ -45,20 +45,35 @@ pub(super) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result
     )
 }
 
-pub(super) fn reload(target: &Target, dry_run: bool, output: Output) -> anyhow::Result<()> {
+pub(super) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
+    let Reload { dry_run, confirm_within, output } = *args;
     let call = |dry_run| {
         let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
             with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
         });
         answer.map_err(if_too_old(OLD_DAEMON))
     };
-    if !dry_run && keep_serving::can_ask() {
+    if !dry_run && confirm_within.is_none() && keep_serving::can_ask() {
         let planned = call(true)?;
         if planned.changed {
             keep_serving::ask(&planned)?;
         }
     }
-    let answer = call(dry_run)?;
+    let answer = call(dry_run || confirm_within.is_some())?;
+    if answer.changed && confirm_within.is_some() {
+        // Only `Apply` has a deadline. The dry run has shown that a reload may replace this revision.
+        let apply = Apply {
+            file: None,
+            dry_run,
+            allow_empty: false,
+            keep_serving: true,
+            confirm_within,
+            if_revision: Some(answer.revision),
+            message: "reload".to_owned(),
+            json: output.json,
+        };
+        return super::config::apply(target, &apply);
+    }
     if answer.changed || output.json || answer.summary.is_empty() {
         return revisions::print_applied(&answer, "the cluster file", dry_run, output.json);
     }
@@ -91,10 +106,9 @@ pub(super) fn whole(export: &ExportResponse) -> anyhow::Result<String> {
 /// Names the settings that a plain export leaves out, unless a new cluster has them anyway.
 pub(super) fn note_omitted_settings(export: &ExportResponse) {
     let Ok(settings) = settings_of(export) else { return };
-    let Settings { timing, quorum } = settings.differing_from(Settings::OF_NEW_CLUSTER);
-    let timing = timing.map(|timing| format!("timing = \"{timing}\""));
-    let quorum = quorum.map(|quorum| format!("quorum = \"{quorum}\""));
-    let omitted = Vec::from_iter(timing.into_iter().chain(quorum)).join(" and ");
+    let pairs = as_pairs(settings.differing_from(Settings::OF_NEW_CLUSTER));
+    let omitted = Vec::from_iter(pairs.iter().map(|(key, value)| format!("{key} = \"{value}\"")))
+        .join(" and ");
     if !omitted.is_empty() {
         out::note(&format!(
             "this leaves out {omitted}; for a backup, use `leasehold export --cluster`"
@@ -116,20 +130,16 @@ pub(super) fn note_rollback(target: &Target) {
 /// Makes this host's file match the export. The file keeps its own members, and gains no setting.
 pub(super) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
     let path = locate(target, None)?;
-    let (file, name) = (ClusterFile::read(&path)?, path.display().to_string());
+    let (text, name) = (read_text(&path)?, path.display());
+    let file = ClusterFile::parse(&path, &text)?;
     let running = settings_of(export)?.limited_to(file.settings);
     let config = file.config().map(|config| document::to_toml(&config.unwrap_or_default()));
     let done = format!("{name} equals revision {}", export.revision);
-    let section = if running != file.settings {
-        let section =
-            cluster_file::parse(&name, &file.section).map_err(|error| anyhow!("{error}"))?;
-        with_settings(section, running).to_toml()
-    } else if config.is_ok_and(|config| config == export.toml) {
+    if running == file.settings && config.is_ok_and(|config| config == export.toml) {
         return out::done(&format!("nothing changed: {done}"), false, json);
-    } else {
-        file.section
-    };
-    let text = format!("{}\n\n{}", section.trim(), export.toml);
+    }
+    let settings = as_pairs(running.differing_from(file.settings));
+    let text = cluster_file::rewrite(&text, &export.toml, &settings)?;
     let backup = replace(&path, &text).with_context(|| format!("writing {name}"))?;
     compare(target, export.revision)?;
     out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
@@ -160,4 +170,9 @@ fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
 
 fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings) -> ClusterSection {
     ClusterSection { timing: timing.map(|timing| timing.to_string()), quorum, ..section }
+}
+
+fn as_pairs(Settings { timing, quorum }: Settings) -> Vec<(&'static str, String)> {
+    let timing = timing.map(|timing| ("timing", timing.to_string()));
+    timing.into_iter().chain(quorum.map(|quorum| ("quorum", quorum.to_string()))).collect()
 }

@@ -17,7 +17,7 @@ use super::show;
 
 pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
     let explanations = match &args.instance {
-        Some(name) => by_name_or_vip(target, name)?,
+        Some(name) => by_name_or_vip(target, name, |names| fetch(target, names))?,
         None => fetch(target, instances(&show::fetch(target)?, None))?,
     };
     if args.json {
@@ -34,13 +34,19 @@ pub(super) fn explain(target: &Target, args: &Explain) -> anyhow::Result<()> {
     out::text(&sheet.text)
 }
 
+/// Runs `call` with the instances that `name` stands for.
+///
 /// Tries `name` as a name first, because an instance may be named like an address.
-fn by_name_or_vip(target: &Target, name: &str) -> anyhow::Result<Vec<ExplainResponse>> {
-    match (fetch(target, vec![name.to_owned()]), address(name)) {
+pub(super) fn by_name_or_vip<T>(
+    target: &Target,
+    name: &str,
+    call: impl Fn(Vec<String>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    match (call(vec![name.to_owned()]), address(name)) {
         (Err(error), Some(vip)) if code_of(&error) == Some(Code::NotFound) => {
             let names = instances(&show::fetch(target)?, Some(vip));
             ensure!(!names.is_empty(), "no instance has the VIP {vip}; see `leasehold status`");
-            fetch(target, names)
+            call(names)
         }
         (result, _) => result,
     }

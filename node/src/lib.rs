@@ -19,6 +19,7 @@ mod edit_args;
 mod events;
 mod examples;
 mod explain;
+mod guesses;
 mod health;
 mod help;
 mod include;
@@ -64,7 +65,8 @@ pub fn main() -> ExitCode {
 
 /// Parses the command line, and sets what signals do to that command.
 fn prepare() -> anyhow::Result<Arguments> {
-    let matches = help::group_commands(examples::add_to_help(Arguments::command())).get_matches();
+    let command = help::group_commands(examples::add_to_help(Arguments::command()));
+    let matches = command.try_get_matches().unwrap_or_else(|error| guesses::add_tip(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if matches!(
         arguments.command,
@@ -89,7 +91,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Check { file, output } => {
             config::check(&cluster_file::locate(&target, file.as_ref())?, output)
         }
-        Command::Reload { dry_run, output } => cluster_file::reload(&target, dry_run, output),
+        Command::Reload(args) => cluster_file::reload(&target, &args),
         Command::Confirm { revision, output } => revisions::confirm(&target, revision, output),
         Command::Quorum { kind, output } => members::quorum(&target, kind, output),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
@@ -130,9 +132,9 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Explain(args) => explain::explain(&target, &args),
         Command::Events(args) => events::events(&target, &args),
         Command::Move { instance, to, output, .. } => {
-            members::r#move(&target, instance, to, output)
+            members::r#move(&target, &instance, to.as_deref(), output)
         }
-        Command::Unpin { instance, output } => members::r#move(&target, instance, None, output),
+        Command::Unpin { instance, output } => members::r#move(&target, &instance, None, output),
         Command::Drain { node, output } => members::drain(&target, node, true, output),
         Command::Undrain { node, output } => members::drain(&target, node, false, output),
         Command::Timing(args) => timing::timing(&target, &args),

@@ -12,6 +12,7 @@ use tonic::{Response, Status};
 
 use super::args::{Member, Output, QuorumKind, Silence};
 use super::client::{Client, Target, if_too_old};
+use super::explain::by_name_or_vip;
 use super::progress::with_elapsed_time;
 use super::{credentials, member_address, show};
 
@@ -37,20 +38,25 @@ pub(super) fn member(target: &Target, command: &Member) -> anyhow::Result<()> {
 /// Pins `instance` to the director `to`. If `to` is `None`, removes the pin.
 pub(super) fn r#move(
     target: &Target,
-    instance: String,
-    to: Option<String>,
+    instance: &str,
+    to: Option<&str>,
     output: Output,
 ) -> anyhow::Result<()> {
     let doing = format!("{} {instance}", if to.is_some() { "moving" } else { "unpinning" });
-    let request = MoveRequest {
-        instance,
-        unpin: to.is_none(),
-        to: to.unwrap_or_default(),
-        ..Default::default()
-    };
-    // In a pair the call waits for the vote, which takes long with a long ttl.
-    request_change(&target.with_long_timeout(), &doing, output, async |mut client| {
-        client.r#move(request).await
+    by_name_or_vip(target, instance, |names| {
+        let [name] = names.as_slice() else {
+            anyhow::bail!("{instance} is a VIP of {}; name the instance", names.join(" and "));
+        };
+        let request = MoveRequest {
+            instance: name.clone(),
+            unpin: to.is_none(),
+            to: to.unwrap_or_default().to_owned(),
+            ..Default::default()
+        };
+        // In a pair the call waits for the vote, which takes long with a long ttl.
+        request_change(&target.with_long_timeout(), &doing, output, async |mut client| {
+            client.r#move(request).await
+        })
     })
 }
 

@@ -3,6 +3,7 @@
 use anyhow::Context;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::status::decode;
+use leasehold_node_core::cluster_file::TimingSetting;
 use leasehold_node_core::status;
 use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
 use leasehold_proto::control::{SetTimingRequest, SurveyRequest};
@@ -14,10 +15,12 @@ use super::progress::with_elapsed_time;
 use super::show::{self, align};
 
 pub(super) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
-    let named = args.profile.map(|profile| profile.to_string());
-    let profile = named.or_else(|| args.auto.then(|| "auto".to_owned()));
-    if profile.is_some() || args.ttl.is_some() {
-        let request = SetTimingRequest { profile: profile.unwrap_or_default(), ttl_ms: args.ttl };
+    let (profile, ttl_ms) = match args.timing.or(args.auto.then_some(TimingSetting::Auto)) {
+        Some(TimingSetting::Ttl(ttl)) => (None, Some(ttl.as_millis().try_into()?)),
+        named => (named.map(|named| named.to_string()), args.ttl),
+    };
+    if profile.is_some() || ttl_ms.is_some() {
+        let request = SetTimingRequest { profile: profile.unwrap_or_default(), ttl_ms };
         return request_change(target, "changing the timing", args.output, async |mut client| {
             client.set_timing(request).await
         });

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_daemon::member::cluster_file::DEFAULT_PATH;
+use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH};
 use leasehold_raft::identity::Directory;
 
 use super::args::DATA_DIR;
@@ -33,6 +33,9 @@ pub(super) fn advice_without_daemon(data_dir: &Path) -> String {
     if is_unused && let Some(witness) = witnesses.map(|entry| entry.path()).min() {
         return format!("for this host's witness, add --data-dir {}", witness.display());
     }
+    if let Some(error) = obstacle_to_first_start(data_dir) {
+        return format!("it cannot start: {error:#}");
+    }
     match installed_unit(data_dir) {
         Some(unit) => format!(
             "start it with `systemctl start {unit}`; if it does not stay up, see `journalctl -u \
@@ -40,6 +43,18 @@ pub(super) fn advice_without_daemon(data_dir: &Path) -> String {
         ),
         None => "start it with `leasehold run`, or check --data-dir".to_owned(),
     }
+}
+
+/// What is wrong with the cluster file or the secret of a host that is not a member yet.
+fn obstacle_to_first_start(data_dir: &Path) -> Option<anyhow::Error> {
+    // Other users can't read what the daemon can.
+    let path = file_of_empty_host(data_dir).filter(|_| nix::unistd::geteuid().is_root())?;
+    ClusterFile::read(&path).and_then(|file| file.config().and_then(|_| file.secret())).err()
+}
+
+/// The cluster file by which the daemon of `data_dir` has yet to become a member, if any.
+pub(super) fn file_of_empty_host(data_dir: &Path) -> Option<PathBuf> {
+    cluster_file(data_dir).filter(|path| path.exists() && !Directory::is_occupied(data_dir))
 }
 
 /// The cluster file that a unit uses with `data_dir`. It need not exist.

@@ -40,11 +40,24 @@ pub(crate) struct Apply {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Reload {
+    /// Try the file and show what would happen, but change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration)]
+    pub(crate) confirm_within: Option<std::time::Duration>,
+    #[command(flatten)]
+    pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Print a whole cluster file, with the members, the timing and the quorum. Use this for backups.
     #[arg(long, conflicts_with = "keepalived")]
     pub(crate) cluster: bool,
-    /// Write what runs into this host's cluster file. The earlier file is kept beside it.
+    /// Write what runs into this host's cluster file, and keep its comments. The earlier file is
+    /// kept beside it.
     #[arg(long, conflicts_with_all = ["cluster", "keepalived", "revision"])]
     pub(crate) to_cluster_file: bool,
     /// Read this node's copy, which may be out of date. Works without a quorum.

@@ -133,13 +133,7 @@ pub(super) enum Command {
     ///
     /// The file is refused if a VIP that it lists would go down, or if the cluster was changed in another
     /// way since the file last matched it. `systemctl reload` and SIGHUP do the same.
-    Reload {
-        /// Try the file and show what would happen, but change nothing.
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        output: Output,
-    },
+    Reload(Reload),
     /// Keep a change that was applied with --confirm-within.
     Confirm {
         /// Fail unless this revision is active.
@@ -179,7 +173,7 @@ pub(super) enum Command {
     ///
     /// The instance stays there until that director can't hold it, or until `leasehold unpin`.
     Move {
-        /// The instance or sync group.
+        /// The instance, its sync group, or one of its VIPs.
         instance: String,
         /// The director to move it to.
         #[arg(long, value_name = "NODE", required_unless_present = "unpin")]
@@ -192,7 +186,7 @@ pub(super) enum Command {
     },
     /// Undo a move, so that priorities decide which director holds the instance.
     Unpin {
-        /// The instance or sync group.
+        /// The instance, its sync group, or one of its VIPs.
         instance: String,
         #[command(flatten)]
         output: Output,

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
+use leasehold_daemon::member::cluster_file::parse_timing;
+use leasehold_node_core::cluster_file::TimingSetting;
 use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
 
@@ -86,13 +88,14 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Timing {
-    /// Change to this profile: fastest, fast, default, relaxed, wan or lifetime.
-    #[arg(conflicts_with_all = ["auto", "measure"])]
-    pub(crate) profile: Option<Profile>,
+    /// Change to a ttl such as 3s, to auto, or to a profile: fastest, fast, default, relaxed, wan or
+    /// lifetime.
+    #[arg(value_parser = parse_timing, conflicts_with_all = ["auto", "measure"])]
+    pub(crate) timing: Option<TimingSetting>,
     /// Change to this ttl, from 30ms to 10m. A VIP is down for about a ttl when its holder loses
     /// power, and also when the holder or the network stalls for that long.
     #[arg(long, value_name = "DURATION", value_parser = ttl_ms)]
-    #[arg(conflicts_with_all = ["profile", "auto", "measure"])]
+    #[arg(conflicts_with_all = ["timing", "auto", "measure"])]
     pub(crate) ttl: Option<u64>,
     /// Use the recommended profile, and change it automatically when the measurements change.
     #[arg(long, conflicts_with = "measure")]

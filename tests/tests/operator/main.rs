@@ -6,6 +6,7 @@ mod conditions;
 mod doctor;
 mod edit;
 mod events;
+mod guesses;
 mod http;
 mod imported;
 mod keep_serving;

@@ -78,12 +78,14 @@ fn an_edit_makes_one_revision_and_a_stale_or_invalid_file_makes_none() -> Result
         &format!("ds2: the cluster has changed since {FILE}"),
     )?;
     assert!(cluster.cli(1, &["reload"])?.starts_with("nothing changed"));
-    edit(&cluster, 1, "= 150", "= 160");
+    edit(&cluster, 1, "= 150", "= 160 # the faster host");
+    assert_fails(cluster.cli(1, &["reload", "--confirm-within", "1h"]), &["nothing was applied"]);
     assert_fails(
         cluster.cli(1, &["reload"]),
         &["- 192.168.1.102", "150 -> 160", "leasehold apply"],
     );
     cluster.cli(1, &["export", "--to-cluster-file"])?;
+    assert!(read(&cluster, 1).contains("director.ds1.priority = 150 # the faster host"));
     assert!(cluster.nodes()[1].host.run("cat", &[&format!("{FILE}.~1~")])?.contains("= 160"));
     edit(&cluster, 1, "= 150", "= 1600");
     assert_fails(cluster.cli(1, &["reload"]), &["cluster.toml:", "1600"]);
@@ -105,7 +107,7 @@ fn an_unconfirmed_change_is_rolled_back_even_if_the_leader_dies() -> Result<()> 
     let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
     edit(&cluster, 0, "= 150", "= 160");
     let first = cluster.status(0).expect("a status")["cluster"]["revision"].to_string();
-    cluster.cli(0, &["apply", "--confirm-within", "1h"])?;
+    cluster.cli(0, &["reload", "--confirm-within", "1h"])?;
     cluster.eventually_prints(WITNESS, &["status"], "is not confirmed")?;
     let other_change = cluster.cli(1, &["instance", "set", INSTANCE, "advert_int_ms=2000"]);
     assert_fails(other_change, &[&format!("`leasehold rollback {first}`")]);
@@ -117,6 +119,7 @@ fn an_unconfirmed_change_is_rolled_back_even_if_the_leader_dies() -> Result<()> 
     assert!(confirmed.contains("= 160"), "{confirmed}");
 
     edit(&cluster, 0, "eth0", "eht0");
+    assert_fails(cluster.cli(0, &["reload", "--confirm-within", "8s"]), &["eht0"]);
     cluster.cli(0, &["apply", "--confirm-within", "8s"])?;
     let leader = cluster
         .wait_for("a director to lead", |this| this.leader().filter(|leader| *leader != WITNESS))?;

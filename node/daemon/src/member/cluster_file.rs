@@ -59,7 +59,7 @@ impl ClusterFile {
         })
     }
 
-    pub(crate) fn secret(&self) -> anyhow::Result<SharedSecret> {
+    pub fn secret(&self) -> anyhow::Result<SharedSecret> {
         Ok(SharedSecret::read(&self.secret_path)?)
     }
 
@@ -88,7 +88,7 @@ impl ClusterFile {
     }
 }
 
-pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
+pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
     Ok(text::decode(&bytes))
 }
@@ -101,7 +101,8 @@ pub fn parse_document(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic
     }
 }
 
-fn parse_timing(text: &str) -> anyhow::Result<TimingSetting> {
+/// Parses a profile, a ttl or `auto`.
+pub fn parse_timing(text: &str) -> anyhow::Result<TimingSetting> {
     match humantime::parse_duration(text) {
         Ok(ttl) => Ok(TimingSetting::of(Timing::with_ttl(ttl)?)),
         Err(_) if text == "auto" => Ok(TimingSetting::Auto),

@@ -81,8 +81,11 @@ fn an_empty_host_names_each_next_step() -> Result<()> {
     let (file, secret) = ("/etc/leasehold/cluster.toml", "/etc/leasehold/secret");
     write(file, "[cluster.directors]\nds1 = 1\n");
     says("doctor", "cluster.toml:2:");
+    says("status", "it cannot start: /etc/leasehold/cluster.toml:2:");
     fs::copy(site.path(0, "cluster.toml"), host.file(file)).expect("a copy");
     says("doctor", "there is no secret in /etc/leasehold/secret; run `leasehold secret create`");
+    says("status", "it cannot start: there is no secret");
+    says("close", "nothing to close");
     says("secret create", "copy it to every director");
     says("secret create", "nothing changed");
     write(secret, &said("secret witness"));
