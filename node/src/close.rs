@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use leasehold_daemon::director::{guard, leftovers};
+use leasehold_daemon::member::saved_outages;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::paths::{JOURNALS, PINS, pin_dir, services_journal};
 use leasehold_dataplane::fence::Fence;
@@ -36,12 +37,14 @@ pub(super) async fn finish(directory: &Directory) -> anyhow::Result<()> {
     guard::wait_for_predecessor(directory.path()).await?;
     let pins = pin_dir(&directory.identity());
     leftovers::outlast_leases(&pins).await;
+    let closed = leftovers::open_until(&pins);
     // The fence and the Raft log may list different VIPs. Unbind the VIPs of both lists, even if
     // the first step fails.
     let stripped = leftovers::strip_program(&pins, out::note).await;
     let cleared = leasehold_dataplane::clear(&services_journal(&directory.identity()));
     // This step is last because it reads the Raft log, and a damaged log can end the process.
     let unbound = leftovers::unbind(directory).await;
+    saved_outages::save_fence_closed(directory.path(), directory.settings().incarnation, closed);
     stripped?;
     unbound?;
     Ok(cleared?)

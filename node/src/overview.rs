@@ -1,13 +1,15 @@
 //! Renders the status as text: the verdict first, then the tables.
 
+use std::collections::BTreeMap;
+
 use leasehold_daemon::support::utc::utc;
 use leasehold_model::Code;
-use leasehold_node_core::events::time_of_day;
+use leasehold_node_core::events::{describe_outage, time_of_day};
 use leasehold_node_core::status::{
     Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
 };
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::FORMAT;
+use leasehold_raft::state::{FORMAT, Outage, Precision};
 
 use super::health;
 use super::sheet::{Cell, Sheet, Tone, heading, plain};
@@ -147,6 +149,20 @@ fn instances(sheet: &mut Sheet, instances: &[&Instance], cluster: &Cluster) {
         ]);
     }
     sheet.table(&rows);
+    outages(sheet, instances, if is_cut_off { "not known to be served" } else { "down" });
+}
+
+/// One line for all instances whose running outages read the same.
+fn outages(sheet: &mut Sheet, instances: &[&Instance], state: &str) {
+    let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for instance in instances {
+        let Some(ms) = instance.outage_ms else { continue };
+        let precision = instance.outage_precision.unwrap_or(Precision::About);
+        names.entry(describe_outage(Outage { ms, precision })).or_default().push(&instance.name);
+    }
+    for (length, names) in names {
+        sheet.line(Tone::Bad, &format!("{}: {state} for {length}", names.join(", ")));
+    }
 }
 
 /// An instance's state. The holder reports `held` and the other members `assigned`, and both are

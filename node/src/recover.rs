@@ -17,7 +17,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use leasehold_daemon::director::guard;
 use leasehold_daemon::director::leftovers;
-use leasehold_daemon::member::own_address;
+use leasehold_daemon::member::{own_address, saved_outages};
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::paths::pin_dir;
 use leasehold_dataplane::fence::Fence;
@@ -234,6 +234,7 @@ fn rebuild(
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;
+    saved_outages::copy(data_dir, &path);
     Ok((path, founded.cluster))
 }
 

@@ -15,7 +15,7 @@ use leasehold_lab::{Result, find_binary};
 use serde_json::Value;
 
 pub use folder::{Folder, next};
-pub use outage::{assert_outages_below, proven_ms};
+pub use outage::{assert_outages_below, longest_outage, proven_ms, wait_for_recorded_outage};
 
 /// The instance that [`serving`] configures.
 pub const INSTANCE: &str = "VI_1";

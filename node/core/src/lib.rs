@@ -25,6 +25,7 @@ pub mod membership;
 pub mod notify;
 pub mod ok_to_stop;
 pub mod other_clusters;
+pub mod outages;
 pub mod placement;
 pub mod plan;
 pub mod real_servers;

@@ -158,11 +158,10 @@ impl Governor {
             }
             Event::Release(from, leases, cause, answer) => {
                 let request = self.register_request(from, answer);
-                self.recorder.handle_release(from, &leases, now);
                 self.leader.handle_release(request, from, leases, cause);
             }
             Event::Died(node, leases) => {
-                self.recorder.handle_died(node, &leases, now, unix_ms());
+                self.recorder.handle_died(node, now, unix_ms());
                 self.leader.handle_died(node, leases);
             }
             Event::Explain(group, answer) => {

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::to_voters::Incoming;
-use crate::{Datagrams, ToLeader, ToVoters};
+use crate::{Datagrams, Outages, ToLeader, ToVoters};
 
 /// The most messages that are read before the timers run again, so that a flood can't stop them.
 const BATCH: usize = 64;
@@ -58,6 +58,7 @@ pub struct Inputs<D> {
     pub to_leader: ToLeader,
     pub to_voters: ToVoters<D>,
     pub liveness: watch::Sender<Liveness>,
+    pub outages: Outages,
 }
 
 /// Runs until [`Order::Stop`], and returns the serial of the command that unbinds all addresses.
@@ -160,9 +161,20 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                 if let Some(promise) = self.member.handle_renewal(from, &renewal, boot_now()) {
                     self.inputs.to_voters.reply(reply_to, promise);
                 }
+                if renewal.is_well {
+                    self.inputs.outages.note(|times| {
+                        times.handle_heard((from, renewal.id.incarnation), boot_now())
+                    });
+                }
             }
-            Some(Incoming::Promise { from, promise }) => {
+            Some(Incoming::Promise { from, incarnation, promise }) => {
                 self.member.handle_promise(from, &promise, boot_now());
+                // A sole voter sends no renewals, and keeps its leases for as long as it runs.
+                if self.member.state().sole_voter() == Some(from) {
+                    self.inputs
+                        .outages
+                        .note(|times| times.handle_heard((from, incarnation), boot_now()));
+                }
             }
             Some(Incoming::Fork { closed }) => self.member.handle_fork(closed, boot_now()),
             None => {}
@@ -184,6 +196,12 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         let to_leader = if is_urgent { &self.urgent_to_leader } else { &self.inputs.to_leader };
         while let Some(command) = self.member.poll_command() {
             match command {
+                MemberCommand::Kernel(
+                    command @ KernelCommand::Close { group, lease: Some(lease), .. },
+                ) => {
+                    self.host.execute(command);
+                    self.inputs.outages.note(|times| times.handle_closed(group, lease, boot_now()));
+                }
                 MemberCommand::Kernel(command) => self.host.execute(command),
                 MemberCommand::Renew { renewal, voters } => {
                     self.inputs.to_voters.renew(&renewal, &voters);

@@ -12,6 +12,7 @@ pub mod forks;
 pub mod governor;
 pub mod holding;
 pub mod membership;
+mod outages;
 mod report;
 mod service;
 pub mod stop;
@@ -19,6 +20,7 @@ mod to_leader;
 mod to_voters;
 mod wire;
 
+pub use outages::Outages;
 pub use report::ReportSender;
 pub use service::{LeaseService, calling_node};
 pub use to_leader::{ToLeader, lease_name};

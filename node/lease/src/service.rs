@@ -9,15 +9,16 @@ use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,
     LastAcknowledgedRequest, LastAcknowledgedResponse, LeaseName, ProbeDiskRequest,
     ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
-    SignedStatement, VoterRenewal, VoterReply,
+    ServingRequest, ServingResponse, SignedStatement, VoterRenewal, VoterReply,
 };
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::identity::Caller;
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome, WITNESS_REFUSAL};
 use tonic::{Extensions, Request, Response, Status};
 
-use crate::{VoterCalls, governor, lease_name};
+use crate::{Outages, VoterCalls, governor, lease_name};
 
 /// How long a guard's report of a dead daemon waits for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -26,6 +27,7 @@ pub struct LeaseService {
     pub raft: RaftNode,
     pub governor: governor::Handle,
     pub voter: VoterCalls,
+    pub outages: Outages,
 }
 
 impl LeaseService {
@@ -43,6 +45,12 @@ impl LeaseService {
             ));
         }
         Ok(node)
+    }
+
+    fn note_release(&self, from: NodeId, leases: &Leases) {
+        let state = self.raft.state().borrow().clone();
+        let ttl = state.timing(self.raft.timing()).ttl;
+        self.outages.note(|times| times.handle_release(from, leases, ttl, boot_now()));
     }
 
     /// A start ends the member's leases at once, because the new daemon has closed its fence. The fence
@@ -142,6 +150,7 @@ impl Lease for LeaseService {
         // Releases go through the governor, which must stop confirming the lease as soon as one
         // arrives.
         let (outcome, log_index) = if let Some((leases, cause)) = released(&command) {
+            self.note_release(from, &leases);
             match self.governor.release(from, leases, cause).await {
                 Reply::Committed(index) => (Outcome::Done, index),
                 Reply::Stale => (Outcome::Stale, 0),
@@ -170,6 +179,21 @@ impl Lease for LeaseService {
         Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
     }
 
+    async fn serving(
+        &self,
+        request: Request<ServingRequest>,
+    ) -> Result<Response<ServingResponse>, Status> {
+        let from = self.calling_peer(request.extensions(), request.get_ref().history)?;
+        if request.extensions().get() == Some(&Caller::Witness(from)) {
+            return Err(Status::permission_denied("a witness serves no VIP"));
+        }
+        let ServingRequest { incarnation, leases, .. } = request.into_inner();
+        let sightings = self.outages.reply((from, incarnation), &leases.iter().map(pair).collect());
+        let sightings = serde_json::to_vec(&sightings)
+            .map_err(|error| Status::internal(format!("could not encode the reply: {error}")))?;
+        Ok(Response::new(ServingResponse { sightings }))
+    }
+
     async fn probe_disk(
         &self,
         request: Request<ProbeDiskRequest>,
@@ -194,6 +218,7 @@ impl Lease for LeaseService {
         }
         // Reply at once. The next daemon waits for its guard, and an election may need that daemon.
         let leases = request.released.iter().map(pair).collect();
+        self.note_release(from, &leases);
         tokio::spawn(release_once_elected(self.raft.clone(), self.governor.clone(), from, leases));
         Ok(Response::new(DaemonDiedResponse {}))
     }

@@ -58,7 +58,7 @@ pub trait Datagrams {
 
 pub(crate) enum Incoming {
     Renewal { from: NodeId, renewal: Renewal, reply_to: ReplyTo },
-    Promise { from: NodeId, promise: Promise },
+    Promise { from: NodeId, incarnation: u64, promise: Promise },
     Fork { closed: Arc<Claims> },
 }
 
@@ -210,7 +210,7 @@ impl<D: Datagrams> ToVoters<D> {
                 let VoterReply { promise, datagram_key } = reply?;
                 peer.key = Some(Key::new(&datagram_key));
                 self.check_history(voter, promise?.history)?;
-                self.handle_promise(voter, path_id, decode_promise(promise?))
+                self.handle_promise(voter, path_id, decode_promise(promise?), promise?.history)
             }
             Some((route, statement)) = self.forks.to_send.recv() => {
                 self.send_statement(route, statement);
@@ -281,17 +281,27 @@ impl<D: Datagrams> ToVoters<D> {
                 Some(Incoming::Renewal { from, renewal, reply_to })
             }
             Message::Promise(promise) => self
-                .handle_promise(from, path_id, promise)
+                .handle_promise(from, path_id, promise, history)
                 .inspect(|_| self.datagrams.confirm(path)),
         }
     }
 
-    fn handle_promise(&mut self, from: NodeId, path_id: u32, promise: Promise) -> Option<Incoming> {
+    fn handle_promise(
+        &mut self,
+        from: NodeId,
+        path_id: u32,
+        promise: Promise,
+        history: Option<HistoryPosition>,
+    ) -> Option<Incoming> {
         if promise.renewal.incarnation != self.last_sent.incarnation {
             return None;
         }
         self.voters.get_mut(&from)?.paths.handle_reply(path_id, promise.renewal.sent, boot_now());
-        Some(Incoming::Promise { from, promise })
+        Some(Incoming::Promise {
+            from,
+            incarnation: history.unwrap_or_default().incarnation,
+            promise,
+        })
     }
 }
 

@@ -9,6 +9,7 @@
 //! hosts.json     the last addresses of members that are known by name
 //! last-match.json  what the cluster file held when it last matched the cluster
 //! attachments.json  the cloud addresses that were last seen on this director
+//! outages.json   when the running outages began
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
@@ -43,6 +44,7 @@ const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const LAST_MATCH: &str = "last-match.json";
 const ATTACHMENTS: &str = "attachments.json";
+const OUTAGES: &str = "outages.json";
 const GUARD_LOCK: &str = "guard.lock";
 
 /// The size of `sockaddr_un.sun_path`, without the terminating NUL.
@@ -153,6 +155,12 @@ impl Directory {
         files::write(dir, ATTACHMENTS, record)
     }
 
+    /// The file that says when the running outages began.
+    #[must_use]
+    pub fn outages(dir: &Path) -> PathBuf {
+        dir.join(OUTAGES)
+    }
+
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
@@ -177,6 +185,7 @@ impl Directory {
             GUARD_LOCK,
             LAST_MATCH,
             ATTACHMENTS,
+            OUTAGES,
             HOSTS,
             SETTINGS,
             CA,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, find_binary, now_ns};
-use leasehold_tests::{INSTANCE, assert_outages_below};
+use leasehold_tests::http::wait_for_metric;
+use leasehold_tests::{INSTANCE, assert_outages_below, longest_outage, wait_for_recorded_outage};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const TTL: Duration = Duration::from_millis(560);
@@ -90,4 +91,37 @@ fn the_standby_does_not_hold_up_the_guard_of_the_voter() -> Result<()> {
     cluster.mark_down(0);
     cluster.run(0)?;
     cluster.settled_on(INSTANCE, 0)
+}
+
+/// The voter knows nothing after its reboot, and the standby only what it has saved.
+#[test]
+fn the_outage_of_a_dead_voter_shows_on_the_standby_and_is_recorded_whole() -> Result<()> {
+    let running = format!("leasehold_instance_outage_seconds{{vrrp_instance=\"{INSTANCE}\"}}");
+    let mut cluster = pair()?;
+    cluster.cli(0, &["wait"])?;
+    let observer = cluster.lan.observe(&cluster.client, &[VIP])?;
+    observer.wait_for(VIP, None, SOON)?;
+    Fault::PowerLoss.inject(&cluster, INSTANCE, 0)?;
+    cluster.switch_off(0)?;
+    cluster.mark_down(0);
+    wait_for_metric(&cluster, 1, &running, 2.0..)?;
+    cluster.stop(1)?;
+    cluster.run(1)?;
+    cluster.eventually_prints(1, &["status"], "VI_1: not known to be served for about ")?;
+
+    cluster.lan.heal_all()?;
+    cluster.power_on(0)?;
+    cluster.run(0)?;
+    observer.wait_for(VIP, None, SOON)?;
+    let event =
+        wait_for_recorded_outage(&cluster, 1, "down for about", longest_outage(&observer.stop()?))?;
+    let seconds = event["silent_ms"].as_f64().expect("an outage") / 1000.0;
+    wait_for_metric(
+        &cluster,
+        1,
+        "leasehold_move_silence_seconds_sum",
+        seconds - 0.001..seconds * 2.0,
+    )?;
+    wait_for_metric(&cluster, 1, &running, 0.0..=0.0)?;
+    Ok(())
 }

@@ -6,7 +6,7 @@ use leasehold_lab::cluster::{Cluster, Fault, Plan, SOON, instance};
 use leasehold_lab::disk::Make;
 use leasehold_lab::{Program, Result, find_binary};
 use leasehold_tests::http::{get, wait_for_metric};
-use leasehold_tests::{Folder, INSTANCE, serving};
+use leasehold_tests::{Folder, INSTANCE, longest_outage, serving, wait_for_recorded_outage};
 use serde_json::Value;
 
 fn events(cluster: &Cluster, member: usize, args: &[&str]) -> Option<Vec<Value>> {
@@ -67,7 +67,7 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
     let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
     Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
     let cause = format!("the lease expired; {lost} was last seen at");
-    let expired = wait_for_event(&cluster, other, &[&cause])?;
+    let expired = wait_for_event(&cluster, other, &["(down for about ", &cause])?;
     assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
     wait_for_event(&cluster, other, &[&format!("{lost} is unreachable")])?;
     wait_for_metric(&cluster, other, r#"leasehold_moves_total{cause="expired"}"#, 1.0..)?;
@@ -86,7 +86,7 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
 
 #[test]
 fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
-    let (mut cluster, _) = serving()?;
+    let (mut cluster, vip) = serving()?;
     let holder = cluster.settled(INSTANCE)?;
     let others = [(holder + 1) % 3, (holder + 2) % 3];
     cluster.stop(others[0])?;
@@ -100,12 +100,15 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     }
 
     // The member to be isolated holds the VIP, and will get the VIP back without a new grant.
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, None, SOON)?;
     let mark = cluster.daemon(holder)?.mark();
     Fault::Partition.inject(&cluster, INSTANCE, holder)?;
     let status = wait_for_status(&cluster, holder, |text| text.contains("1 of 3 voters"))?;
     assert!(
         status.starts_with("DOWN: this member has no quorum")
             && status.contains("no quorum since ")
+            && status.contains("VI_1: not known to be served for ")
             && !status.contains('\x1b'),
         "{status}"
     );
@@ -143,11 +146,9 @@ fn loss_and_return_of_quorum_are_reported_everywhere() -> Result<()> {
     let alone = name(&cluster, holder);
     wait_for_event(&cluster, others[1], &[&format!("{alone} has no quorum")])?;
     wait_for_event(&cluster, others[1], &[&format!("{alone} has a quorum again")])?;
-    cluster.wait_for("the VIP's silence to be on record", |this| {
-        let all = events(this, others[1], &["--instance", INSTANCE])?;
-        let outage_ms = |event: &Value| event["closed_ms"].as_u64().or(event["silent_ms"].as_u64());
-        all.iter().any(|event| outage_ms(event) >= Some(1000)).then_some(())
-    })?;
+    observer.wait_for(vip, None, SOON)?;
+    wait_for_recorded_outage(&cluster, others[1], INSTANCE, longest_outage(&observer.stop()?))?;
+    wait_for_metric(&cluster, others[1], "leasehold_move_silence_seconds_sum", 1.0..)?;
     cluster.wait_for("readiness", |_| get(&host, "/readyz").filter(|answer| answer.0 == 200))?;
     Ok(())
 }

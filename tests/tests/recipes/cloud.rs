@@ -3,8 +3,9 @@
 use std::fs;
 
 use anyhow::Result;
-use leasehold_tests::Folder;
 use leasehold_tests::cloud::{DELAY, Kind, Refusal, SECRET, Scenario, Site, plan};
+use leasehold_tests::http::wait_for_metric;
+use leasehold_tests::{Folder, wait_for_recorded_outage};
 
 /// Tests of a lasting failure would take minutes with the default interval.
 const QUICK: &str = "interval_ms = 500\ntimeout_ms = 2500\n";
@@ -191,5 +192,23 @@ fn a_call_that_hangs_delays_no_other_instance() -> Result<()> {
         site.wait_until("only the new holder's call", || !hangs_on("ds1") && hangs_on("ds2"))
     })?;
     assert!(moved.took < DELAY * 40, "{moved:?}");
+    Ok(())
+}
+
+#[test]
+fn the_providers_delay_shows_as_an_outage_and_is_recorded() -> Result<()> {
+    let site = Site::serving(Kind::Hetzner, &plan()?, "")?;
+    site.fake.hold_calls_of(Some(1));
+    let moved = site.measure(|| {
+        let _move = site.begin_move()?;
+        site.cluster.wait_for("a running outage", |this| {
+            this.status(2)?["instances"][0]["outage_ms"].as_u64().filter(|ms| *ms >= 2000)
+        })?;
+        site.release_held_call()?;
+        Ok(wait_for_metric(&site.cluster, 0, "leasehold_move_silence_seconds_sum", 2.0..)?)
+    })?;
+    // This client does not measure its own pauses.
+    let seen = (moved.outage, DELAY / 2);
+    wait_for_recorded_outage(&site.cluster, 2, "from ds1 to ds2 (down for about ", seen)?;
     Ok(())
 }

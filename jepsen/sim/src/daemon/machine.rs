@@ -9,7 +9,7 @@ use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Setti
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_core::serving::{PassOutcome, Serving};
 use leasehold_node_lease::holding::{self, Host, Inputs};
-use leasehold_node_lease::{ReportSender, ToLeader, ToVoters};
+use leasehold_node_lease::{Outages, ReportSender, ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Closed;
 use leasehold_raft::node::RaftNode;
@@ -88,6 +88,7 @@ pub(super) async fn run(
         to_leader,
         to_voters,
         liveness,
+        outages: Outages::new((raft.node(), parts.life.1), [].into()),
     };
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
 }
@@ -126,7 +127,9 @@ impl Host for Machine {
             }
             KernelCommand::Close { why: Closed::Expired, .. }
                 if plant == Some(Plant::FenceSkipped) => {}
-            KernelCommand::Close { group, why } => world.close(host, group, &format!("{why:?}")),
+            KernelCommand::Close { group, why, .. } => {
+                world.close(host, group, &format!("{why:?}"))
+            }
             KernelCommand::Show(_) | KernelCommand::HandOver(_) => {}
             KernelCommand::Bind(desired) => drop(self.desired.send_replace(desired)),
         }

@@ -17,7 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use leasehold_model::{BootNanos, NodeId, Role};
 use leasehold_node_lease::{
-    LeaseService, ReportSender, ToLeader, ToVoters, calling_node, forks, governor, membership,
+    LeaseService, Outages, ReportSender, ToLeader, ToVoters, calling_node, forks, governor,
+    membership,
 };
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_raft::lease::Timing;
@@ -146,6 +147,7 @@ async fn serve(
             raft: raft.clone(),
             governor: governor.clone(),
             voter,
+            outages: Outages::new((raft.node(), parts.life.1), [].into()),
         }),
     });
     if parts.plant == Some(Plant::LeaderUnreached) {

@@ -77,7 +77,9 @@ fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<
     let (mut absent, mut stalls) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for event in events {
         if let Some(Move { cause: Cause::Expired, from: Some(from), epoch, .. }) = event.as_move() {
-            let since = event.at_unix_ms.saturating_sub(event.account.silent_ms.unwrap_or(ttl_ms));
+            // A longer outage includes other delays, such as a cloud provider's.
+            let silent_ms = event.account.silent_ms.unwrap_or(ttl_ms).min(ttl_ms * 2);
+            let since = event.at_unix_ms.saturating_sub(silent_ms);
             absent.entry(from).or_default().push((*epoch, since));
         }
         if let EventKind::MemberBack { node } | EventKind::Moved(Move { to: Some(node), .. }) =

@@ -1,10 +1,9 @@
 //! Produces events for the [journal](leasehold_raft_core::state::Journal), and reads them back.
 //!
 //! The leader's [`EventRecorder`] adds details to moves and detects unreachable members. Every
-//! member has a [`QuorumWatch`], a [`PathWatch`] and [`Lapses`]. New events wait in an [`Outbox`]
+//! member has a [`QuorumWatch`] and a [`PathWatch`]. New events wait in an [`Outbox`]
 //! until they are committed.
 
-mod lapses;
 mod outbox;
 mod paths;
 mod quorum;
@@ -16,13 +15,12 @@ mod text;
 
 use std::time::Duration;
 
-pub use lapses::Lapses;
 pub use outbox::Outbox;
 pub use paths::PathWatch;
 pub use quorum::{NoQuorum, QuorumWatch, Rollback, Voters};
 pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;
-pub use text::{DescribedEvent, Level, describe_event, time_of_day};
+pub use text::{DescribedEvent, Level, describe_event, describe_outage, time_of_day};
 
 fn ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)

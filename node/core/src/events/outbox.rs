@@ -42,9 +42,11 @@ impl Outbox {
         let mut names = 0;
         let fits = |news: &&JournalRecord| {
             let has_room = names < NAMES_PER_ENTRY;
-            if let JournalRecord::Event(event) = news {
-                names += event.what.instances().len();
-            }
+            names += match news {
+                JournalRecord::Event(event) => event.what.instances().len(),
+                JournalRecord::Outage { instances, .. } => instances.len(),
+                JournalRecord::Account { .. } => 0,
+            };
             has_room
         };
         let due = self.queue.iter().filter(|news| !has_full_disk || news.is_presence());
@@ -70,7 +72,7 @@ impl Outbox {
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.queue.iter().filter_map(|news| match news {
             JournalRecord::Event(event) => Some(event),
-            JournalRecord::Account { .. } => None,
+            JournalRecord::Account { .. } | JournalRecord::Outage { .. } => None,
         })
     }
 }

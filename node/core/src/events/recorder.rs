@@ -1,8 +1,8 @@
-//! The events that only the leader can record: why instances moved, how long they were down, and
-//! which members are unreachable. The recorder observes the lease protocol and does not affect it.
+//! The events that only the leader can record: why instances moved, and which members are
+//! unreachable. The recorder observes the lease protocol and does not affect it.
 //!
-//! The start and the end of an outage are both read from this leader's clock, so the members' wall
-//! clocks need not agree.
+//! While a member is too old for the holders' [records of outages](crate::outages), the leader adds
+//! an estimate to each move.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
 use leasehold_raft_core::state::{
-    EVENTS, Event, EventKind, JournalRecord, Move, MoveDetails, State,
+    EVENTS, Event, EventKind, JournalRecord, Move, MoveDetails, OUTAGES, State,
 };
 
 use super::{ms, time_of_day};
@@ -45,9 +45,7 @@ struct Term {
     last_renewal: BTreeMap<NodeId, BootNanos>,
     /// Each member's last confirmed renewal that contained a lease.
     last_lease_renewal: BTreeMap<NodeId, BootNanos>,
-    /// The groups that no director serves, each with the start of its outage.
-    outages: BTreeMap<GroupId, OutageStart>,
-    /// The moves whose reason and outage are not reported yet. The key is the group of the move's
+    /// The moves whose details are not reported yet. The key is the group of the move's
     /// first instance.
     pending_moves: BTreeMap<GroupId, UnreportedMove>,
     /// For each member: whether the last event reported the member as absent, and that event's
@@ -120,10 +118,12 @@ impl EventRecorder {
         }
         let new = state.journal.moves().take_while(|(_, moved)| moved.epoch.0 > before.applied);
         for (event, moved) in new.collect::<Vec<_>>().into_iter().rev() {
-            let mut groups = groups(state, moved).peekable();
-            let Some(&first) = groups.peek() else { continue };
+            let Some(&first) = moved.instances.iter().find_map(|name| state.groups.get(name))
+            else {
+                continue;
+            };
             let since = match (&moved.from, before.leases.get(&first)) {
-                (Some(from), _) => {
+                (Some(from), _) if moved.cause == Cause::Expired => {
                     let from = state.node_named(from).map(|found| found.0);
                     let failed = from.and_then(|from| self.liveness.failed.get(&from));
                     failed.map_or_else(|| term.last_served(from), |at| OutageStart::At(*at))
@@ -132,48 +132,16 @@ impl EventRecorder {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
                     OutageStart::At(now.before(Duration::from_millis(free_ms)))
                 }
-                (None, None) => OutageStart::At(now),
+                (Some(_), _) | (None, None) => OutageStart::At(now),
             };
-            for group in groups {
-                term.outages.entry(group).or_insert(since);
-            }
-            let open = UnreportedMove {
-                moved: moved.clone(),
-                seen: now,
-                since: term.outages[&first],
-                served: None,
-            };
+            let open = UnreportedMove { moved: moved.clone(), seen: now, since, served: None };
             term.pending_moves.insert(first, open);
         }
-        term.outages.retain(|group, _| state.leases.contains_key(group));
         term.pending_moves.retain(|group, _| state.leases.contains_key(group));
     }
 
-    /// Records that `from` has stopped serving these leases.
-    pub fn handle_release(&mut self, from: NodeId, leases: &[(GroupId, Epoch)], now: BootNanos) {
-        let Some(term) = self.term.as_mut().filter(|_| self.state.common_format() >= EVENTS) else {
-            return;
-        };
-        // A late release, as after an election, does not show when the outage began.
-        let limit = self.timing.ttl + self.state.idle_interval();
-        let since = match term.last_served(Some(from)) {
-            OutageStart::At(served) if now.since(served) < limit => OutageStart::At(now),
-            earlier @ (OutageStart::At(_) | OutageStart::BeforeTerm) => earlier,
-        };
-        for (group, _) in leases.iter().filter(|lease| self.state.is_held(lease.0, lease.1, from)) {
-            term.outages.entry(*group).or_insert(since);
-        }
-    }
-
     /// Records that the guard of `node` reported its daemon as dead.
-    pub fn handle_died(
-        &mut self,
-        node: NodeId,
-        leases: &[(GroupId, Epoch)],
-        now: BootNanos,
-        unix_ms: u64,
-    ) {
-        self.handle_release(node, leases, now);
+    pub fn handle_died(&mut self, node: NodeId, now: BootNanos, unix_ms: u64) {
         self.report_presence(node, true, now, unix_ms);
     }
 
@@ -193,9 +161,6 @@ impl EventRecorder {
                 open.filter(|open| open.moved.epoch == *epoch && open.served.is_none())
             {
                 open.served = Some(now);
-                for group in groups(&self.state, &open.moved) {
-                    term.outages.remove(&group);
-                }
             }
         }
     }
@@ -262,9 +227,9 @@ impl EventRecorder {
                 Some(_) | None => None,
             };
             let why = why.map(|why| why[..why.floor_char_boundary(WHY_MAX)].to_owned());
-            let ends_silence = moved.to.is_some() && moved.cause != Cause::Created;
-            let silent_ms = ends_silence.then(|| ms(served.unwrap_or(now).since(since)));
-            let account = MoveDetails { why, silent_ms };
+            let is_estimated = moved.ends_outage() && self.state.common_format() < OUTAGES;
+            let silent_ms = is_estimated.then(|| ms(served.unwrap_or(now).since(since)));
+            let account = MoveDetails { why, silent_ms, precision: None };
             if account != MoveDetails::default() {
                 let instance = moved.instances.swap_remove(0);
                 self.news.push_back(JournalRecord::Account {
@@ -345,10 +310,6 @@ impl Term {
             OutageStart::BeforeTerm => self.led_until,
         }
     }
-}
-
-fn groups<'a>(state: &'a State, moved: &'a Move) -> impl Iterator<Item = GroupId> + 'a {
-    moved.instances.iter().filter_map(|name| state.groups.get(name).copied())
 }
 
 /// Whether the old holder's eligibility and priority help to explain a move with this cause.

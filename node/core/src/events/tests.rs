@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{
-    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, State,
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, OUTAGES, State,
 };
 
 use super::*;
@@ -18,6 +18,7 @@ const DS2: NodeId = NodeId(2);
 const WEB: GroupId = GroupId(1);
 
 /// A cluster in which ds2 leads and ds1 holds `web`. The boot clock and wall clock start at 0.
+/// Its format is one in which the leader estimates the outages.
 struct Bench {
     state: Arc<State>,
     recorder: EventRecorder,
@@ -33,7 +34,7 @@ impl Bench {
             drained: false,
             votes: true,
             incarnation: 1,
-            format: FORMAT,
+            format: OUTAGES - 1,
         };
         let state = Arc::new(State {
             members: [DS1, DS2].map(|node| (node, member(node))).into(),
@@ -109,6 +110,17 @@ fn an_expiry_outage_lasts_from_the_last_renewal_to_the_next_holders_first() {
 }
 
 #[test]
+fn the_leader_leaves_the_outage_to_a_holder_that_can_record_it() {
+    let mut bench = Bench::new();
+    for node in [DS1, DS2] {
+        bench.commit(Command::Started { node, incarnation: 1, format: OUTAGES });
+    }
+    bench.expire();
+    bench.renew(150, DS2);
+    assert!(bench.lines()[0].starts_with("web moved from ds1 to ds2: the lease expired; ds1 was"));
+}
+
+#[test]
 fn an_outage_includes_the_time_without_a_leader() {
     let mut bench = Bench::new();
     bench.expire();
@@ -123,7 +135,6 @@ fn a_handover_outage_starts_at_the_release_even_if_the_leadership_moves() {
     bench.renew(100, DS1);
     bench.ms += 100;
     let (group, epoch) = bench.lease();
-    bench.recorder.handle_release(DS1, &[(group, epoch)], at(bench.ms));
     bench.commit(Command::Release { group, epoch, next: Some(DS2), cause: Cause::Stopped });
     bench.ms += 7;
     bench.lead(None);
@@ -147,27 +158,6 @@ fn a_member_that_has_just_started_is_not_reported_as_lost() {
     assert_eq!(bench.lines(), [""; 0]);
     bench.renew(1100, DS1);
     assert_eq!(bench.lines(), ["ds2 is unreachable"]);
-}
-
-#[test]
-fn only_a_lease_that_reopens_under_its_epoch_has_lapsed() {
-    let mut bench = Bench::new();
-    let mut lapses = Lapses::default();
-    let mut open = |bench: &Bench, is_open: bool, ms| {
-        let leases = is_open.then(|| bench.lease()).into_iter().collect();
-        lapses.handle_open(leases, DS1, &bench.state, at(ms))
-    };
-    assert!(open(&bench, true, 0).is_empty() && open(&bench, false, 1000).is_empty());
-    let lapse = EventKind::Lapsed {
-        instances: vec!["web".to_owned()],
-        node: "ds1".to_owned(),
-        closed_ms: 4000,
-    };
-    assert_eq!(open(&bench, true, 5000), [lapse]);
-    open(&bench, false, 6000);
-    let replaces = bench.lease().1;
-    bench.commit(Command::Grant { group: WEB, holder: DS1, replaces, cause: Cause::Expired });
-    assert_eq!(open(&bench, true, 7000), []);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Formats an event as one line of text.
 
 use leasehold_model::Cause;
-use leasehold_raft_core::state::{Event, EventKind, Move, MoveDetails, OperatorAction};
+use leasehold_raft_core::state::{Event, EventKind, Move, OperatorAction, Outage, Precision};
 use serde::Serialize;
 
 use crate::placement::span;
@@ -32,14 +32,11 @@ pub enum Level {
 #[must_use]
 pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
     let (level, text) = match &event.what {
-        EventKind::Moved(moved) => (level(moved), describe_move(moved, &event.account)),
-        EventKind::Lapsed { instances, node, closed_ms } => {
-            let (names, closed) = (names(instances), precise_span(*closed_ms));
-            (
-                Level::Error,
-                format!("{names}: {node} resumed serving after {closed} without a lease"),
-            )
-        }
+        EventKind::Moved(moved) => (level(moved), describe_move(moved, event)),
+        EventKind::Lapsed { instances, node, closed_ms } => (
+            Level::Error,
+            format!("{}: {node} {}", names(instances), describe_lapse(event, *closed_ms)),
+        ),
         EventKind::MemberLost { node, stopped: true } => {
             (Level::Info, format!("{node} was stopped"))
         }
@@ -124,10 +121,29 @@ fn level(moved: &Move) -> Level {
     }
 }
 
+/// The length of an outage, such as "about 1.2 s".
+#[must_use]
+pub fn describe_outage(outage: Outage) -> String {
+    let qualifier = match outage.precision {
+        Precision::AtLeast => "at least ",
+        Precision::About => "about ",
+        Precision::Exact => "",
+    };
+    format!("{qualifier}{}", precise_span(outage.ms))
+}
+
+fn describe_lapse(event: &Event, closed_ms: u64) -> String {
+    let length = event.outage().map_or_else(|| precise_span(closed_ms), describe_outage);
+    // A holder knows when its own lease ended, but not when a cloud took its address.
+    let is_detached = event.account.precision == Some(Precision::AtLeast);
+    let missing = if is_detached { "its cloud address" } else { "a lease" };
+    format!("resumed serving after {length} without {missing}")
+}
+
 /// The journal's name for whichever member held a lease before `recover`.
 const LOST: &str = "node 0";
 
-fn describe_move(moved: &Move, account: &MoveDetails) -> String {
+fn describe_move(moved: &Move, event: &Event) -> String {
     let names = names(&moved.instances);
     let from = moved.from.as_deref().map(|from| if from == LOST { "a lost member" } else { from });
     let mut text = match (from, &moved.to) {
@@ -142,8 +158,10 @@ fn describe_move(moved: &Move, account: &MoveDetails) -> String {
         (None, Some(to)) => format!("{names} started on {to}"),
         (None, None) => format!("{names} stayed without a holder"),
     };
-    if let Some(silent_ms) = account.silent_ms {
-        // An unreachable holder may have served until its lease expired, so this is an upper bound.
+    if let Some(outage) = event.outage() {
+        text += &format!(" (down for {})", describe_outage(outage));
+    } else if let Some(silent_ms) = event.account.silent_ms {
+        // A leader's estimate, from before format 10.
         let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
         text += &format!(" (down for {bound}{})", precise_span(silent_ms));
     }
@@ -162,7 +180,7 @@ fn describe_move(moved: &Move, account: &MoveDetails) -> String {
         Cause::Unserviceable => format!("{from} could not serve"),
         Cause::ClientCheckFailed => format!("the client check failed on {from}"),
     };
-    match &account.why {
+    match &event.account.why {
         Some(why) => format!("{text}: {cause}; {why}"),
         None => format!("{text}: {cause}"),
     }

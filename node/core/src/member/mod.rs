@@ -119,6 +119,8 @@ pub enum KernelCommand {
     Close {
         group: GroupId,
         why: Closed,
+        /// `None` if the group was not open.
+        lease: Option<OpenLease>,
     },
     /// Publish the open leases to the other threads.
     Show(OpenLeases),
@@ -390,7 +392,7 @@ impl Member {
                     rebind |= first;
                     if first {
                         self.planner.handle_open_or_close(group);
-                        // The leader measures the outage by this report.
+                        // This report tells the leader that the move is complete.
                         self.delivery.request();
                     }
                     let lease = OpenLease { epoch, until: deadline };
@@ -405,12 +407,13 @@ impl Member {
                 HolderCommand::Close { group, why, .. } => {
                     rebind = true;
                     self.planner.handle_open_or_close(group);
-                    if let Some(lease) = self.open.remove(&group)
+                    let lease = self.open.remove(&group);
+                    if let Some(lease) = lease
                         && why == Closed::Surrendered
                     {
                         self.expect_handover(group, lease, now);
                     }
-                    self.kernel(KernelCommand::Close { group, why });
+                    self.kernel(KernelCommand::Close { group, why, lease });
                 }
                 HolderCommand::Release { group, epoch } => released.push((group, epoch)),
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::{Cause, Epoch, GroupId};
+use leasehold_raft_core::state::Precision;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -28,6 +29,11 @@ pub struct Instance {
     /// Why no director would take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_next: Option<String>,
+    /// How long the instance has been down, as far as this member knows. A served one lacks the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "super::if_known")]
+    pub outage_precision: Option<Precision>,
     pub pin: Option<String>,
     /// By director.
     pub priorities: BTreeMap<String, Priority>,

@@ -14,7 +14,8 @@ use leasehold_model::{Eligibility, Role};
 use leasehold_node_core::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
-    LeaseService, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor, membership,
+    LeaseService, Outages, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor,
+    membership,
 };
 use leasehold_raft::identity::{Directory, RefusalLog, Settings};
 use leasehold_raft::lease::{Profile, Timing};
@@ -44,7 +45,10 @@ use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
-use crate::member::{address, client_probes, clones, disk_space, introduction, timing};
+use crate::member::outages::OutageRecorder;
+use crate::member::{
+    address, client_probes, clones, disk_space, introduction, saved_outages, timing,
+};
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
 use crate::support::{paths, priority};
@@ -88,6 +92,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         report: report.clone(),
         state: paced(raft.state()),
         reporter: Reporter::new(settings.name.clone()),
+        outages: saved_outages::restore(directory.path(), (settings.node, settings.incarnation)),
         orders,
         settings,
         timing,
@@ -96,7 +101,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, directory.path().into())),
     };
     let (node, incarnation) = (raft.node(), daemon.settings.incarnation);
-    daemon.start_events(operators);
+    let outages = daemon.start_events(directory.path().into(), operators);
     daemon.start_probes(parts.holder_probe)?;
     let store = directory.store();
     disk_space::watch(&store, report.clone())?;
@@ -140,6 +145,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         serving,
         http,
         recorder,
+        outages,
     })
 }
 
@@ -183,6 +189,7 @@ struct Daemon {
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
+    outages: Outages,
     cluster_file: Option<Arc<LocalFile>>,
 }
 
@@ -232,6 +239,7 @@ impl Daemon {
             to_leader: ToLeader::new(governor.clone(), raft, dialer.clone()),
             to_voters,
             liveness: channels.liveness.writer(),
+            outages: self.outages.clone(),
         };
         thread::spawn("lease", move || lease::run(machine, inputs))
     }
@@ -265,15 +273,27 @@ impl Daemon {
         events::Recorder { reporter: self.reporter.clone(), raft: self.raft.clone() }
     }
 
-    fn start_events(&self, operators: &Handle) {
+    fn start_events(&self, data_dir: PathBuf, operators: &Handle) -> OutageRecorder {
         operators.spawn(events::run(events::Inputs {
             recorder: self.recorder(),
             governor: self.governor.clone(),
-            open: self.channels.open.reader(),
             paths: self.channels.paths.reader(),
             no_quorum: self.channels.no_quorum.writer(),
             report: self.report.clone(),
         }));
+        let outages = OutageRecorder {
+            outages: self.outages.clone(),
+            raft: self.raft.clone(),
+            dialer: self.dialer.clone(),
+            reporter: self.reporter.clone(),
+            open: self.channels.open.reader(),
+            taken: self.channels.taken.reader(),
+            eligibility: self.eligibility.clone(),
+            data_dir,
+            saved: Arc::default(),
+        };
+        operators.spawn(outages.clone().run());
+        outages
     }
 
     /// Starts the tasks that change the cluster as an operator would.
@@ -335,6 +355,7 @@ impl Daemon {
             no_quorum: channels.no_quorum.reader(),
             liveness: channels.liveness.reader(),
             paths: channels.paths.reader(),
+            outages: self.outages.clone(),
             outbox: self.reporter.outbox(),
             loads: channels.loads.reader(),
             vrrp: channels.vrrp.reader(),
@@ -387,7 +408,12 @@ impl Daemon {
         let identity = dialer.identity.clone();
         let services = Services {
             state: raft.state(),
-            lease: LeaseService { raft: raft.clone(), governor, voter },
+            lease: LeaseService {
+                raft: raft.clone(),
+                governor,
+                voter,
+                outages: self.outages.clone(),
+            },
             admission: AdmissionService {
                 raft: raft.clone(),
                 dialer: dialer.clone(),

@@ -25,7 +25,7 @@ use crate::director::guard::watchdog;
 use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
 use crate::member::dial::Dialer;
-use crate::member::{self, clones, incarnation, listen};
+use crate::member::{self, clones, incarnation, listen, saved_outages};
 use crate::support::paths::{JOURNALS, pin_dir};
 
 pub struct Settings {
@@ -189,7 +189,9 @@ async fn clear_leftovers(
         lifetime::check(timing)?;
     }
     let pins = pin_dir(&directory.identity());
+    let closed = leftovers::open_until(&pins);
     leftovers::strip_program(&pins, |why| tracing::warn!("{why}")).await?;
+    saved_outages::save_fence_closed(directory.path(), directory.settings().incarnation, closed);
     leftovers::unbind(directory).await?;
     match fence {
         FenceKind::Bpf => Ok(()),

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use crate::director::leftovers;
 use crate::member::address;
 use crate::member::events::Recorder;
+use crate::member::outages::OutageRecorder;
 use crate::support::paths::pin_dir;
 use crate::support::thread::{Thread, die};
 
@@ -41,6 +42,7 @@ pub(crate) struct Running {
     pub(super) serving: Serving,
     pub(super) http: Option<Thread>,
     pub(super) recorder: Recorder,
+    pub(super) outages: OutageRecorder,
 }
 
 pub(crate) struct Serving {
@@ -100,6 +102,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         serving,
         http,
         recorder,
+        outages,
         ..
     } = running;
     serving.stopping.send_replace(true);
@@ -118,6 +121,7 @@ async fn stop(running: Running) -> anyhow::Result<()> {
     {
         tracing::warn!("{error:#}");
     }
+    outages.stop().await;
     recorder.record_stop().await;
     serving.stop.send_replace(true);
     raft.shutdown().await;

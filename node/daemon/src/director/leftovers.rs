@@ -70,6 +70,12 @@ pub async fn outlast_leases(pin_dir: &Path) {
     }
 }
 
+/// Until when the fence of a dead daemon has been open, if nothing has closed it yet.
+#[must_use]
+pub fn open_until(pin_dir: &Path) -> Option<BootNanos> {
+    Some(last_deadline(pin_dir).ok()??.min(boot_now()))
+}
+
 /// The time at which the fence closes by itself. `None` if the fence is not open.
 fn last_deadline(pin_dir: &Path) -> Result<Option<BootNanos>, FenceError> {
     let gate = Gate::adopt(pin_dir)?;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use leasehold_model::{Code, NodeId, Role};
 use leasehold_node_core::events::{
-    Lapses, NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, Voters, describe_event,
+    NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, Voters, describe_event,
 };
-use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::renewals::PathStatus;
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::{ReportSender, governor};
@@ -47,7 +46,6 @@ pub(crate) struct Recorder {
 pub(crate) struct Inputs {
     pub(crate) recorder: Recorder,
     pub(crate) governor: governor::Handle,
-    pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) no_quorum: watch::Sender<Option<NoQuorum>>,
     pub(crate) report: ReportSender,
@@ -68,7 +66,7 @@ impl Reporter {
         self.outbox.subscribe()
     }
 
-    fn push(&self, news: JournalRecord) {
+    pub(super) fn push(&self, news: JournalRecord) {
         self.outbox.send_modify(|outbox| outbox.push(news));
     }
 }
@@ -108,7 +106,7 @@ impl Recorder {
 
 /// Collects and commits events for as long as the daemon runs.
 pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
-    let Inputs { recorder, governor, open, paths, no_quorum, report } = inputs;
+    let Inputs { recorder, governor, paths, no_quorum, report } = inputs;
     // Subscribe before the task starts, so that no event is missed.
     let news = governor.news();
     async move {
@@ -116,7 +114,6 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
         tokio::join!(
             recorder.run(&governor),
             collect(news, reporter),
-            watch_leases(raft, open, reporter),
             watch_rollbacks(raft, reporter),
             watch_forks(raft, reporter, &report),
             watch_address_conflicts(raft, reporter, &report),
@@ -132,18 +129,6 @@ async fn collect(mut news: broadcast::Receiver<JournalRecord>, reporter: &Report
             Ok(news) => reporter.push(news),
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
-        }
-    }
-}
-
-async fn watch_leases(raft: &RaftNode, mut open: watch::Receiver<OpenLeases>, reporter: &Reporter) {
-    let mut lapses = Lapses::default();
-    while open.changed().await.is_ok() {
-        let epochs =
-            open.borrow_and_update().iter().map(|(group, lease)| (*group, lease.epoch)).collect();
-        let state = raft.state().borrow().clone();
-        for lapse in lapses.handle_open(epochs, raft.node(), &state, boot_now()) {
-            reporter.report(|_| lapse);
         }
     }
 }

@@ -14,6 +14,8 @@ pub(crate) mod events;
 pub(crate) mod incarnation;
 pub(crate) mod introduction;
 pub(crate) mod listen;
+pub(crate) mod outages;
 pub mod own_address;
+pub mod saved_outages;
 pub mod secret;
 pub mod timing;

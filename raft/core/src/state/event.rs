@@ -3,6 +3,8 @@
 use leasehold_model::{Cause, Epoch, Revision};
 use serde::{Deserialize, Serialize};
 
+use super::{Outage, Precision};
+
 /// One event. It refers to members and instances by name, because it may outlive them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
@@ -10,7 +12,7 @@ pub struct Event {
     pub at_unix_ms: u64,
     #[serde(flatten)]
     pub what: EventKind,
-    /// Empty unless the event is a move.
+    /// Empty unless the event is a move or a lapse.
     #[serde(flatten)]
     pub account: MoveDetails,
 }
@@ -19,7 +21,7 @@ pub struct Event {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventKind {
     Moved(Move),
-    /// The leases of these instances expired, and their holder reopened them under the same epoch.
+    /// These instances were down, and their holder serves them again under the same epoch.
     Lapsed {
         instances: Vec<String>,
         node: String,
@@ -125,17 +127,18 @@ pub struct Move {
     pub last: bool,
 }
 
-/// Details of a move that only the leader knows. The leader adds them once the new holder has
-/// renewed.
+/// What is added to a move later: the reason by the leader, and the outage by the new holder.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveDetails {
     /// A detailed reason for the move of the first instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// The length of the outage. It starts at the old holder's release, or at the last renewal if
-    /// there was no release. It ends at the new holder's first renewal.
+    /// The length of the outage that this move has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
+    /// How well `silent_ms`, or a lapse's `closed_ms`, is known. Since format 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub precision: Option<Precision>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -222,9 +225,24 @@ pub enum JournalRecord {
         instance: String,
         account: MoveDetails,
     },
+    /// The outage that the move of `instances` in `epoch` has ended. Since format 10.
+    Outage {
+        epoch: Epoch,
+        instances: Vec<String>,
+        outage: Outage,
+    },
 }
 
 impl JournalRecord {
+    pub(super) fn has_precision(&self) -> bool {
+        match self {
+            Self::Event(Event { account, .. }) | Self::Account { account, .. } => {
+                account.precision.is_some()
+            }
+            Self::Outage { .. } => true,
+        }
+    }
+
     /// Whether this record reports that a member is unreachable or has returned. `status` on
     /// followers depends on these records, so they are written even while a disk is full.
     #[must_use]
@@ -239,10 +257,34 @@ impl JournalRecord {
     }
 }
 
+impl Move {
+    #[must_use]
+    pub fn ends_outage(&self) -> bool {
+        self.to.is_some() && !self.shared && self.cause != Cause::Created
+    }
+}
+
 impl Event {
     #[must_use]
     pub fn new(at_unix_ms: u64, what: EventKind) -> Self {
         Self { at_unix_ms, what, account: MoveDetails::default() }
+    }
+
+    /// The outage of a move or a lapse, if its holder has recorded one.
+    #[must_use]
+    pub fn outage(&self) -> Option<Outage> {
+        let ms = if let EventKind::Lapsed { closed_ms, .. } = self.what {
+            closed_ms
+        } else {
+            self.account.silent_ms?
+        };
+        Some(Outage { ms, precision: self.account.precision? })
+    }
+
+    /// Whether this is a move that gets an outage once its new holder serves.
+    #[must_use]
+    pub fn lacks_outage(&self) -> bool {
+        self.account.silent_ms.is_none() && self.as_move().is_some_and(Move::ends_outage)
     }
 
     #[must_use]

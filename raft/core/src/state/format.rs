@@ -7,7 +7,7 @@
 use super::config_format::{
     format_of, format_of_change, has_shared, need_format_8, needs_format_9,
 };
-use super::{Command, Member, State};
+use super::{Command, JournalRecord, Member, State};
 use crate::lease::Timing;
 
 /// The latest format that this version reads. Entries, snapshots and configurations are written in
@@ -28,8 +28,8 @@ use crate::lease::Timing;
 /// 9. [`Command::Pause`], [`Command::CommonResults`],
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
-/// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints, and
-///     earlier predecessors.
+/// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
+///     earlier predecessors, and outages that the new holder records.
 pub const FORMAT: u8 = 10;
 
 /// The first format in which a fork closes only what is contested.
@@ -37,6 +37,9 @@ pub const VERDICTS: u8 = 10;
 
 /// The first format with [`Command::ClientRecords`].
 pub const CLIENT_RECORDS: u8 = 10;
+
+/// The first format in which the new holder records an outage.
+pub const OUTAGES: u8 = 10;
 
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;
@@ -95,6 +98,7 @@ impl Command {
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
             Self::ClientRecords { .. } => CLIENT_RECORDS,
+            Self::Record { news } if news.iter().any(JournalRecord::has_precision) => OUTAGES,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
             Self::DynamicQuorum(_) | Self::Stopping { .. } => DYNAMIC_QUORUM,

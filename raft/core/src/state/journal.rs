@@ -5,14 +5,14 @@
 //! observations arrive as [`JournalRecord`]s. Earlier versions ignore the journal in a snapshot, so
 //! some members may have fewer old events than others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use leasehold_model::{Cause, Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Command, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, State,
+    Command, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, Outage, State,
     TimingSource,
 };
 
@@ -75,6 +75,13 @@ pub(super) struct EventContext {
     operator_event: Option<EventKind>,
 }
 
+impl Totals {
+    fn add_outage(&mut self, ms: u64, instances: usize) {
+        self.silences[OUTAGE_BUCKETS_MS.partition_point(|end| *end < ms)] += instances as u64;
+        self.silent_ms = self.silent_ms.saturating_add(ms.saturating_mul(instances as u64));
+    }
+}
+
 impl Journal {
     /// All events in log order, except that routine events come after the rest.
     pub fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
@@ -92,6 +99,9 @@ impl Journal {
             JournalRecord::Event(_) => {}
             JournalRecord::Account { epoch, instance, account } => {
                 self.add_move_details(*epoch, instance, account)
+            }
+            JournalRecord::Outage { epoch, instances, outage } => {
+                self.add_outage(*epoch, instances, *outage)
             }
         }
     }
@@ -132,6 +142,8 @@ impl Journal {
             self.absent.remove(node);
         } else if let EventKind::Moved(moved @ Move { shared: false, .. }) = &event.what {
             *self.totals.moves.entry(moved.cause).or_default() += moved.instances.len() as u64;
+        } else if let Some(outage) = event.outage() {
+            self.totals.add_outage(outage.ms, event.what.instances().len());
         }
         let (events, kept) = match event.what.is_routine() {
             true => (&mut self.routine, ROUTINE_KEPT),
@@ -150,18 +162,65 @@ impl Journal {
                 .as_move()
                 .is_some_and(|moved| moved.epoch == epoch && moved.instances.contains(instance))
         };
-        let found = self.events.iter_mut().rev().find(is_target);
-        let Some(event) = found.filter(|event| event.account == MoveDetails::default()) else {
-            return;
-        };
-        Arc::make_mut(event).account = account.clone();
-        if let Some(silent_ms) = account.silent_ms {
-            let count = event.what.instances().len() as u64;
-            self.totals.silences[OUTAGE_BUCKETS_MS.partition_point(|end| *end < silent_ms)] +=
-                count;
-            let all = silent_ms.saturating_mul(count);
-            self.totals.silent_ms = self.totals.silent_ms.saturating_add(all);
+        let Some(event) = self.events.iter_mut().rev().find(is_target) else { return };
+        if event.account == MoveDetails::default() {
+            Arc::make_mut(event).account = account.clone();
+            if let Some(silent_ms) = account.silent_ms {
+                self.totals.add_outage(silent_ms, event.what.instances().len());
+            }
+        } else if event.outage().is_some() && event.account.why.is_none() {
+            Arc::make_mut(event).account.why.clone_from(&account.why);
         }
+    }
+
+    /// An event has one outage. So if only some of its instances have this one, they leave for an
+    /// event with a similar outage, or for a new one.
+    fn add_outage(&mut self, epoch: Epoch, instances: &[String], outage: Outage) {
+        let named: BTreeSet<_> = instances.iter().collect();
+        let is_target = |event: &Arc<Event>| {
+            event.lacks_outage()
+                && event.as_move().is_some_and(|moved| moved.epoch == epoch)
+                && event.what.instances().iter().any(|name| named.contains(name))
+        };
+        while let Some(index) = self.events.iter().rposition(is_target) {
+            let Event { at_unix_ms, what: EventKind::Moved(rest), account } =
+                Arc::make_mut(&mut self.events[index])
+            else {
+                return;
+            };
+            let instances = rest.instances.extract_if(.., |name| named.contains(name)).collect();
+            let mut part =
+                Event::new(*at_unix_ms, EventKind::Moved(Move { instances, ..rest.clone() }));
+            let (silent_ms, precision) = (Some(outage.ms), Some(outage.precision));
+            part.account = MoveDetails { why: account.why.clone(), silent_ms, precision };
+            if rest.instances.is_empty() {
+                self.events.remove(index);
+            }
+            let ms = self.join_similar(&part, outage);
+            self.totals.add_outage(ms.unwrap_or(outage.ms), part.what.instances().len());
+            if ms.is_none() {
+                self.events.insert(index, Arc::new(part));
+            }
+        }
+    }
+
+    /// Adds the instances of `part` to the same move with a similar outage, and returns that outage.
+    fn join_similar(&mut self, part: &Event, outage: Outage) -> Option<u64> {
+        let Move { instances, epoch, from, to, cause, .. } = part.as_move()?;
+        let is_same = |other: &Move| {
+            (&other.epoch, &other.from, &other.to, &other.cause) == (epoch, from, to, cause)
+        };
+        let event = self.events.iter_mut().rev().find(|event| {
+            event.as_move().is_some_and(is_same)
+                && event.outage().is_some_and(|known| known.is_similar(outage))
+        })?;
+        let Event { what: EventKind::Moved(moved), account, .. } = Arc::make_mut(event) else {
+            return None;
+        };
+        moved.instances.extend_from_slice(instances);
+        moved.instances.sort_unstable();
+        account.why = account.why.take().or_else(|| part.account.why.clone());
+        account.silent_ms
     }
 
     /// The author of the `move` or `drain` command that caused `moved`.

@@ -20,6 +20,7 @@ mod journal;
 mod lease;
 mod lineage;
 mod members;
+mod outage;
 mod own_real_servers;
 mod packed;
 mod pause;
@@ -53,7 +54,8 @@ pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
-    CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, VERDICTS, VOTER_RENEWALS,
+    CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, OUTAGES, VERDICTS,
+    VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -62,6 +64,7 @@ pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Tot
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, fnv1a_64};
+pub use outage::{Outage, Precision};
 pub use pause::{Pause, PauseChange};
 pub use predecessor::{Predecessor, Succession};
 pub use quorum::FAULT_TOLERANT;

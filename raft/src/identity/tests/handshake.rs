@@ -58,6 +58,12 @@ impl Lease for Service {
     ) -> Result<Response<DeliverStatementResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
+    async fn serving(
+        &self,
+        _: Request<ServingRequest>,
+    ) -> Result<Response<ServingResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
     async fn probe_disk(
         &self,
         _: Request<ProbeDiskRequest>,

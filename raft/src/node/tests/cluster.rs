@@ -10,7 +10,8 @@ use leasehold_proto::peer::lease_server::{Lease, LeaseServer};
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
     LastAcknowledgedResponse, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse,
-    RenewRequest, RenewResponse, SignedStatement, VoterRenewal, VoterReply,
+    RenewRequest, RenewResponse, ServingRequest, ServingResponse, SignedStatement, VoterRenewal,
+    VoterReply,
 };
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Outcome};
@@ -208,6 +209,13 @@ impl Lease for TestLeaseService {
         &self,
         _: Request<SignedStatement>,
     ) -> Result<Response<DeliverStatementResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn serving(
+        &self,
+        _: Request<ServingRequest>,
+    ) -> Result<Response<ServingResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
 

@@ -1,12 +1,13 @@
 //! Metrics of instances: leases, moves and adverts. The label is `vrrp_instance`, since Prometheus
 //! uses `instance` for the target.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Cause, GroupId};
 use leasehold_node_core::placement::effective;
-use leasehold_raft::state::{Lease, OUTAGE_BUCKETS_MS, Totals};
+use leasehold_raft::state::{Lease, OUTAGE_BUCKETS_MS, Outage, Totals};
 
 use super::exposition::Exposition;
 use crate::api::grpc::status::presence::Presence;
@@ -80,6 +81,17 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     adverts(out, vrrp);
 }
 
+pub(super) fn outages(out: &mut Exposition, presence: &Presence, running: &BTreeMap<&str, Outage>) {
+    out.gauges(
+        "leasehold_instance_outage_seconds",
+        "How long the instance has been down, as far as this node knows; 0 while it is served.",
+        presence.state.config.instances.keys().map(|name| {
+            let ms = running.get(name.as_str()).map_or(0, |outage| outage.ms);
+            ([(LABEL, name.as_str())], Duration::from_millis(ms))
+        }),
+    );
+}
+
 fn moves(out: &mut Exposition, totals: &Totals) {
     out.counters(
         "leasehold_moves_total",
@@ -90,7 +102,7 @@ fn moves(out: &mut Exposition, totals: &Totals) {
     );
     out.histogram(
         "leasehold_move_silence_seconds",
-        "How long an instance was down when it moved to another holder. Covers the whole cluster.",
+        "How long an instance was down, for each outage that has ended. Covers the whole cluster.",
         &OUTAGE_BUCKETS_MS.map(Duration::from_millis),
         &totals.silences,
         Duration::from_millis(totals.silent_ms),

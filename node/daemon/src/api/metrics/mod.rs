@@ -45,6 +45,7 @@ impl Sources {
         health::write(&mut out, &self.view.cluster_health(&presence, preview), has_findings);
         cluster::write(&mut out, self, &presence);
         instances::write(&mut out, &self.view, &presence, &vrrp);
+        instances::outages(&mut out, &presence, &self.view.running_outages(&presence, preview));
         servers::write(&mut out, &self.view, &presence.state);
         if self.keepalived_names {
             keepalived::write(&mut out, self, &presence.state, &vrrp);

@@ -20,7 +20,7 @@ use leasehold_model::{AttachmentStatus, Condition, Config, Role};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::attachment::{Attachment, Intervals};
-use leasehold_node_lease::ReportSender;
+use leasehold_node_lease::{Outages, ReportSender};
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -42,6 +42,7 @@ pub(crate) struct Inputs {
     pub(crate) sources: Sources,
     pub(crate) report: ReportSender,
     pub(crate) reporter: Reporter,
+    pub(crate) outages: Outages,
 }
 
 /// What the tasks report, by instance.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Code, Epoch, NodeId};
+use leasehold_model::{BootNanos, Code, Epoch, NodeId};
 use leasehold_node_core::serving::attachment::{Attachment, Call, Intervals, Outcome};
 use leasehold_raft::state::EventKind;
 use tokio::sync::watch;
@@ -38,6 +38,7 @@ pub(super) struct Task {
 impl Task {
     pub(super) async fn run(mut self, mut provider: Provider) {
         let mut vips = self.context.borrow().vips_of_interface.clone();
+        let mut last_outcome: Option<(Option<Epoch>, BootNanos)> = None;
         loop {
             let permit = self.permit();
             let lease = permit.as_ref().map(|permit| permit.epoch);
@@ -66,11 +67,37 @@ impl Task {
             let outcome = result.unwrap_or_else(Outcome::Failed);
             log(&self.instance, call, &outcome);
             // If the process was frozen, the outcome says nothing about the time of the lease.
-            if self.permit().map(|permit| permit.epoch) == lease
-                && self.attachment.handle_outcome(call, outcome, begun, boot_now())
-            {
-                self.report_repair();
+            if self.permit().map(|permit| permit.epoch) == lease {
+                let previous =
+                    last_outcome.filter(|(under, _)| *under == lease).map_or(begun, |(_, at)| at);
+                self.handle_outcome(call, outcome, begun, previous);
+                last_outcome = Some((lease, boot_now()));
             }
+        }
+    }
+
+    /// `previous` is the end of the call before this one.
+    fn handle_outcome(
+        &mut self,
+        call: Call,
+        outcome: Outcome,
+        begun: BootNanos,
+        previous: BootNanos,
+    ) {
+        let (before, now) = (self.attachment.status(), boot_now());
+        let is_lost = self.attachment.handle_outcome(call, outcome, begun, now);
+        let Some(group) = self.inputs.state.borrow().groups.get(&self.instance).copied() else {
+            return;
+        };
+        let after = self.attachment.status();
+        if is_lost {
+            self.inputs.outages.note(|times| times.handle_detached(group, now));
+            self.report_repair();
+        } else if after.epoch.is_some_and(|epoch| after.confirms(epoch) && !before.confirms(epoch))
+        {
+            // The addresses have arrived at some time between the two calls.
+            let arrived = previous.after(now.since(previous) / 2);
+            self.inputs.outages.note(|times| times.handle_ready(group, arrived));
         }
     }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
-use leasehold_dataplane::fence::Gate;
+use leasehold_dataplane::fence::{Gate, boot_now};
 use leasehold_dataplane::vrrp::Transmitter;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::lease::Timing;
@@ -30,6 +30,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_s
 
 pub use lock::wait_for_predecessor;
 
+use crate::member::saved_outages;
 use crate::support::paths::services_journal;
 use message::{Cleanup, Line};
 use watchdog::Watchdog;
@@ -93,7 +94,12 @@ pub fn run(settings: &Settings) -> anyhow::Result<()> {
         // may have been reused.
         Cleanup::default()
     };
-    finish(gate.as_mut(), identity, &cleanup, &services, watchdog)
+    // All open leases have the same deadline.
+    let deadline = cleanup.held.keys().find_map(|group| gate.as_ref()?.deadline(*group).ok()?);
+    let closed = deadline.map(|deadline| deadline.min(boot_now()));
+    finish(gate.as_mut(), identity, &cleanup, &services, watchdog)?;
+    saved_outages::save_fence_closed(&settings.data_dir, node.incarnation, closed);
+    Ok(())
 }
 
 fn disarm(watchdog: Option<Watchdog>) {

@@ -39,8 +39,8 @@ use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::Serving;
 use leasehold_node_core::timers::SCAN_INTERVAL;
-use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
+use leasehold_node_lease::{Outages, ReportSender};
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
@@ -94,6 +94,7 @@ pub(crate) struct Inputs {
     pub(crate) sources: Sources,
     pub(crate) pace: Pace,
     pub(crate) reporter: Reporter,
+    pub(crate) outages: Outages,
 }
 
 /// Runs until the lease thread ends.

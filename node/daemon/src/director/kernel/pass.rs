@@ -134,7 +134,11 @@ impl KernelThread {
             let mut has_changed = false;
             for group in groups {
                 let epoch = self.serving.taken_epoch(*group);
-                has_changed |= taken.remove(group) != epoch;
+                let differs = taken.remove(group) != epoch;
+                if differs && epoch.is_some() {
+                    self.inputs.outages.note(|times| times.handle_ready(*group, boot_now()));
+                }
+                has_changed |= differs;
                 taken.extend(epoch.map(|epoch| (*group, epoch)));
             }
             has_changed

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::state::{
-    EVENTS_KEPT, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, State,
+    EVENTS_KEPT, Event, EventKind, JournalRecord, Move, MoveDetails, OUTAGES, OperatorAction,
+    Outage, Precision, State,
 };
 
 fn latest(log: &Log) -> Move {
@@ -41,7 +42,7 @@ fn a_move_names_its_author_and_its_outage_is_counted_once() {
     log.apply(Command::Release { group: WEB, epoch, next: Some(b), cause: Cause::Moved });
     let Move { epoch, author, instances, .. } = latest(&log);
     assert_eq!(author.as_deref(), Some("client ops"));
-    let account = MoveDetails { why: None, silent_ms: Some(25) };
+    let account = MoveDetails { why: None, silent_ms: Some(25), precision: None };
     let news =
         JournalRecord::Account { epoch, instance: instances[0].clone(), account: account.clone() };
     log.apply(Command::Record { news: vec![news.clone(), news] });
@@ -103,4 +104,36 @@ fn a_command_has_an_author_only_when_all_members_read_format_4() {
     assert_eq!(log.state.format(), FIRST, "the journal needs no later format of a snapshot");
     log.apply(Command::Started { node: b, incarnation: 2, format: FORMAT });
     assert!(matches!(log.state.with_author("root", drain), Command::Asked { .. }));
+}
+
+#[test]
+fn instances_that_moved_together_share_an_event_only_if_their_outages_are_similar() {
+    for (second_ms, expected) in [(30, &[(2, 14)][..]), (5300, &[(1, 5300), (1, 14)])] {
+        let (mut log, _) = log();
+        let grant =
+            |group| Command::Grant { group, holder: A, replaces: Epoch(0), cause: Cause::Expired };
+        log.apply(Command::batch(vec![grant(WEB), grant(MAIL)]));
+        let Move { epoch, instances, .. } = latest(&log);
+        for (instance, ms) in instances.into_iter().zip([14, second_ms]) {
+            let outage = Outage { ms, precision: Precision::About };
+            let outage = JournalRecord::Outage { epoch, instances: vec![instance.clone()], outage };
+            let account =
+                MoveDetails { why: Some("a reason".to_owned()), ..MoveDetails::default() };
+            let reason = JournalRecord::Account { epoch, instance, account };
+            let command = Command::Record { news: vec![outage.clone(), reason, outage] };
+            assert_eq!(command.format(), OUTAGES);
+            log.apply(command);
+        }
+        let journal = &log.state.journal;
+        let events = journal
+            .moves()
+            .map(|(event, moved)| (moved.instances.len() as u64, event.outage().unwrap().ms));
+        assert_eq!(events.collect::<Vec<_>>(), expected);
+        assert!(journal.moves().all(|(event, _)| event.account.why.is_some()));
+        assert_eq!(journal.totals.silences.iter().sum::<u64>(), 2);
+        assert_eq!(
+            journal.totals.silent_ms,
+            expected.iter().map(|(count, ms)| count * ms).sum::<u64>()
+        );
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_model::Revision;
 use leasehold_node_core::events::{Filter, Outbox, describe_event, known_events, unseen};
 use leasehold_proto::control::{EventsRequest, EventsResponse};
-use leasehold_raft::state::{Cause, Event, MoveDetails, State};
+use leasehold_raft::state::{Cause, Event, Move, State};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -23,8 +23,8 @@ const QUEUE_CAPACITY: usize = 16;
 /// The minimum time between two checks for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// With `follow`, the maximum time to delay a move event while waiting for the leader to add the
-/// move's reason and outage.
+/// With `follow`, the maximum time to delay a move event while waiting for its
+/// reason and outage.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Answer = Result<EventsResponse, Status>;
@@ -112,8 +112,12 @@ impl Reader {
 }
 
 fn awaits_details(event: &Event) -> bool {
-    event.as_move().is_some_and(|moved| moved.to.is_some() && moved.cause != Cause::Created)
-        && event.account == MoveDetails::default()
+    let has_reason = |moved: &Move| {
+        moved.ends_outage()
+            && moved.from.is_some()
+            && matches!(moved.cause, Cause::Expired | Cause::Preempted | Cause::Unserviceable)
+    };
+    event.lacks_outage() || (event.account.why.is_none() && event.as_move().is_some_and(has_reason))
 }
 
 fn to_response(event: &Event) -> Answer {

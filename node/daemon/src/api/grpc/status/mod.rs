@@ -6,6 +6,7 @@ mod failover_preview;
 mod health;
 pub mod host_report;
 mod kernel_table;
+mod outages;
 pub(crate) mod presence;
 pub(crate) mod state_dump;
 pub(crate) mod view;

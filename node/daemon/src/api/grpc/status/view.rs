@@ -15,7 +15,7 @@ use leasehold_node_core::real_servers::{self, DirectorReport};
 use leasehold_node_core::renewals::{Liveness, PathStatus};
 use leasehold_node_core::status::{self, Membership, Priority};
 use leasehold_node_core::votes::{share_a_vote, wanted_voters};
-use leasehold_node_lease::governor;
+use leasehold_node_lease::{Outages, governor};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
@@ -53,6 +53,7 @@ pub(crate) struct View {
     pub(crate) no_quorum: watch::Receiver<Option<NoQuorum>>,
     pub(crate) liveness: watch::Receiver<Liveness>,
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
+    pub(crate) outages: Outages,
     pub(crate) outbox: watch::Receiver<Outbox>,
     pub(crate) loads: watch::Receiver<Loads>,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
@@ -283,6 +284,7 @@ impl View {
             .map(|director| (director.name.as_str(), state.config.never_held_by(&director.name)))
             .collect();
         let mut tracking = self.tracking(state);
+        let outages = self.running_outages(presence, outlook);
         let prospects = outlook.map(FailoverPreview::by_group).unwrap_or_default();
         let instances = presence.instances().into_iter().map(|(name, group, instance, lease)| {
             let vips: Vec<_> =
@@ -306,6 +308,8 @@ impl View {
                 next,
                 next_if_stopped: outlook.and_then(|all| all.successor_if_stopped(group)),
                 no_next,
+                outage_ms: outages.get(name).map(|outage| outage.ms),
+                outage_precision: outages.get(name).map(|outage| outage.precision),
                 pin: state.pins.get(&group).map(|node| state.name_of(*node)),
                 priorities: priorities(&directors, (name, instance), outlook),
                 since_unix_ms: lease.since_unix_ms,

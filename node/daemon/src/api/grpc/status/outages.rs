@@ -1,0 +1,39 @@
+//! The outages that are running, for the status document and the metrics.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::Code;
+use leasehold_node_core::placement::FailoverPreview;
+use leasehold_raft::clock::boot_now;
+use leasehold_raft::state::{Outage, VOTER_RENEWALS};
+
+use super::presence::Presence;
+use super::view::View;
+
+impl View {
+    /// For each unserved instance: for how long this member has not known it to be served.
+    pub(crate) fn running_outages<'a>(
+        &self,
+        presence: &'a Presence,
+        preview: Option<&FailoverPreview>,
+    ) -> BTreeMap<&'a str, Outage> {
+        let (state, now) = (&presence.state, boot_now());
+        let running = self.outages.running(state.timing(self.raft.timing()).ttl);
+        // Before that format, only the leader hears the holders.
+        if running.is_empty() || state.common_format() < VOTER_RENEWALS {
+            return BTreeMap::new();
+        }
+        let findings = preview.and_then(|preview| preview.findings.as_ref());
+        let outages = presence.instances().into_iter().filter_map(|(name, group, _, lease)| {
+            let is_unattached =
+                findings.is_some_and(|all| all.find(name, Code::CloudUnattached).is_some());
+            if presence.is_served(group, lease) && !is_unattached {
+                return None;
+            }
+            let shares = state.shares.get(name).into_iter().flat_map(|shares| shares.values());
+            let sightings = shares.chain([&group]).filter_map(|group| running.get(group));
+            Some((name, sightings.map(|sighting| sighting.outage_until(now)).min()?))
+        });
+        outages.collect()
+    }
+}
