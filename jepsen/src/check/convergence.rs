@@ -101,6 +101,7 @@ mod tests {
         let mut holder = kernel("ds1", &[2_000]);
         (holder.addresses, holder.services) = (BTreeSet::from([vip()]), set(LINE));
         Final {
+            outages: Vec::new(),
             kernels: vec![holder, kernel("ds2", &[900]), kernel("ds3", &[])],
             plan: Planned {
                 holders: BTreeMap::from([(vip(), "ds1".to_owned())]),

@@ -20,6 +20,7 @@ mod majority;
 mod one_answerer;
 mod one_history;
 mod quorum;
+mod recorded_outages;
 mod summary;
 mod versions;
 mod way_out;
@@ -94,7 +95,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 12] = [
+pub const CHECKERS: [Checker; 13] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -125,6 +126,12 @@ pub const CHECKERS: [Checker; 12] = [
         guarantee: "every VIP returns in time, by itself or by the commands that `status` prints",
         judge: way_out::judge,
         sees_losers: false,
+    },
+    Checker {
+        name: "recorded-outages",
+        guarantee: "the outages in the events are those that a client saw",
+        judge: recorded_outages::judge,
+        sees_losers: true,
     },
     Checker {
         name: "one-history",

@@ -33,7 +33,10 @@ pub use folder::{Folder, FolderError};
 pub use lines::{LineError, from_lines, to_lines};
 pub use observations::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateReport};
 pub use recorder::{HistoryFull, Recorder};
-pub use setup::{Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Setup};
+pub use setup::{
+    Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Precision,
+    RecordedOutage, Setup,
+};
 pub use way_out::{Remedy, WayOut};
 
 /// Nanoseconds of CLOCK_BOOTTIME, as returned by `leasehold_lab::now_ns`.

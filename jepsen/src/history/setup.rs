@@ -74,6 +74,29 @@ pub struct Final {
     pub members: Vec<Member>,
     pub kernels: Vec<Kernel>,
     pub plan: Planned,
+    /// The oldest first.
+    #[serde(default)]
+    pub outages: Vec<RecordedOutage>,
+}
+
+/// A grant or a lapse in the cluster's events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedOutage {
+    pub at_ns: Nanos,
+    pub instances: Vec<String>,
+    /// `None` for a lapse.
+    pub epoch: Option<u64>,
+    /// `None` if the grant has no record of an outage.
+    pub length_ns: Option<Nanos>,
+    pub precision: Precision,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Precision {
+    Exact,
+    About,
+    AtLeast,
 }
 
 /// A member's applied state, from `history` and `export --local`.

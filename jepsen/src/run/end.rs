@@ -10,7 +10,7 @@ use leasehold_lab::{LabError, Observation, now_ns, until};
 use serde_json::Value;
 
 use super::testbed::{Collected, Testbed};
-use super::{Report, Settings, fence};
+use super::{Report, Settings, events, fence};
 use crate::check::{self, Judged, Run, Verdict};
 use crate::history::{
     Config, Final, Folder, FolderError, Kernel, Member, Observations, Planned, Setup, Version,
@@ -108,6 +108,7 @@ pub(super) fn read_final_state(
         ((judged.judge)(&found).verdict == Verdict::Valid).then_some(())
     });
     failures.extend(unread);
+    end.outages = until("the events", SETTLED_WITHIN, || desks.iter().find_map(events::outages))?;
     Ok(end)
 }
 

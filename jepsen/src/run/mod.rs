@@ -3,6 +3,7 @@
 
 mod comparison;
 mod end;
+mod events;
 mod fence;
 mod grant_log;
 mod pair;
